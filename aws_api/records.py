@@ -17,7 +17,7 @@ from typing import Any, ClassVar, Final, Protocol, TypeVar
 from boreal.errors import BadUsage
 
 FILE: Final = "records.sqlite"
-FORMAT: Final = 4
+FORMAT: Final = 5
 """The file's `pragma user_version`. `rds.migration` upgrades the earlier formats."""
 
 

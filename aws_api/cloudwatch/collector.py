@@ -13,7 +13,6 @@ from grpc import aio
 
 from aws_api.agents import for_each_agent
 from aws_api.cloudwatch import instance_metrics, usage
-from aws_api.cloudwatch.capacity import capacity_range
 from aws_api.cloudwatch.model import Sample
 from aws_api.cloudwatch.store import MetricStore
 from aws_api.cloudwatch.usage import Ledger
@@ -45,6 +44,7 @@ class _Reading:
     now: MetricsReading
     time_s: float
     """Within the period that it covers."""
+    read_s: float
 
 
 class Collector:
@@ -78,7 +78,7 @@ class Collector:
             reading = await stub.ReadMetrics(request, timeout=wait_s + _ANSWER_S)
             now_s = clock()
             time_s = max((asked_s + now_s) / 2, now_s - PERIOD_S / 2)
-            self._pending.append(_Reading(instance, before, reading, time_s))
+            self._pending.append(_Reading(instance, before, reading, time_s, now_s))
             self._arrived.set()
             if reading.last:
                 return
@@ -125,7 +125,9 @@ class Collector:
                 ledger_of(cluster), each.instance, each.now, each.time_s
             )
             billed += samples
-            others += instance_metrics.samples(each.instance, each.before, each.now, each.time_s)
+            others += instance_metrics.samples(
+                each.instance, each.before, each.now, each.time_s, each.read_s
+            )
         period = int(now_s // PERIOD_S)
         new_period, time_s = period != self._period, (period - 0.5) * PERIOD_S
         for cluster in inventory.clusters.values():
@@ -155,6 +157,4 @@ class Collector:
 
 def _settings(instance: Instance) -> Hashable:
     """What samples depend on besides the readings."""
-    cluster = instance.cluster
-    capacity = capacity_range(cluster.options)
-    return instance.name, cluster.name, instance.options["DBInstanceClass"], capacity
+    return instance.name, instance.cluster.name, instance.options["DBInstanceClass"]

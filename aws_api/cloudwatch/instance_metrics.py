@@ -5,13 +5,14 @@ A metric whose inputs are missing, or were reset between the readings, gets no s
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from aws_api.cloudwatch.capacity import capacity_range, used_capacity
 from aws_api.cloudwatch.model import RDS, Rollup, Sample, StatisticSet
 from aws_api.rds.resources import SERVERLESS, Instance
+from boreal.capacity import ACU_CPUS, ACU_MIB, MAX_ACU, STEP_ACU
 from boreal.rpc.generated.metrics_pb2 import MetricsReading
 
 _SHORTEST_S: Final = 0.5
@@ -97,18 +98,27 @@ class _Value(NamedTuple):
     value: float
     weight: float = 1.0
     rollup: Rollup = Rollup.MEAN
+    time_s: float | None = None
+    """None: that of the whole period."""
 
 
 def samples(
-    instance: Instance, before: MetricsReading | None, now: MetricsReading, time_s: float
+    instance: Instance,
+    before: MetricsReading | None,
+    now: MetricsReading,
+    time_s: float,
+    read_s: float,
 ) -> list[Sample]:
-    """The samples of a reading. `before` is the previous one of the same agent, if it is recent."""
+    """The samples of a reading. `before` is the previous one of the same agent, if it is recent.
+
+    `time_s` is within the period between the two, and `read_s` is its end.
+    """
     if now.role == MetricsReading.NONE:
         return []
     found = list(_levels(now))
     seconds = now.meter.totals.running_s - before.meter.totals.running_s if before else 0
     if before and before.meter.run == now.meter.run and seconds >= _SHORTEST_S:
-        found += _load(instance, before, now, seconds)
+        found += _load(instance, before, now, seconds, read_s)
         if (before.incarnation, before.role) == (now.incarnation, now.role):
             found += _rates(before, now, seconds)
     role = MetricsReading.Role.Name(now.role)
@@ -129,6 +139,16 @@ def is_serverless(instance: Instance) -> bool:
     return bool(instance.options["DBInstanceClass"] == SERVERLESS)
 
 
+def equivalent_acu(cpus: float, memory_bytes: int) -> float:
+    """The least capacity that would hold this use.
+
+    It stands in for the capacity of an instance that has neither a class nor a range, such as
+    those of plain `boreal up`: RDS describes it as db.serverless, but it does not scale.
+    """
+    needed = max(cpus / ACU_CPUS, memory_bytes / (ACU_MIB << 20), STEP_ACU)
+    return min(math.ceil(needed / STEP_ACU) * STEP_ACU, MAX_ACU)
+
+
 def _sample(instance: Instance, role: str, value: _Value, time_s: float) -> Sample:
     cluster = ("DBClusterIdentifier", instance.cluster.name)
     return Sample(
@@ -140,7 +160,7 @@ def _sample(instance: Instance, role: str, value: _Value, time_s: float) -> Samp
             (cluster, ("Role", role)),
         ),
         unit=value.unit,
-        time_s=time_s,
+        time_s=value.time_s or time_s,
         values=StatisticSet.of(value.value, value.weight),
         rollup=value.rollup,
     )
@@ -159,21 +179,32 @@ def _levels(now: MetricsReading) -> Iterator[_Value]:
 
 
 def _load(
-    instance: Instance, before: MetricsReading, now: MetricsReading, seconds: float
+    instance: Instance, before: MetricsReading, now: MetricsReading, seconds: float, read_s: float
 ) -> Iterator[_Value]:
     cpus = max(0, now.meter.totals.cpu_s - before.meter.totals.cpu_s) / seconds
     # A local instance's agent is not throttled, so the two together can exceed the size.
     yield _Value("CPUUtilization", "Percent", min(100, 100 * cpus / now.cpus), seconds)
-    if is_serverless(instance):
-        minimum, maximum = capacity_range(instance.cluster.options)
-        units = used_capacity(cpus, now.memory_bytes, minimum, maximum)
-        yield from _capacity(units, maximum, seconds)
+    if now.capacity_acu:
+        yield from _each_second(now, seconds, read_s)
+    elif is_serverless(instance):
+        yield from _capacity(equivalent_acu(cpus, now.memory_bytes), MAX_ACU, seconds)
 
 
-def _capacity(units: float, maximum: float, seconds: float) -> Iterator[_Value]:
+def _each_second(now: MetricsReading, seconds: float, read_s: float) -> Iterator[_Value]:
+    """The capacity in each whole second of the period, as far back as the agent remembers."""
+    newest_first = [*reversed(now.recent_capacity_acu)] or [now.capacity_acu]
+    last_s = round(read_s) - 1
+    for age_s, units in enumerate(newest_first[: round(seconds)]):
+        yield from _capacity(units, now.max_capacity_acu, 1, last_s - age_s)
+
+
+def _capacity(
+    units: float, maximum: float, seconds: float, time_s: float | None = None
+) -> Iterator[_Value]:
     """Aurora reports both every second, so a sample counts once for each second."""
-    yield _Value("ServerlessDatabaseCapacity", "Count", units, seconds, Rollup.EACH)
-    yield _Value("ACUUtilization", "Percent", 100 * units / maximum, seconds, Rollup.EACH)
+    yield _Value("ServerlessDatabaseCapacity", "Count", units, seconds, Rollup.EACH, time_s)
+    used = min(100, 100 * units / maximum)  # the maximum may have been lowered since
+    yield _Value("ACUUtilization", "Percent", used, seconds, Rollup.EACH, time_s)
 
 
 def _rates(before: MetricsReading, now: MetricsReading, seconds: float) -> Iterator[_Value]:

@@ -60,8 +60,13 @@ _ADD: Final = f"""
     insert into points values (?, ?, ?, ?, ?, ?, ?, ?) on conflict do update set
         count = count + excluded.count, total = total + excluded.total,
         minimum = min(minimum, excluded.minimum), maximum = max(maximum, excluded.maximum),
-        raw = iif(length(raw) + length(excluded.raw) <= {_RAW_CHARACTERS},
-                  raw || excluded.raw, null)"""  # noqa: S608
+        raw = case
+            when raw || excluded.raw is null then null
+            when min(minimum, excluded.minimum) = max(maximum, excluded.maximum)
+                then substr(raw, 1, instr(raw, ':')) || (count + excluded.count) || ' '
+            when length(raw) + length(excluded.raw) <= {_RAW_CHARACTERS} then raw || excluded.raw
+        end"""  # noqa: S608
+"""A value that repeats, such as a steady capacity every second, is kept once with its count."""
 _SLOTS: Final = """
     with recursive slots (time_s) as (
         select :start union all select time_s + :step from slots where time_s + :step < :end)

@@ -11,8 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from aws_api.cloudwatch.capacity import capacity_range, used_capacity
-from aws_api.cloudwatch.instance_metrics import is_serverless
+from aws_api.cloudwatch.instance_metrics import equivalent_acu, is_serverless
 from aws_api.cloudwatch.model import RDS, USAGE, Dimensions, Rollup, Sample, StatisticSet
 from aws_api.cloudwatch.tables import DAY_S
 from aws_api.rds.resources import Cluster, Instance, Snapshot
@@ -100,7 +99,7 @@ def _growth(seen: Mapping[str, Any], meter: Meter) -> dict[str, float]:
     """
     grown = {}
     for name in _FIELDS:
-        counted = seen["totals"][name] if seen else 0
+        counted = seen["totals"].get(name, 0) if seen else 0
         if seen and seen["run"] != meter.run:
             counted = min(counted, getattr(meter.base, name))
         grown[name] = max(0, getattr(meter.totals, name) - counted)
@@ -114,13 +113,14 @@ def _usage(
     yield _volume(cluster, "VolumeReadIOPs", "Count", grown["read_ios"], time_s)
     yield _volume(cluster, "VolumeWriteIOPs", "Count", grown["write_ios"], time_s)
     yield _total(cluster, "BufferMisses", "Count", grown["buffer_misses"], time_s)
+    fixed_s, acu_s = max(0, seconds - grown["serverless_s"]), grown["acu_s"]
     if not is_serverless(instance):
         by_class = (("DBInstanceClass", instance.options["DBInstanceClass"]),)
-        yield _total(cluster, "InstanceSeconds", "Seconds", seconds, time_s, by_class)
-    elif seconds:
-        cpus = grown["cpu_s"] / seconds
-        units = used_capacity(cpus, memory_bytes, *capacity_range(cluster.options))
-        yield _total(cluster, "ACUSeconds", "Seconds", units * seconds, time_s)
+        yield _total(cluster, "InstanceSeconds", "Seconds", fixed_s, time_s, by_class)
+    elif fixed_s:
+        acu_s += fixed_s * equivalent_acu(grown["cpu_s"] / seconds, memory_bytes)
+    if acu_s:
+        yield _total(cluster, "ACUSeconds", "Seconds", acu_s, time_s)
 
 
 def _volume(cluster: Cluster, name: str, unit: str, value: float, time_s: float) -> Sample:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 from contextlib import ExitStack, suppress
+from copy import deepcopy
 from functools import partial
 from typing import Any, Final
 
@@ -12,13 +12,13 @@ from aws_api import names
 from aws_api.rds import (
     backups,
     describe,
+    maintenance,
     master_user,
     monitoring,
     options,
     provisioning,
     sizes,
     storage_types,
-    validation,
 )
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches, with_identifier
@@ -34,7 +34,6 @@ from aws_api.rds.resources import (
     AVAILABLE,
     DELETING,
     RESTORE_FAILED,
-    SERVERLESS,
     STOPPED,
     Cluster,
     Inventory,
@@ -42,6 +41,7 @@ from aws_api.rds.resources import (
     set_fields,
     set_options,
 )
+from aws_api.rds.validation import MINIMUM
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
 from boreal.names import FIRST, MASTER_USER
@@ -87,13 +87,15 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
     context.check_status(cluster, AVAILABLE, STOPPED)
     handled = (_NAME, "RotateMasterUserPassword", *master_user.PARAMETERS, *monitoring.PARAMETERS)
     given = options.accept(parameters, options.CLUSTER, handled)
+    upgrade = maintenance.requested_upgrade(inventory, cluster, parameters)
     version = {"EngineVersion": cluster.options["EngineVersion"]}
     provisioning.check_options(context, cluster.engine, version | given)
     _check_upgrade(context, cluster, parameters)
     members.check_change(cluster, given)
     if SCALING in given:
-        require_runtime(inventory, "InvalidParameterCombination")
-        given[SCALING] = _scaling(cluster, given[SCALING])
+        if given[SCALING].get(MINIMUM) == 0:  # only a runtime can pause instances
+            require_runtime(inventory, "InvalidParameterCombination")
+        sizes.set_scaling(deepcopy(cluster.spec), given[SCALING])  # refuse before any change
     new_password = _new_password(context, cluster, parameters)
 
     def dependent(spec: ClusterSpec) -> dict[str, Any]:
@@ -103,9 +105,11 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         return changes | storage_types.changes(present, given, context.clock())
 
     require_monitoring_role(context, dependent(cluster.spec))  # before the group is applied
-    await members.follow_version(context, cluster, given)
     if options.CLUSTER_GROUP in given:
         await apply_group(context, cluster, given[options.CLUSTER_GROUP])
+    if upgrade:
+        await context.control.catalog.upgrade(upgrade)
+    await members.follow_version(context, cluster, given)
 
     def change(spec: ClusterSpec) -> None:
         # A clone's inherited values must not change when its source is deleted.
@@ -115,10 +119,6 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         provisioning.store_options(spec, encrypted | given | changes)
         for each in spec.instances if monitoring.overridden(changes) else ():
             set_options(each, monitoring.overridden(changes))
-        for each in spec.instances if SCALING in given else ():
-            chosen = options_of(each).get("DBInstanceClass", SERVERLESS)
-            if not each.external:
-                each.size.CopyFrom(sizes.of_instance(chosen, given))
 
     cluster = await context.update(cluster, change)
     if new_password:
@@ -150,21 +150,6 @@ def _check_upgrade(context: RdsContext, cluster: Cluster, parameters: Parameters
     group = {**cluster.options, **parameters}.get(options.CLUSTER_GROUP)
     if group and names.plain(group) != cluster.family.default_group:
         check_group(context, CLUSTER, group, family)
-
-
-def _scaling(cluster: Cluster, given: Mapping[str, Any]) -> dict[str, Any]:
-    """Merge with the present values. A cluster with a minimum has no time until it pauses."""
-    merged = {**cluster.options.get(SCALING, {}), **given}
-    if merged.get("MinCapacity"):
-        merged.pop("SecondsUntilAutoPause", None)
-    if merged.get("MinCapacity") == 0 and cluster.spec.name == FIRST:
-        raise AwsError(
-            "InvalidParameterCombination",
-            f"MinCapacity cannot be 0: the instances of {FIRST} run always. Other clusters pause.",
-        )
-    # Only the capacities: `boreal clone --pause-after` may have set a time outside of AWS's range.
-    validation.normalize(SCALING, {key: merged[key] for key in merged if "Capacity" in key})
-    return merged
 
 
 def _new_password(

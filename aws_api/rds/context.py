@@ -13,7 +13,18 @@ from typing import Any, Final, cast
 from aws_api import names
 from aws_api.engines.interface import EngineParameters, Login
 from aws_api.iam.directory import Directory
-from aws_api.rds.resources import Cluster, Endpoint, Instance, Inventory, from_backup, from_entry
+from aws_api.rds import auto_upgrade, sizes
+from aws_api.rds.resources import (
+    AVAILABLE,
+    UPGRADING,
+    Cluster,
+    Endpoint,
+    Instance,
+    Inventory,
+    from_backup,
+    from_entry,
+    is_upgrading,
+)
 from aws_api.records import BackupDeletion, Private, Records
 from aws_api.regions.account import Account
 from aws_api.regions.peers import Peers
@@ -170,7 +181,13 @@ class RdsContext:
 
     async def update(self, cluster: Cluster, change: Callable[[ClusterSpec], object]) -> Cluster:
         """Change a cluster's spec, and return the cluster as it is then."""
-        entry = await self.control.catalog.update(cluster.spec.name, change, uid=cluster.spec.uid)
+
+        def apply(spec: ClusterSpec) -> None:
+            with auto_upgrade.following_instances(spec):
+                change(spec)
+            sizes.complete_range(spec)
+
+        entry = await self.control.catalog.update(cluster.spec.name, apply, uid=cluster.spec.uid)
         self._override_placement(entry)
         return cast("Cluster", from_entry(entry, self.clock(), cluster))
 
@@ -214,8 +231,10 @@ class RdsContext:
 
     def status(self, cluster: Cluster) -> str:
         """The status that decides which calls a cluster accepts."""
-        running = self.operations.get(cluster.key)
-        return running[0] if running else cluster.status
+        if running := self.operations.get(cluster.key):
+            return running[0]
+        status = cluster.status
+        return UPGRADING if status == AVAILABLE and is_upgrading(cluster.spec) else status
 
     def check_status(self, cluster: Cluster, *allowed: str) -> None:
         """Raise AwsError unless the cluster has one of these."""

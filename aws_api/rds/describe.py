@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from aws_api import tags
 from aws_api.names import arn, plain
-from aws_api.rds import monitoring, restore_windows, storage_types
+from aws_api.rds import auto_upgrade, monitoring, restore_windows, storage_types
 from aws_api.rds.context import RdsContext
 from aws_api.rds.global_database.lookup import member_fields
-from aws_api.rds.options import CLUSTER_GROUP
+from aws_api.rds.options import AUTO_UPGRADE, CLUSTER_GROUP, WINDOW
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance, Snapshot
 from boreal.errors import BorealError
 
@@ -71,7 +71,7 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         "HostedZoneId": "Z0LOCALHOST",
         **await _restorable_times(context, record),
         "ActivityStreamStatus": "stopped",
-        "AutoMinorVersionUpgrade": True,
+        "StatusInfos": _running_version(record, record.state.engine_version),
         "HttpEndpointEnabled": context.has_data_api(record),
         "CrossAccountClone": False,
         "DomainMemberships": [],
@@ -80,6 +80,7 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         "PerformanceInsightsEnabled": False,
         "TagList": tags.listed(record.spec.tags),
         **_plain_options(options),
+        AUTO_UPGRADE: auto_upgrade.is_chosen(record.spec),
         **storage_types.shown(options),
         "ReadReplicaIdentifiers": [],
         **await member_fields(context, record),
@@ -91,6 +92,12 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
     if secret := context.private(record.key).secret:
         shown["MasterUserSecret"] = {"SecretArn": secret, "SecretStatus": "active"}
     return shown
+
+
+def _running_version(record: Cluster, version: str) -> list[dict[str, Any]]:
+    """EngineVersion is what was asked for. SDKs drop unknown fields, so this uses one of AWS's."""
+    shown = {"StatusType": "engine version", "Normal": True, "Status": version}
+    return [{**shown, "Message": f"{record.engine.product} {version} runs"}] if version else []
 
 
 def _percent_copied(record: Cluster | Snapshot) -> int:
@@ -142,6 +149,7 @@ def instance(
 ) -> dict[str, Any]:
     """A DBInstance. `pending` is its cluster's `pending_restart`."""
     owner, placement = record.cluster, record.cluster.state.placement
+    versions = (x.engine_version for x in owner.state.instances if x.name == record.spec.name)
     shown = {
         "DBInstanceIdentifier": record.name,
         "DBInstanceArn": context.arn("db", record.name),
@@ -157,7 +165,9 @@ def instance(
         "StorageEncrypted": owner.options["StorageEncrypted"],
         "MultiAZ": False,
         "PubliclyAccessible": False,
-        "AutoMinorVersionUpgrade": True,
+        AUTO_UPGRADE: auto_upgrade.is_chosen(owner.spec),
+        WINDOW: owner.options[WINDOW],
+        "StatusInfos": _running_version(owner, next(versions, "")),
         "LicenseModel": owner.engine.license_model,
         "BackupRetentionPeriod": owner.options["BackupRetentionPeriod"],
         "PreferredBackupWindow": owner.options["PreferredBackupWindow"],

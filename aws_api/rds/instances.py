@@ -126,10 +126,8 @@ def new_spec(
     name: str, cluster_options: Mapping[str, Any], given: Mapping[str, Any]
 ) -> InstanceSpec:
     """The spec of a new instance with these options. The catalog chooses its name there."""
-    spec = InstanceSpec(
-        tier=given.get("PromotionTier", DEFAULT_TIER),
-        size=sizes.of_instance(given["DBInstanceClass"], cluster_options),
-    )
+    spec = InstanceSpec(tier=given.get("PromotionTier", DEFAULT_TIER))
+    sizes.set_class(spec, given["DBInstanceClass"], cluster_options)
     set_fields(spec, name=name, resource_id=names.resource_id("db"), options=given)
     return spec
 
@@ -188,8 +186,9 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
 
     def change(spec: InstanceSpec) -> None:
         set_options(spec, given | _monitoring(context, instance.cluster, spec, parameters))
+        if "DBInstanceClass" in given:
+            sizes.set_class(spec, new_class, instance.cluster.options)
         if resizes:
-            spec.size.CopyFrom(sizes.of_instance(new_class, instance.cluster.options))
             _restart(context, spec, "modifying")
 
     changed = await context.update_instance(instance, change)

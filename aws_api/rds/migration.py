@@ -1,7 +1,9 @@
 """Migration of earlier formats of the records.
 
 Formats 1 and 2 held the clusters, which move into the catalog. Up to format 3 a retention period
-was only an option of this service; it becomes the spec's field.
+was only an option of this service; it becomes the spec's field. Up to format 4 the same holds for
+the capacity range and the maintenance options, and a db.serverless instance had the fixed size of
+its maximum.
 
 Each catalog entry is changed in one step, and never twice. The records change last, in one
 transaction. The migration can therefore be killed and repeated at any point.
@@ -12,7 +14,7 @@ snapshot was deleted behind the API's back; whatever has its name now is left al
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from copy import deepcopy
 from dataclasses import replace
@@ -20,11 +22,23 @@ from pathlib import Path
 from typing import Any, Final
 
 from aws_api import names
-from aws_api.rds import instances, options, provisioning, sizes
+from aws_api.rds import auto_upgrade, instances, options, provisioning, sizes, validation
 from aws_api.rds.context import RdsContext
-from aws_api.rds.resources import DELETING, fields_of, key_of, options_of, set_fields, set_options
+from aws_api.rds.resources import (
+    DELETING,
+    SERVERLESS,
+    class_of,
+    fields_of,
+    key_of,
+    options_of,
+    scaling_of,
+    set_fields,
+    set_options,
+)
 from aws_api.records import Backtrack, Private, Record, Secret
+from boreal.client.capacity import instance_size
 from boreal.errors import BadUsage, NotNow
+from boreal.maintenance import DEFAULT_WINDOW
 from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import (
@@ -76,23 +90,32 @@ class Migration:
                     entry = await self._catalog.create(_new_cluster(old))
             if entry and self._is_its_cluster(old, entry.spec) and not entry.spec.deleting:
                 await self._migrate_cluster(old, entry)
-        await self._migrate_retention()
+        await self._migrate_options()
         self._context.records.finish_migration(list(self._records()))
 
-    async def _migrate_retention(self) -> None:
+    async def _migrate_options(self) -> None:
         """Also move `set_up_at` into the catalog, from where it reaches the archive."""
         set_up = {each["name"]: each.get("set_up_at") for each in self._old("Private")}
 
         def change(spec: ClusterSpec) -> None:
-            _adopt_retention(spec)
+            if self._format < 4:
+                _adopt_retention(spec)
+            _adopt_maintenance(spec)
             if set_up_at := set_up.get(key_of(spec)):
                 set_fields(spec, set_up_at=set_up_at)
 
         for entry in (await self._catalog.listing()).entries:
-            spec = deepcopy(entry.spec)
-            change(spec)
-            if spec != entry.spec and not spec.deleting:
-                await self._catalog.update(spec.name, change, uid=spec.uid)
+            await self._update(entry.spec, change)
+            try:
+                await self._update(entry.spec, _adopt_capacity)
+            except BadUsage as error:  # its runtime has no range for it; the option is still shown
+                _log.warning("it keeps its fixed size", cluster=entry.spec.name, why=error.message)
+
+    async def _update(self, spec: ClusterSpec, change: Callable[[ClusterSpec], None]) -> None:
+        changed = deepcopy(spec)
+        change(changed)
+        if changed != spec and not spec.deleting:
+            await self._catalog.update(spec.name, change, uid=spec.uid)
 
     def _complete_format_1(self) -> None:
         """Format 1 lost `DatabaseName` in snapshots, restores and clones."""
@@ -178,16 +201,14 @@ class Migration:
         if old["status"] in {"creating", "modifying"}:
             set_fields(found, transition=[old["status"], self._context.clock()])
         if old["status"] == "modifying":
-            found.size.CopyFrom(
-                sizes.of_instance(old["flags"]["DBInstanceClass"], cluster["flags"])
-            )
+            sizes.set_class(found, old["flags"]["DBInstanceClass"], cluster["flags"])
             found.restarts += 1
         found.deleting |= old["status"] == DELETING
         return found
 
     def _records(self) -> Iterator[Record]:
         """The reconciler deletes those whose entries do not exist."""
-        if self._format == 3:
+        if self._format in {3, 4}:
             for old in self._old("Private"):
                 yield Private(**{key: old[key] for key in old.keys() - {"set_up_at"}})
             return
@@ -231,6 +252,30 @@ def _adopt_retention(spec: ClusterSpec) -> None:
         set_options(spec, {options.RETENTION: None})
 
 
+def _adopt_capacity(spec: ClusterSpec) -> None:
+    """The instances that had the size of MaxCapacity become serverless."""
+    scaling = scaling_of(spec)
+    if spec.snapshot or not scaling:
+        return
+    if options.SCALING in options_of(spec):
+        sizes.store_range(spec, scaling)
+    maximum = instance_size(validation.capacity_range(scaling).max_acu)
+    for each in spec.instances:
+        each.serverless |= class_of(each) == SERVERLESS and each.size == maximum
+    sizes.complete_range(spec)
+
+
+def _adopt_maintenance(spec: ClusterSpec) -> None:
+    """What RDS created is upgraded automatically, unless it or an instance opted out."""
+    stored = options_of(spec)
+    if spec.snapshot or spec.maintenance_window:  # the window marks it as done
+        return
+    if "name" in fields_of(spec) or stored.keys() & {options.WINDOW, options.AUTO_UPGRADE}:
+        spec.maintenance_window = stored.get(options.WINDOW, DEFAULT_WINDOW)
+        set_options(spec, {options.WINDOW: None})
+        auto_upgrade.choose(spec, on=stored.get(options.AUTO_UPGRADE, "name" in fields_of(spec)))
+
+
 def _new_cluster(old: _Old) -> ClusterSpec:
     spec = ClusterSpec(name=old["home"], encrypted=old["flags"]["StorageEncrypted"])
     if old.get("source"):
@@ -268,7 +313,10 @@ def _annotate(spec: ClusterSpec, old: _Old) -> None:
         set_fields(spec, options=old["flags"], **_pick(old, "automated", *of_cluster))
     else:
         set_fields(spec, **_pick(old, "set_up_at"))
-        provisioning.store_options(spec, old["flags"])
+        later = {x: old["flags"].get(x) for x in (options.WINDOW, options.AUTO_UPGRADE)}
+        provisioning.store_options(spec, _pick(old["flags"], *old["flags"].keys() - later.keys()))
+        if not spec.maintenance_window:
+            set_options(spec, later)  # for `_adopt_maintenance`, which needs the instances
 
 
 def _endpoint(old: _Old, members: Mapping[str, str]) -> CustomEndpoint:

@@ -1,39 +1,46 @@
-"""Handlers with fixed answers: engine versions, instance classes, and features Boreal lacks."""
+"""Handlers that list the offered engine versions and instance classes."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from aws_api import engines
 from aws_api.engines.interface import Engine, Family
 from aws_api.rds import describe, storage_types
 from aws_api.rds.context import Parameters, RdsContext, Result
+from aws_api.rds.maintenance import newer_builds
+from aws_api.rds.validation import MAXIMUM, MINIMUM
+from boreal.capacity import MAX_ACU
 
 _CLASSES: Final = ("db.serverless", "db.t4g.medium", "db.r6g.large", "db.r7g.large")
 
 
 async def versions(context: RdsContext, parameters: Parameters) -> Result:
     """DescribeDBEngineVersions."""
-    shown = []
+    inventory, shown = await context.inventory(), []
     for engine in engines.ENGINES:
+        builds = newer_builds(inventory, engine)
         found = [
-            _version(engine, family, version)
+            _version(engine, family, version, newer_builds(inventory, engine, version))
             for family in engine.families
-            for version in _matching(family, parameters.get("EngineVersion", family.major))
+            for version in _matching(family, parameters.get("EngineVersion", family.major), builds)
             if parameters.get("Engine", engine.name) == engine.name
             and parameters.get("DBParameterGroupFamily", family.name) == family.name
         ]
-        shown += found[-1:] if parameters.get("DefaultOnly") else found
+        default = [each for each in found if each["EngineVersion"] == engine.default_version]
+        shown += (default or found[-1:]) if parameters.get("DefaultOnly") else found
     return {"DBEngineVersions": shown}
 
 
-def _matching(family: Family, asked: str) -> list[str]:
+def _matching(family: Family, asked: str, builds: Sequence[str] = ()) -> list[str]:
     """The listed versions that begin so, or else the one asked for if a cluster can have it."""
-    listed = [each for each in family.versions if f"{each}.".startswith(f"{asked}.")]
+    known = dict.fromkeys((*family.versions, *filter(family.accepted.fullmatch, builds)))
+    listed = [each for each in known if f"{each}.".startswith(f"{asked}.")]
     return listed or ([asked] if family.accepted.fullmatch(asked) else [])
 
 
-def _version(engine: Engine, family: Family, version: str) -> Result:
+def _version(engine: Engine, family: Family, version: str, targets: Sequence[str]) -> Result:
     return {
         "Engine": engine.name,
         "EngineVersion": version,
@@ -41,7 +48,17 @@ def _version(engine: Engine, family: Family, version: str) -> Result:
         "DBParameterGroupFamily": family.name,
         "DBEngineDescription": f"Boreal: {engine.product} on a log-structured volume",
         "DBEngineVersionDescription": f"{engine.runs}, whichever {family.major} is asked for",
-        "ValidUpgradeTarget": [],
+        "ValidUpgradeTarget": [
+            {
+                "Engine": engine.name,
+                "EngineVersion": each,
+                "Description": f"{engine.product} {each}",
+                "AutoUpgrade": each == targets[-1],
+                "IsMajorVersionUpgrade": False,
+            }
+            for each in targets
+        ],
+        "ServerlessV2FeaturesSupport": {MINIMUM: 0, MAXIMUM: MAX_ACU},
         "SupportedEngineModes": ["provisioned"],
         "SupportsReadReplica": True,
         "SupportsGlobalDatabases": True,
@@ -84,8 +101,3 @@ async def orderable(context: RdsContext, parameters: Parameters) -> Result:
             for storage_type in (storage_types.STANDARD, storage_types.IO_OPTIMIZED)
         ]
     }
-
-
-async def maintenance(context: RdsContext, parameters: Parameters) -> Result:
-    """DescribePendingMaintenanceActions: there never are any."""
-    return {"PendingMaintenanceActions": []}

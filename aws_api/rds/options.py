@@ -11,23 +11,25 @@ from typing import Any, Final
 
 from aws_api.rds import monitoring, storage_types, validation
 from aws_api.wire.errors import AwsError
+from boreal.maintenance import DEFAULT_WINDOW
 
 SCALING: Final = "ServerlessV2ScalingConfiguration"
+WINDOW: Final = "PreferredMaintenanceWindow"
+AUTO_UPGRADE: Final = "AutoMinorVersionUpgrade"
 CLUSTER_GROUP: Final = "DBClusterParameterGroupName"
 RETENTION: Final = "BackupRetentionPeriod"
 """A cluster's is `ClusterSpec.backup_retention_days`. A snapshot stores that of its cluster."""
 DEFAULT_RETENTION_DAYS: Final = 1
 CLUSTER: Final = (
-    *(RETENTION, "PreferredBackupWindow", "PreferredMaintenanceWindow"),
+    *(RETENTION, "PreferredBackupWindow", WINDOW),
     *("VpcSecurityGroupIds", "DBSubnetGroupName", "AvailabilityZones", CLUSTER_GROUP, SCALING),
-    *("EngineVersion", "AutoMinorVersionUpgrade", "EngineLifecycleSupport", "BacktrackWindow"),
+    *("EngineVersion", AUTO_UPGRADE, "EngineLifecycleSupport", "BacktrackWindow"),
     *("EnableIAMDatabaseAuthentication", "EnableHttpEndpoint", "DeletionProtection"),
     *("CopyTagsToSnapshot", "KmsKeyId", "StorageEncrypted", storage_types.OPTION),
 )
 INSTANCE: Final = (
-    *("DBInstanceClass", "DBParameterGroupName", "PreferredMaintenanceWindow", "PromotionTier"),
-    *("AvailabilityZone", "CACertificateIdentifier", "CopyTagsToSnapshot"),
-    "AutoMinorVersionUpgrade",
+    *("DBInstanceClass", "DBParameterGroupName", WINDOW, "PromotionTier"),
+    *("AvailabilityZone", "CACertificateIdentifier", "CopyTagsToSnapshot", AUTO_UPGRADE),
 )
 CROSS_REGION: Final = ("PreSignedUrl", "SourceRegion")
 """They prove the caller's rights in the source's region. Linked regions are one account."""
@@ -38,7 +40,7 @@ RESPONSE_NAMES: Final = {
 """Options that responses name differently. They are stored under those names."""
 DEFAULTS: Final[Mapping[str, Any]] = {
     "PreferredBackupWindow": "03:00-03:30",
-    "PreferredMaintenanceWindow": "sun:04:00-sun:04:30",
+    WINDOW: DEFAULT_WINDOW,
     "CopyTagsToSnapshot": False,
     "StorageEncrypted": False,
     "IAMDatabaseAuthenticationEnabled": False,

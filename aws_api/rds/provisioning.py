@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from aws_api import engines, names
 from aws_api.engines.interface import Engine, Family
-from aws_api.rds import describe, master_user, monitoring, options
+from aws_api.rds import auto_upgrade, describe, master_user, monitoring, options, sizes
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.parameter_groups import CLUSTER, apply_first_group, check_group, family_of_group
 from aws_api.rds.refusals import require_data_api, require_monitoring_role, require_runtime
@@ -28,7 +28,6 @@ from aws_api.rds.resources import (
     taken_of,
 )
 from aws_api.rds.tagging import given_tags
-from aws_api.rds.validation import PAUSE_S
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage
 from boreal.names import FIRST
@@ -88,9 +87,12 @@ def store_options(spec: ClusterSpec, given: Mapping[str, Any]) -> None:
         spec.deletion_protection = given.pop("DeletionProtection")
     if options.RETENTION in given:
         spec.backup_retention_days = given.pop(options.RETENTION)
-    if scaling := given.get(options.SCALING):
-        pauses = scaling.get("MinCapacity") == 0
-        spec.pause_after_s = scaling.get("SecondsUntilAutoPause", PAUSE_S.start) if pauses else 0
+    if options.WINDOW in given:
+        spec.maintenance_window = given.pop(options.WINDOW)
+    if options.AUTO_UPGRADE in given:
+        auto_upgrade.choose(spec, on=given.pop(options.AUTO_UPGRADE))
+    if scaling := given.pop(options.SCALING, None):
+        sizes.set_scaling(spec, scaling)
     set_options(spec, given)
 
 
@@ -119,7 +121,8 @@ def cluster_spec(
     set_fields(spec, name=name, resource_id=names.resource_id("cluster"), **fields)
     monitored = monitoring.cluster_changes({}, parameters, engine)
     require_monitoring_role(context, monitored)
-    store_options(spec, {options.RETENTION: options.DEFAULT_RETENTION_DAYS, **given, **monitored})
+    defaults = {options.RETENTION: options.DEFAULT_RETENTION_DAYS, options.AUTO_UPGRADE: True}
+    store_options(spec, {**defaults, **given, **monitored})
     return spec
 
 

@@ -16,9 +16,11 @@ from typing import Any, Final, TypeVar
 from aws_api import engines, names
 from aws_api.engines.interface import Engine, Family
 from aws_api.rds.monitoring import Monitoring, effective
-from aws_api.rds.options import DEFAULTS, RETENTION, SCALING
-from aws_api.rds.validation import MAX_CAPACITY, PAUSE_S
+from aws_api.rds.options import DEFAULTS, RETENTION, SCALING, WINDOW
+from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
 from aws_api.wire.errors import AwsError
+from boreal.capacity import MAX_ACU
+from boreal.client.capacity import PAUSE_AFTER_S
 from boreal.client.catalog import is_serving
 from boreal.names import FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import (
@@ -29,6 +31,7 @@ from boreal.rpc.generated.catalog_pb2 import (
     ClusterState,
     CustomEndpoint,
     InstanceSpec,
+    Upgrade,
 )
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
@@ -36,6 +39,7 @@ from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
 AVAILABLE: Final = "available"
 DELETING: Final = "deleting"
 STOPPED: Final = "stopped"
+UPGRADING: Final = "upgrading"
 RESTORE_FAILED: Final = "incompatible-restore"
 """AWS's waiters give up at this status, for a cluster and for an instance."""
 SERVERLESS: Final = "db.serverless"
@@ -66,6 +70,28 @@ def set_options(spec: Spec, options: Mapping[str, Any]) -> None:
     """Change stored options in place. None removes one."""
     merged = {**options_of(spec), **options}
     set_fields(spec, options={name: each for name, each in merged.items() if each is not None})
+
+
+def class_of(spec: InstanceSpec) -> str:
+    """Its DBInstanceClass. Any instance that was not given one is described as db.serverless."""
+    return SERVERLESS if spec.serverless else options_of(spec).get("DBInstanceClass", SERVERLESS)
+
+
+def scaling_of(spec: ClusterSpec) -> dict[str, Any]:
+    """Its ServerlessV2ScalingConfiguration; empty if it has neither a range nor auto-pause."""
+    scaling = dict(options_of(spec).get(SCALING, {}))
+    if spec.HasField("capacity"):
+        scaling |= {MINIMUM: spec.capacity.min_acu, MAXIMUM: spec.capacity.max_acu}
+    elif spec.pause_after_s:
+        scaling = {MAXIMUM: MAX_ACU, **scaling, MINIMUM: 0}
+    if spec.pause_after_s not in {0, scaling.get(PAUSE, PAUSE_AFTER_S)}:
+        scaling[PAUSE] = spec.pause_after_s
+    return scaling
+
+
+def is_upgrading(spec: ClusterSpec) -> bool:
+    """Whether a minor version upgrade is restarting its instances, or is about to."""
+    return spec.upgrade.stage in {Upgrade.CHECKING, Upgrade.APPLYING, Upgrade.ROLLING_BACK}
 
 
 def key_of(spec: ClusterSpec) -> str:
@@ -391,7 +417,7 @@ def from_entry(entry: CatalogEntry, now: float, source: Database | None = None) 
     """The resource of one entry. Without AWS fields it inherits from its `source`."""
     spec, fields = entry.spec, fields_of(entry.spec)
     encrypted = spec.encrypted or bool(source and source.options["StorageEncrypted"])
-    version = engines.in_catalog(spec.engine).default_version
+    version = _unasked_version(entry)
     options = {**DEFAULTS, "EngineVersion": version, "StorageEncrypted": encrypted}
     options |= fields.get("options", {})
     if not (spec.snapshot and RETENTION in options):
@@ -410,15 +436,19 @@ def from_entry(entry: CatalogEntry, now: float, source: Database | None = None) 
     if spec.snapshot:
         return Snapshot(**{"automated": False, **taken_of(source, spec), **common})
     options.setdefault("DeletionProtection", spec.deletion_protection or spec.name == FIRST)
-    if spec.pause_after_s:
-        options[SCALING] = {"MaxCapacity": MAX_CAPACITY, **options.get(SCALING, {})}
-        options[SCALING]["MinCapacity"] = 0
-        if spec.pause_after_s != options[SCALING].get("SecondsUntilAutoPause", PAUSE_S.start):
-            options[SCALING]["SecondsUntilAutoPause"] = spec.pause_after_s
+    options[WINDOW] = spec.maintenance_window or options[WINDOW]
+    if scaling := scaling_of(spec):
+        options[SCALING] = scaling
     cluster = Cluster(**common, instances=[], endpoints=[])
     cluster.instances += (_instance(cluster, each, entry, now) for each in spec.instances)
     cluster.endpoints += (_endpoint(cluster, key) for key in sorted(spec.endpoints))
     return cluster
+
+
+def _unasked_version(entry: CatalogEntry) -> str:
+    """The EngineVersion of an entry that RDS did not create: what runs, if AWS names it so."""
+    engine, running = engines.in_catalog(entry.spec.engine), entry.state.engine_version
+    return running if engine.families[-1].accepted.fullmatch(running) else engine.default_version
 
 
 def taken_of(source: Database | None, snapshot: ClusterSpec) -> dict[str, Any]:
@@ -443,8 +473,8 @@ def _instance(cluster: Cluster, spec: InstanceSpec, entry: CatalogEntry, now: fl
         resource_id=fields.get("resource_id") or names.resource_id("db", seed),
         created_at=fields.get("created_at", spec.created_unix_ms / 1000 or cluster.created_at),
         options={
-            "DBInstanceClass": SERVERLESS,
             **fields.get("options", {}),
+            "DBInstanceClass": class_of(spec),
             "PromotionTier": spec.tier,
         },
         cluster=cluster,
@@ -466,6 +496,10 @@ def _instance_status(
     if transition:
         status, since = transition
         return str(status) if not since or now - since < _FAILED_AFTER_S else "failed"
+    return UPGRADING if is_upgrading(entry.spec) else _observed_status(spec, entry)
+
+
+def _observed_status(spec: InstanceSpec, entry: CatalogEntry) -> str:
     if is_serving(entry, spec.name) or entry.spec.power == ClusterSpec.PAUSED:
         return AVAILABLE
     alive = any(each.alive for each in entry.state.instances if each.name == spec.name)

@@ -1,33 +1,65 @@
-"""Instance classes and Aurora capacity units, as processors and memory. Pure."""
+"""Instance classes and ServerlessV2ScalingConfiguration as fields of the catalog's specs. Pure."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
-from typing import Any, Final
+from dataclasses import asdict
+from typing import Any
 
+from aws_api.rds import validation
 from aws_api.rds.options import SCALING
-from aws_api.rds.validation import MAX_CAPACITY
-from boreal.rpc.generated.catalog_pb2 import InstanceSize
-
-UNIT_CPUS, UNIT_MIB = 0.25, 2048
-"""AWS states only a unit's memory. Its processors are in the proportion of the r classes."""
-_CLASS: Final = re.compile(r"db\.([rtx])\d[a-z]*\.(medium|large|([1-9]\d?)?xlarge)", re.ASCII)
-_MIB_PER_CPU: Final = {"t": 4096, "r": 8192, "x": 16_384}
+from aws_api.rds.resources import SERVERLESS, class_of, scaling_of, set_options
+from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
+from aws_api.wire.errors import AwsError
+from boreal.client.capacity import PAUSE_AFTER_S
+from boreal.instance_class import parse_class
+from boreal.names import FIRST
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec
 
 
 def of_class(name: str) -> InstanceSize | None:
     """The size of a provisioned class; None if Aurora has no such class."""
-    found = _CLASS.fullmatch(name)
-    if found is None:
-        return None
-    family, step, times = found.groups()
-    shares = {"medium": 1, "large": 2}.get(step) or 4 * int(times or 1)
-    return InstanceSize(cpus=max(shares, 2), memory_mib=shares * _MIB_PER_CPU[family])
+    parsed = parse_class(name)
+    return InstanceSize(**asdict(parsed.size)) if parsed and parsed.size else None
 
 
-def of_instance(instance_class: str, cluster_options: Mapping[str, Any]) -> InstanceSize:
-    """The size of its class, or for db.serverless that of the cluster's MaxCapacity."""
-    units = cluster_options.get(SCALING, {}).get("MaxCapacity", MAX_CAPACITY)
-    serverless = InstanceSize(cpus=units * UNIT_CPUS, memory_mib=int(units * UNIT_MIB))
-    return of_class(instance_class) or serverless
+def set_class(spec: InstanceSpec, name: str, cluster_options: Mapping[str, Any]) -> None:
+    """Give an instance a class. In a cluster without a range, db.serverless has no limit."""
+    spec.serverless = name == SERVERLESS and SCALING in cluster_options
+    if size := of_class(name):
+        spec.size.CopyFrom(size)
+
+
+def complete_range(spec: ClusterSpec) -> None:
+    """Store the range that RDS describes, if only a pause implies it and an instance needs it."""
+    if any(each.serverless for each in spec.instances) and not spec.HasField("capacity"):
+        store_range(spec, scaling_of(spec))
+
+
+def store_range(spec: ClusterSpec, scaling: Mapping[str, Any]) -> None:
+    """Move the capacities to the spec's field. Only the time until a pause remains an option."""
+    capacity = validation.capacity_range(scaling)
+    spec.capacity.min_acu, spec.capacity.max_acu = capacity.min_acu, capacity.max_acu
+    set_options(spec, {SCALING: {PAUSE: scaling[PAUSE]} if PAUSE in scaling else None})
+
+
+def set_scaling(spec: ClusterSpec, given: Mapping[str, Any]) -> None:
+    """Change a cluster's range; what is not `given` stays. Raises AwsError.
+
+    All instances that are described as db.serverless then scale within it.
+    """
+    merged = {**scaling_of(spec), **given}
+    # Only the capacities: `boreal clone --pause-after` may have set a time outside of AWS's range.
+    validation.normalize(SCALING, {key: merged[key] for key in merged.keys() & {MINIMUM, MAXIMUM}})
+    if merged.get(MINIMUM) == 0 and spec.name == FIRST:
+        raise AwsError(
+            "InvalidParameterCombination",
+            f"MinCapacity cannot be 0: the instances of {FIRST} run always. Other clusters pause.",
+        )
+    if given.keys() & {MINIMUM, PAUSE}:
+        spec.pause_after_s = merged.get(PAUSE, PAUSE_AFTER_S) if merged.get(MINIMUM) == 0 else 0
+    if not spec.pause_after_s and PAUSE not in given:
+        merged.pop(PAUSE, None)
+    store_range(spec, merged)
+    for each in spec.instances:
+        each.serverless |= class_of(each) == SERVERLESS

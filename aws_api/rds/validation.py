@@ -8,6 +8,9 @@ from typing import Any, Final
 
 from aws_api.rds import storage_types
 from aws_api.wire.errors import AwsError
+from boreal.capacity import MAX_ACU, STEP_ACU, CapacityRange
+from boreal.errors import BadUsage
+from boreal.maintenance import Window
 
 _RANGES: Final[Mapping[str, tuple[int, int]]] = {
     "BackupRetentionPeriod": (1, 35),
@@ -20,14 +23,14 @@ _PAGE_SIZES: Final[Mapping[str, tuple[int, int]]] = {
     "DescribeDBLogFiles": (1, _INT),
 }
 """Calls whose MaxRecords at AWS is not 20 to 100."""
-MAX_CAPACITY: Final = 256
+MINIMUM: Final = "MinCapacity"
+MAXIMUM: Final = "MaxCapacity"
+PAUSE: Final = "SecondsUntilAutoPause"
 PAUSE_S: Final = range(300, 86_401)
 _HALF_HOUR: Final = 30
 _DAY: Final = 24 * 60
 _TIME: Final = r"([01]\d|2[0-3]):([0-5]\d)"
 _DAILY: Final = re.compile(rf"{_TIME}-{_TIME}", re.ASCII)
-_WEEKLY: Final = re.compile(rf"([a-z]{{3}}):{_TIME}-([a-z]{{3}}):{_TIME}", re.ASCII)
-_DAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 
 
 def normalize(name: str, value: Any) -> Any:
@@ -55,15 +58,27 @@ def _invalid(message: str) -> AwsError:
     return AwsError("InvalidParameterValue", message)
 
 
+def capacity_range(scaling: Mapping[str, Any]) -> CapacityRange:
+    """The range of a ServerlessV2ScalingConfiguration. A bound that is left out is the widest."""
+    return CapacityRange(
+        min_acu=scaling.get(MINIMUM, STEP_ACU), max_acu=scaling.get(MAXIMUM, MAX_ACU)
+    )
+
+
 def _capacity(given: Mapping[str, Any]) -> Mapping[str, Any]:
-    least, most = given.get("MinCapacity", 0.5), given.get("MaxCapacity", MAX_CAPACITY)
-    if not 0 <= least <= most <= MAX_CAPACITY or most < 1 or (least * 2) % 1 or (most * 2) % 1:
-        raise _invalid(
-            f"Serverless v2 capacity goes from 0 to {MAX_CAPACITY} ACUs in steps of 0.5, and "
-            "MaxCapacity is at least 1 and at least MinCapacity."
-        )
-    if given.get("SecondsUntilAutoPause", PAUSE_S.start) not in PAUSE_S:
-        raise _invalid(f"SecondsUntilAutoPause is {PAUSE_S.start} to {PAUSE_S.stop - 1}.")
+    refusal = _invalid(
+        f"Serverless v2 capacity goes from 0 to {MAX_ACU} ACUs in steps of {STEP_ACU}, and "
+        "MaxCapacity is at least 1 and at least MinCapacity."
+    )
+    capacity = capacity_range(given)
+    try:
+        capacity.check()
+    except BadUsage:
+        raise refusal from None
+    if capacity.max_acu < 1:
+        raise refusal
+    if given.get(PAUSE, PAUSE_S.start) not in PAUSE_S:
+        raise _invalid(f"{PAUSE} is {PAUSE_S.start} to {PAUSE_S.stop - 1}.")
     return given
 
 
@@ -78,21 +93,13 @@ def _backup_window(given: str) -> str:
 
 
 def _maintenance_window(given: str) -> str:
-    window = given.lower()
-    found = _WEEKLY.fullmatch(window)
-    if found is None or not {found[1], found[4]} <= set(_DAYS):
-        raise _invalid(
-            f"Invalid maintenance window format: {given}. Should be specified as a range "
-            "ddd:hh24:mi-ddd:hh24:mi (24H Clock UTC). Example: Sun:23:45-Mon:00:15"
-        )
-    start = _DAYS.index(found[1]) * _DAY + _minute(*found.group(2, 3))
-    end = _DAYS.index(found[4]) * _DAY + _minute(*found.group(5, 6))
-    length = (end - start) % (7 * _DAY)
-    if length < _HALF_HOUR:
-        raise _invalid("The maintenance window must be at least 30 minutes.")
-    if length >= _DAY:
-        raise _invalid("Maintenance window must be less than 24 hours.")
-    return window
+    if not given:
+        raise _invalid("The maintenance window must not be empty.")
+    try:
+        Window.parse(given)
+    except BadUsage as error:
+        raise _invalid(f"Invalid maintenance window: {error.message}.") from None
+    return given.lower()
 
 
 def _minute(hours: str, minutes: str) -> int:

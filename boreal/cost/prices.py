@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import tomllib
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
@@ -13,13 +12,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from boreal.errors import BadUsage
+from boreal.instance_class import parse_class
 
 BUNDLED: Final = Path(__file__).with_name("prices.toml")
 VARIABLE: Final = "BOREAL_PRICES"
 _MAX_BYTES: Final = 1 << 18
 _MAX_PRICE: Final = 1e12
 _RATES: Final = ("gib_month", "million_ios", "acu_hour")
-_CLASS: Final = re.compile(r"db\.([a-z0-9]+)\.(medium|large|([1-9]\d?)?xlarge)", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,11 +34,11 @@ class Rates:
         """The price of an hour: as listed, or scaled from its family. None if neither is listed."""
         if name in self.instance_hour:
             return self.instance_hour[name]
-        family, size = _family_and_size(name)
+        wanted = parse_class(name)
         for listed, price in self.instance_hour.items():
-            listed_family, listed_size = _family_and_size(listed)
-            if listed_family == family:
-                return price * size / listed_size
+            known = parse_class(listed)
+            if wanted and known and known.family == wanted.family:
+                return price * wanted.shares / known.shares
         return None
 
 
@@ -97,7 +96,7 @@ def parse(data: bytes) -> Prices:
 def _rates(table: Any, name: str) -> Rates:
     _check_keys(table, (*_RATES, "instance_hour"), f"{name}.")
     classes = table["instance_hour"]
-    if not isinstance(classes, dict) or not all(map(_CLASS.fullmatch, classes)):
+    if not isinstance(classes, dict) or not all(map(parse_class, classes)):
         raise ValueError(f'[{name}.instance_hour] takes lines such as "db.r6g.large" = 0.26')
     return Rates(
         **{key: _price(table[key], f"{name}.{key}") for key in _RATES},
@@ -117,12 +116,3 @@ def _price(value: Any, key: str) -> float:
     if type(value) not in {int, float} or not 0 <= value <= _MAX_PRICE:
         raise ValueError(f"{key} must be a number from 0 to {_MAX_PRICE:g}, without quotes")
     return float(value)
-
-
-def _family_and_size(name: str) -> tuple[str, int]:
-    """The size counts `medium` as 1."""
-    found = _CLASS.fullmatch(name)
-    if found is None:
-        return name, 1
-    family, step, times = found.groups()
-    return family, {"medium": 1, "large": 2}.get(step) or 4 * int(times or 1)

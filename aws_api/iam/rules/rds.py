@@ -10,6 +10,7 @@ from typing import Final
 from aws_api import names
 from aws_api.iam.rules import secrets
 from aws_api.iam.rules.call import Call, Permission, Rule, anywhere
+from aws_api.rds.maintenance import names_instance
 from aws_api.rds.refusals import OF_ANY_REGION
 from aws_api.rds.resources import Cluster, Inventory
 from aws_api.wire.errors import AwsError
@@ -87,6 +88,13 @@ def _tagging(call: Call) -> Iterator[Permission]:
             yield call.on(_arn(call, kind, name))
         case _:
             raise AwsError("InvalidParameterValue", "ResourceName is not an ARN of RDS.")
+
+
+def _maintaining(call: Call) -> Iterator[Permission]:
+    if given := call.parameters.get("ResourceIdentifier"):
+        yield call.on(_arn(call, "db" if names_instance(given) else "cluster", given))
+    else:
+        yield from anywhere(call)
 
 
 def _on_member(parameter: str, call: Call) -> Iterator[Permission]:
@@ -201,6 +209,8 @@ RULES: Final[Mapping[str, Rule]] = {
     "DescribeDBClusterSnapshots": partial(_listing, "DBClusterSnapshotIdentifier"),
     "DescribeDBSubnetGroups": partial(_listing, "DBSubnetGroupName"),
     "DescribeEventSubscriptions": partial(_listing, "SubscriptionName"),
+    "DescribePendingMaintenanceActions": _maintaining,
+    "ApplyPendingMaintenanceAction": _maintaining,
     "DeleteDBCluster": _delete_cluster,
     "DeleteDBClusterAutomatedBackup": _delete_backup,
     **_of_group("DBClusterParameterGroup", "DescribeDBClusterParameters"),
@@ -211,7 +221,7 @@ RULES: Final[Mapping[str, Rule]] = {
     **dict.fromkeys(
         (
             *("DescribeDBEngineVersions", "DescribeOrderableDBInstanceOptions", "DescribeEvents"),
-            *("DescribePendingMaintenanceActions", "DescribeEventCategories"),
+            "DescribeEventCategories",
         ),
         anywhere,
     ),

@@ -49,6 +49,8 @@ class Observation:
     """Of an instance: `InstanceSpec.restarts` when it last ran."""
     restart_reported: bool = False
     """Whether the restart in progress has its event. It can show in the log twice."""
+    offered_version: str = ""
+    """Of a cluster: the last upgrade that was announced as available."""
 
 
 Progress = Mapping[str, Observation]
@@ -105,6 +107,9 @@ _LOGGED_CODES: Final = {
     Logged.GLOBAL_SWITCHOVER_FAILED: 187,
     Logged.GLOBAL_FAILOVER_COMPLETED: 238,
     Logged.GLOBAL_RESEEDING: 240,
+    Logged.UPGRADE_STARTED: 286,
+    Logged.UPGRADE_COMPLETED: 173,
+    Logged.UPGRADE_FAILED: 174,
 }
 """The entries of the log for which AWS has an event."""
 _LOGGED_CATEGORIES: Final = {
@@ -115,6 +120,7 @@ _LOGGED_CATEGORIES: Final = {
     **dict.fromkeys(("GLOBAL_JOINED", "GLOBAL_DETACHED", "GLOBAL_FOLLOWING"), "notification"),
     "BACKTRACK": "backtrack",
     "PROMOTED": "migration",
+    "UPGRADE": "maintenance",
 }
 """By the name of the entry's kind, or else by its first word."""
 
@@ -246,6 +252,11 @@ def _compare(
         rebooted = after.restarts != seen.restarts and seen.phase == Phase.RUNNING
         kinds += [_RESTARTED] * (rebooted and not seen.restart_reported)
         kinds += [_RESIZED] * (after.instance_class != seen.instance_class)
+    if isinstance(resource, Cluster):
+        version = resource.state.pending_upgrade.build.version
+        if version not in {"", seen.offered_version}:
+            kinds.append(("maintenance", 156, f"A minor version upgrade to {version} is available"))
+            after = replace(after, offered_version=version)
     return kinds, after
 
 

@@ -24,7 +24,7 @@ CATEGORIES: Final[Mapping[str, tuple[str, ...]]] = {
     ),
     SNAPSHOT: ("backup", "notification"),
 }
-"""AWS's, by source type. Some are for things that never happen here, such as maintenance."""
+"""AWS's, by source type. Some are for things that never happen here, such as low storage."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

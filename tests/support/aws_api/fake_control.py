@@ -35,6 +35,8 @@ class FakeCatalog:
         self.runtime = "local"
         self.down = False
         self.links = []
+        self.builds = []
+        self.upgrades = []
         self.add(ClusterSpec(name=FIRST))
 
     def add(self, spec):
@@ -52,7 +54,10 @@ class FakeCatalog:
         if self.down:
             raise Unreachable("control does not answer")
         return CatalogListing(
-            entries=self.entries.values(), runtime=self.runtime, linked_regions=self.links
+            entries=self.entries.values(),
+            runtime=self.runtime,
+            linked_regions=self.links,
+            builds=self.builds,
         )
 
     async def get(self, name):
@@ -80,6 +85,10 @@ class FakeCatalog:
         if final_snapshot:
             self.add(final_snapshot)
         del self.entries[name]
+
+    async def upgrade(self, request):
+        self.upgrades.append(request)
+        return await self.get(request.name)
 
     async def wait(self, spec, done, what):
         return await self.get(spec.name)

@@ -14,7 +14,7 @@ from contextlib import closing
 import pytest
 
 from aws_api.rds.migration import Migration
-from aws_api.rds.options import DEFAULTS, RETENTION
+from aws_api.rds.options import DEFAULTS, RETENTION, SCALING
 from aws_api.records import FORMAT, Backtrack, Secret
 from boreal.errors import NotNow, UnknownOutcome
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
@@ -205,3 +205,43 @@ def test_format_3_keeps_the_retention_periods_that_rds_reported(rds, monkeypatch
     assert app["EarliestRestorableTime"].timestamp() == private["set_up_at"]
     assert app["MasterUserSecret"]["SecretArn"] == "arn:app"
     assert rds.records.count(Backtrack) == 1
+
+
+@pytest.mark.parametrize("writes", [1, 2])
+def test_format_4_makes_serverless_instances_and_keeps_what_rds_reported(rds, monkeypatch, writes):
+    def aws(**fields):
+        return {"attributes": {"aws": json.dumps(fields)}}
+
+    def member(name, cpus, **options):
+        size = {"cpus": cpus, "memory_mib": cpus * 8192}
+        return {"name": name, "size": size, **aws(options=options)}
+
+    kept = {
+        SCALING: {"MinCapacity": 0, "MaxCapacity": 8, "SecondsUntilAutoPause": 600},
+        "PreferredMaintenanceWindow": "mon:03:00-mon:04:00",
+        "AutoMinorVersionUpgrade": False,
+    }
+    members = [
+        member("db-1", 2, DBInstanceClass="db.serverless"),
+        member("db-2", 2, DBInstanceClass="db.r6g.large"),
+        member("db-3", 1),
+    ]
+    app = ClusterSpec(
+        name="app", pause_after_s=600, instances=members, **aws(name="app", options=kept)
+    )
+    rds.catalog.add(app)
+    rds.catalog.add(ClusterSpec(name="usual", **aws(name="usual")))
+    untouched = rds.catalog.add(ClusterSpec(name="clone", pause_after_s=60, instances=members[2:]))
+    write(rds, 4, ("Private", {"name": "main", "secret": "arn:main"}), secret("main"))
+    interrupt(rds, monkeypatch, writes)
+    migrate(rds)
+
+    specs = {name: each.spec for name, each in rds.catalog.entries.items()}
+    assert [each.serverless for each in specs["app"].instances] == [True, False, False]
+    assert (specs["app"].capacity.max_acu, specs["app"].pause_after_s) == (8, 600)
+    assert specs["app"].maintenance_window == "mon:03:00-mon:04:00"
+    assert {name: rds.cluster("app")[name] for name in kept} == kept
+    assert [name for name, each in specs.items() if each.auto_minor_upgrade] == ["usual"]
+    assert not any(each.backup_retention_days for each in specs.values())
+    assert specs["clone"] == untouched.spec
+    assert rds.cluster("main")["MasterUserSecret"]["SecretArn"] == "arn:main"

@@ -35,9 +35,9 @@ def test_records_survive_a_restart(tmp_path: Path) -> None:
 def test_a_file_of_a_later_version_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "records.sqlite"
     with sqlite3.connect(path) as file:
-        file.execute("pragma user_version = 5")
+        file.execute("pragma user_version = 99")
     file.close()
-    with pytest.raises(BadUsage, match="format 5"):
+    with pytest.raises(BadUsage, match="format 99"):
         Records(path)
 
 

@@ -11,7 +11,6 @@ from dataclasses import replace
 import pytest
 
 from aws_api.cloudwatch import instance_metrics, usage
-from aws_api.cloudwatch.capacity import used_capacity
 from aws_api.rds.resources import from_entry
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, InstanceSpec
 from boreal.rpc.generated.metrics_pb2 import MetricsReading
@@ -44,7 +43,7 @@ def test_rates_latencies_and_levels(instance):
     before = reading(10, 1, {COMMITS: 100, f"{LATENCY}_sum": 1, f"{LATENCY}_count": 10})
     values = {COMMITS: 600, f"{LATENCY}_sum": 3, f"{LATENCY}_count": 510}
     now = reading(20, 7, values, follower_lag_s=[0.001, 0.02])
-    found = instance_metrics.samples(instance, before, now, 0)
+    found = instance_metrics.samples(instance, before, now, 0, 0)
     assert by_name(found) == pytest.approx(
         {
             "CommitThroughput": 50,
@@ -58,7 +57,7 @@ def test_rates_latencies_and_levels(instance):
         }
     )
     assert (("DBClusterIdentifier", "shop"), ("Role", "WRITER")) in found[0].dimension_sets
-    idle = instance_metrics.samples(instance, now, reading(30, 7, values), 0)
+    idle = instance_metrics.samples(instance, now, reading(30, 7, values), 0, 0)
     assert by_name(idle)["CommitThroughput"] == 0
     assert "CommitLatency" not in by_name(idle)
 
@@ -74,23 +73,43 @@ def test_rates_latencies_and_levels(instance):
     ids=["reset", "restart", "role", "no answer"],
 )
 def test_a_break_in_the_counters_is_a_gap(instance, now):
-    found = by_name(instance_metrics.samples(instance, reading(10, values={COMMITS: 100}), now, 0))
+    found = by_name(
+        instance_metrics.samples(instance, reading(10, values={COMMITS: 100}), now, 0, 0)
+    )
     assert "CommitThroughput" not in found
     assert "CPUUtilization" in found
 
 
 @pytest.mark.parametrize(
-    ("cpus", "memory", "bounds", "units"),
-    [
-        (0, 0, (0, 8), 0.5),
-        (0, 0, (2, 8), 2),
-        (0.26, 0, (0, 8), 1.5),
-        (0.1, 5 * GIB, (0, 8), 2.5),
-        (9, 0, (0, 8), 8),
-    ],
+    ("cpus", "memory", "units"), [(0, 0, 0.5), (0.26, 0, 1.5), (0.1, 5 * GIB, 2.5), (99, 0, 256)]
 )
-def test_capacity(cpus, memory, bounds, units):
-    assert used_capacity(cpus, memory, *bounds) == units
+def test_the_capacity_that_stands_for_an_unsized_instance(cpus, memory, units):
+    assert instance_metrics.equivalent_acu(cpus, memory) == units
+
+
+def test_a_serverless_instance_has_its_agents_capacity_for_each_second(instance):
+    now = reading(13, capacity_acu=8, max_capacity_acu=8, recent_capacity_acu=[9, 9, 0.5, 2, 8])
+    found = instance_metrics.samples(instance, reading(10), now, 98, 100.1)
+    for name, values in (
+        ("ServerlessDatabaseCapacity", [0.5, 2, 8]),
+        ("ACUUtilization", [6.25, 25, 100]),
+    ):
+        points = sorted((x.time_s, x.values.count, x.values.total) for x in found if x.name == name)
+        assert points == list(zip((97, 98, 99), (1, 1, 1), values, strict=True))
+
+
+def test_a_change_of_class_splits_the_bill_also_with_an_earlier_ledger(instance):
+    earlier = dict.fromkeys(("running_s", "cpu_s", "read_ios", "write_ios", "buffer_misses"), 0)
+    ledger = usage.Ledger(
+        from_s=0, until_s=0, meters={"db-1": {"id": "m", "run": "r", "totals": earlier}}
+    )
+    now = reading(10)
+    now.meter.totals.acu_s, now.meter.totals.serverless_s = 17.5, 7
+    provisioned = replace(instance, options={"DBInstanceClass": "db.r6g.large"})
+    found = by_name(usage.count_reading(ledger, provisioned, now, 0)[1])
+    assert (found["ACUSeconds"], found["InstanceSeconds"]) == (17.5, 3)
+    now.meter.totals.serverless_s = 10
+    assert by_name(usage.count_reading(ledger, instance, now, 0)[1])["ACUSeconds"] == 17.5
 
 
 def test_each_io_is_counted_once_unless_a_crash_hides_it(instance, tmp_path):

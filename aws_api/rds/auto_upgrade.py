@@ -1,0 +1,40 @@
+"""AutoMinorVersionUpgrade as `ClusterSpec.auto_minor_upgrade`. Pure.
+
+As on Aurora, one instance that has it off keeps the whole cluster from being upgraded. The
+cluster's own choice is then an option, so that it is still described, and holds again afterwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from aws_api.rds.options import AUTO_UPGRADE
+from aws_api.rds.resources import options_of, set_options
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+
+
+def is_chosen(spec: ClusterSpec) -> bool:
+    """The cluster's own choice."""
+    return spec.auto_minor_upgrade or bool(_is_held(spec) and options_of(spec).get(AUTO_UPGRADE))
+
+
+def choose(spec: ClusterSpec, *, on: bool) -> None:
+    """Change the cluster's own choice."""
+    spec.auto_minor_upgrade = on and not _is_held(spec)
+    if (remembered := on if _is_held(spec) else None) != options_of(spec).get(AUTO_UPGRADE):
+        set_options(spec, {AUTO_UPGRADE: remembered})
+
+
+@contextmanager
+def following_instances(spec: ClusterSpec) -> Iterator[None]:
+    """Apply the options of the instances that are added, changed or deleted within."""
+    chosen, held = is_chosen(spec), _is_held(spec)
+    yield
+    if _is_held(spec) != held:
+        choose(spec, on=chosen)
+
+
+def _is_held(spec: ClusterSpec) -> bool:
+    staying = (each for each in spec.instances if not each.deleting)
+    return not all(options_of(each).get(AUTO_UPGRADE, True) for each in staying)

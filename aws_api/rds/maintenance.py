@@ -1,0 +1,159 @@
+"""Handlers for minor version upgrades. The control plane schedules them and carries them out."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from aws_api import names
+from aws_api.engines.interface import Engine
+from aws_api.rds import describe
+from aws_api.rds.context import Parameters, RdsContext, Result
+from aws_api.rds.filters import matches
+from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Inventory
+from aws_api.wire.errors import AwsError
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, Upgrade, UpgradeRequest
+
+_ACTION: Final = "db-upgrade"
+_OPT_INS: Final = {
+    "immediate": UpgradeRequest.IMMEDIATE,
+    "next-maintenance": UpgradeRequest.NEXT_WINDOW,
+    "undo-opt-in": UpgradeRequest.CANCEL,
+}
+_BEGUN: Final = (Upgrade.CHECKING, Upgrade.APPLYING, Upgrade.AT_NEXT_START, Upgrade.ROLLING_BACK)
+_MINOR_VERSION: Final = re.compile(r"(\d{1,9})\.(\d{1,9})", re.ASCII)
+
+
+async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
+    """DescribePendingMaintenanceActions. Only clusters have any."""
+    inventory = await context.inventory()
+    clusters = list(inventory.clusters.values())
+    if given := parameters.get("ResourceIdentifier"):
+        cluster = _cluster(inventory, given)
+        clusters = [] if names_instance(given) else [cluster]
+    found = (
+        _pending(context, each, CatalogEntry(spec=each.spec, state=each.state))
+        for each in clusters
+        if matches(parameters, {"db-cluster-id": each.name, "db-instance-id": ""})
+    )
+    return {"PendingMaintenanceActions": [x for x in found if x["PendingMaintenanceActionDetails"]]}
+
+
+async def apply(context: RdsContext, parameters: Parameters) -> Result:
+    """ApplyPendingMaintenanceAction."""
+    given, when = parameters["ResourceIdentifier"], _OPT_INS.get(parameters["OptInType"])
+    cluster = _cluster(await context.inventory(), given)
+    if when is None:
+        raise AwsError("InvalidParameterValue", f"OptInType is one of {', '.join(_OPT_INS)}.")
+    if parameters["ApplyAction"] != _ACTION or names_instance(given):
+        raise AwsError(
+            "InvalidParameterValue",
+            f"Boreal's only maintenance action is {_ACTION}, and it applies to a DB cluster: "
+            f"{context.arn('cluster', cluster.name)}.",
+        )
+    entry, stage = CatalogEntry(spec=cluster.spec, state=cluster.state), cluster.spec.upgrade.stage
+    if stage in _BEGUN:
+        if when != UpgradeRequest.IMMEDIATE:
+            message = f"The upgrade of {cluster.name} has begun, and its opt-in cannot be changed."
+            raise AwsError("InvalidDBClusterStateFault", message)
+    elif when != UpgradeRequest.CANCEL or stage == Upgrade.SCHEDULED:
+        context.check_status(cluster, AVAILABLE, STOPPED)
+        request = UpgradeRequest(name=cluster.spec.name, uid=cluster.spec.uid, when=when)
+        entry = await context.control.catalog.upgrade(request)
+    return {"ResourcePendingMaintenanceActions": _pending(context, cluster, entry)}
+
+
+def names_instance(given: str) -> bool:
+    """Whether a ResourceIdentifier is the ARN of a DB instance. Any other names a DB cluster."""
+    return given.split(":")[5:6] == ["db"]
+
+
+def _cluster(inventory: Inventory, given: str) -> Cluster:
+    """The cluster that is named, or that of the instance."""
+    try:
+        if names_instance(given):
+            return inventory.instance(given).cluster
+        return inventory.cluster(given)
+    except AwsError:
+        message = f"There is no DB cluster or DB instance {names.plain(given)}."
+        raise AwsError("ResourceNotFoundFault", message) from None
+
+
+def _pending(context: RdsContext, cluster: Cluster, entry: CatalogEntry) -> Result:
+    return {
+        "ResourceIdentifier": context.arn("cluster", cluster.name),
+        "PendingMaintenanceActionDetails": (
+            [_action(cluster.engine, entry)] if entry.state.HasField("pending_upgrade") else []
+        ),
+    }
+
+
+def _action(engine: Engine, entry: CatalogEntry) -> Result:
+    pending, upgrade = entry.state.pending_upgrade, entry.spec.upgrade
+    running = entry.spec.build.version or entry.state.engine_version
+    window = describe.at(pending.window_unix_ms / 1000)
+    shown: Result = {
+        "Action": _ACTION,
+        "Description": f"Upgrade {engine.product} from {running} to {pending.build.version}",
+    }
+    if pending.automatic:
+        shown |= {"AutoAppliedAfterDate": window, "CurrentApplyDate": window}
+    if upgrade.stage == Upgrade.SCHEDULED:
+        shown |= {"OptInStatus": "next-maintenance", "CurrentApplyDate": window}
+    elif upgrade.stage in _BEGUN:
+        shown["CurrentApplyDate"] = describe.at(
+            (upgrade.started_unix_ms or upgrade.requested_unix_ms) / 1000
+        )
+        shown["OptInStatus"] = None if upgrade.automatic else "immediate"
+    return shown
+
+
+def newer_builds(inventory: Inventory, engine: Engine, version: str = "") -> list[str]:
+    """The versions of the fleet's builds, oldest first; with a `version`, those above it."""
+    own = {each.version for each in inventory.listing.builds if each.engine == engine.catalog_name}
+    return sorted((each for each in own if _order(each) > _order(version)), key=_order)
+
+
+def _order(version: str) -> tuple[int, ...]:
+    """Empty, and so the lowest, unless it is a minor version such as 16.14."""
+    found = _MINOR_VERSION.fullmatch(version)
+    return tuple(map(int, found.groups())) if found else ()
+
+
+def requested_upgrade(
+    inventory: Inventory, cluster: Cluster, parameters: Parameters
+) -> UpgradeRequest | None:
+    """What the EngineVersion of ModifyDBCluster asks of the control plane. Raises AwsError.
+
+    None for a version that is not above the running one: it is only reported.
+    """
+    engine, asked = cluster.engine, parameters.get("EngineVersion", "")
+    running = cluster.state.engine_version or engine.default_version
+    _check_major(cluster, asked)
+    if _order(asked) <= _order(running) or asked == engine.family_of(asked).major:
+        return None
+    available = newer_builds(inventory, engine, running)
+    if asked in available:
+        at_once = parameters.get("ApplyImmediately")
+        when = UpgradeRequest.IMMEDIATE if at_once else UpgradeRequest.NEXT_WINDOW
+        return UpgradeRequest(name=cluster.spec.name, uid=cluster.spec.uid, when=when, to=asked)
+    if asked == cluster.options["EngineVersion"]:
+        return None
+    raise AwsError(
+        "InvalidParameterCombination",
+        f"Cannot upgrade {engine.name} from {running} to {asked}: the fleet has no such build. "
+        f"Its newer ones are: {', '.join(available) or 'none'}. See `boreal upgrade --help`.",
+    )
+
+
+def _check_major(cluster: Cluster, asked: str) -> None:
+    engine, major = cluster.engine, re.match(r"\d{1,9}", asked, re.ASCII)
+    last = engine.families[-1].major
+    if major and int(major[0]) > int(last.partition(".")[0]):
+        raise AwsError(
+            "InvalidParameterCombination",
+            f"Cannot upgrade {engine.name} from {cluster.options['EngineVersion']} to {asked}, "
+            "also with AllowMajorVersionUpgrade. The storage nodes build pages from the log of "
+            f"{engine.product} {last}, and a major version changes its format. Copy the data to "
+            f"another server with {engine.dump_tool} or logical replication.",
+        )

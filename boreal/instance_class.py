@@ -1,0 +1,40 @@
+"""The names of Aurora's provisioned instance classes, such as db.r6g.large. Pure."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Final
+
+from boreal.instance_size import Size
+
+_NAME: Final = re.compile(r"db\.([a-z0-9]+)\.(medium|large|([1-9]\d?)?xlarge)", re.ASCII)
+_AURORAS_FAMILY: Final = re.compile(r"([rtx])\d[a-z]*", re.ASCII)
+_MIB_PER_SHARE: Final = {"t": 4096, "r": 8192, "x": 16_384}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InstanceClass:
+    """A class. Within a family, memory and price are proportional to `shares`."""
+
+    family: str
+    shares: int
+    """1 for `medium`, 2 for `large`, 4 for `xlarge`, and so on."""
+
+    @property
+    def size(self) -> Size | None:
+        """Its processors and memory; None if Aurora has no such family."""
+        found = _AURORAS_FAMILY.fullmatch(self.family)
+        if found is None:
+            return None
+        return Size(cpus=max(self.shares, 2), memory_mib=self.shares * _MIB_PER_SHARE[found[1]])
+
+
+def parse_class(name: str) -> InstanceClass | None:
+    """None if it is not the name of a provisioned class."""
+    found = _NAME.fullmatch(name)
+    if found is None:
+        return None
+    family, step, times = found.groups()
+    shares = {"medium": 1, "large": 2}.get(step) or 4 * int(times or 1)
+    return InstanceClass(family=family, shares=shares)

@@ -1,0 +1,107 @@
+"""Goal: the maintenance calls and options ask the control plane for the right upgrade.
+
+Method: the handlers on an in-memory catalog, which records the requests.
+tests/e2e/serverless/test_aws.py has the real control plane.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from aws_api.rds.events.derivation import derive
+from boreal.rpc.generated.catalog_pb2 import ClusterState, EngineBuild, Upgrade, UpgradeRequest
+from boreal.rpc.generated.control_pb2 import Event
+from tests.support.aws_api.fake_control import ENGINE
+
+APP = {"DBClusterIdentifier": "app"}
+AUTO = "AutoMinorVersionUpgrade"
+ARN = "arn:aws:rds:us-west-2:111122223333:cluster:app"
+OPT_IN = {"ResourceIdentifier": ARN, "ApplyAction": "db-upgrade"}
+
+
+@pytest.fixture
+def entry(rds):
+    rds.create("app", EngineVersion="16.6")
+    builds = [EngineBuild(engine="postgres", version=each) for each in ("16.9", "16.14")]
+    rds.catalog.builds = builds
+    entry = rds.catalog.entries["app"]
+    entry.state.engine_version = "16.9"
+    entry.state.pending_upgrade.build.CopyFrom(builds[1])
+    entry.state.pending_upgrade.window_unix_ms = 2_000_000_000
+    return entry
+
+
+def requests(rds):
+    return [(UpgradeRequest.When.Name(each.when), each.to) for each in rds.catalog.upgrades]
+
+
+def test_an_opt_in_can_be_undone_until_the_upgrade_begins(rds, entry):
+    def action():
+        (found,) = rds("DescribePendingMaintenanceActions")["PendingMaintenanceActions"]
+        return found["PendingMaintenanceActionDetails"][0]
+
+    assert action() == {
+        "Action": "db-upgrade",
+        "Description": "Upgrade PostgreSQL from 16.9 to 16.14",
+    }
+    rds("ApplyPendingMaintenanceAction", **OPT_IN, OptInType="undo-opt-in")
+    assert not requests(rds)
+    entry.spec.upgrade.stage = Upgrade.SCHEDULED
+    assert action()["CurrentApplyDate"].timestamp() == 2_000_000
+    rds("ApplyPendingMaintenanceAction", **OPT_IN, OptInType="undo-opt-in")
+    entry.spec.upgrade.stage = Upgrade.APPLYING
+    assert (action()["OptInStatus"], rds.cluster("app")["Status"]) == ("immediate", "upgrading")
+    refused = rds.refusal("ApplyPendingMaintenanceAction", **OPT_IN, OptInType="undo-opt-in")
+    assert (refused.code, requests(rds)) == ("InvalidDBClusterStateFault", [("CANCEL", "")])
+
+
+@pytest.mark.parametrize(
+    ("bad", "code"),
+    [
+        ({"OptInType": "soon"}, "InvalidParameterValue"),
+        ({"ApplyAction": "os-upgrade"}, "InvalidParameterValue"),
+        ({"ResourceIdentifier": ARN.replace("cluster", "db")}, "ResourceNotFoundFault"),
+    ],
+)
+def test_a_bad_opt_in_is_refused(rds, entry, bad, code):
+    asked = {**OPT_IN, "OptInType": "immediate", **bad}
+    assert (rds.refusal("ApplyPendingMaintenanceAction", **asked).code, requests(rds)) == (code, [])
+
+
+def test_only_a_newer_version_that_the_fleet_has_is_an_upgrade(rds, entry):
+    for version, reason in (("16.12", "no such build"), ("17.4", "changes its format")):
+        asked = {"EngineVersion": version, "AllowMajorVersionUpgrade": True}
+        assert reason in rds.refusal("ModifyDBCluster", **APP, **asked).message
+    for version in ("16", "16.8", "16.14"):
+        shown = rds("ModifyDBCluster", **APP, EngineVersion=version)["DBCluster"]
+        assert (shown["EngineVersion"], shown["StatusInfos"][0]["Status"]) == (version, "16.9")
+    rds("ModifyDBCluster", **APP, EngineVersion="16.14", ApplyImmediately=True)
+    assert requests(rds) == [("NEXT_WINDOW", "16.14"), ("IMMEDIATE", "16.14")]
+    (old,) = rds("DescribeDBEngineVersions", EngineVersion="16.9")["DBEngineVersions"]
+    assert [each["EngineVersion"] for each in old["ValidUpgradeTarget"]] == ["16.14"]
+
+
+def test_one_instance_holds_automatic_upgrades_back(rds, entry):
+    window = {"PreferredMaintenanceWindow": "Mon:03:00-Mon:04:00"}
+    rds("ModifyDBCluster", **APP, **window)
+    assert entry.spec.maintenance_window == "mon:03:00-mon:04:00"
+    assert entry.spec.auto_minor_upgrade
+    entry.state.phase = ClusterState.STARTING  # no database takes the master password here
+    new = {"DBInstanceIdentifier": "one", "DBInstanceClass": "db.t4g.medium", AUTO: False}
+    rds("CreateDBInstance", **APP, **ENGINE, **new)
+    assert (entry.spec.auto_minor_upgrade, rds.cluster("app")[AUTO]) == (False, True)
+    rds("DeleteDBInstance", DBInstanceIdentifier="one")
+    assert entry.spec.auto_minor_upgrade
+    rds("ModifyDBCluster", **APP, **{AUTO: False})
+    assert (entry.spec.auto_minor_upgrade, rds.cluster("app")[AUTO]) == (False, False)
+
+
+def test_events_have_the_ids_of_aws(rds, entry):
+    _, progress = derive(None, rds.context.watched, {}, 0)
+    rds.reconcile()
+    kinds = (Event.UPGRADE_STARTED, Event.UPGRADE_FAILED, Event.UPGRADE_COMPLETED)
+    logs = {rds.cluster("app")["DbClusterResourceId"]: [Event(kind=each) for each in kinds]}
+    events, progress = derive(progress, rds.context.watched, logs, 0)
+    assert [each.code[-4:] for each in events] == ["0286", "0174", "0173", "0156"]
+    assert {each.category for each in events} == {"maintenance"}
+    assert not derive(progress, rds.context.watched, {}, 0)[0]
