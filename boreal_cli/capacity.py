@@ -4,18 +4,88 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from boreal.capacity import CapacityRange
-from boreal.client.capacity import change_range
+from boreal.capacity import ACU_MIB, CapacityRange
+from boreal.client.capacity import change_range, instance_size, range_of
 from boreal.client.control import Place, connect, of_control_plane
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal.errors import BadUsage
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
+from boreal_cli.capacity_options import InstanceCapacity, Kind
+from boreal_cli.status import Json
+from boreal_cli.table import Column, Line, line, table
+
+_COLUMNS = (Column("instance"), Column("kind"), Column("ACUs", right=True))
 
 
-async def set_capacity(place: Place, wanted: CapacityRange | None) -> None:
+def apply_to_instance(instance: InstanceSpec, wanted: InstanceCapacity) -> None:
+    """`provisioned` without a number keeps the instance's size, or its lack of one."""
+    instance.serverless = wanted is Kind.SERVERLESS
+    if not isinstance(wanted, Kind):
+        instance.size.CopyFrom(instance_size(wanted))
+
+
+async def set_capacity(
+    place: Place, wanted: CapacityRange | None, pause_after_s: int | None = None
+) -> None:
     """Change or remove the cluster's range. BadUsage."""
-    await _update(place, lambda spec: change_range(spec, wanted))
+
+    def change(spec: ClusterSpec) -> None:
+        change_range(spec, wanted)
+        if pause_after_s is not None:
+            spec.pause_after_s = pause_after_s
+
+    await _update(place, change)
+
+
+async def set_instance_capacity(place: Place, name: str, wanted: InstanceCapacity) -> None:
+    """Make one instance serverless or provisioned. BadUsage."""
+
+    def change(spec: ClusterSpec) -> None:
+        staying = {each.name: each for each in spec.instances if not each.deleting}
+        if name not in staying:
+            there = ", ".join(staying) or "none"
+            raise BadUsage(f"there is no instance {name[:80]} here; the instances are {there}")
+        apply_to_instance(staying[name], wanted)
+
+    await _update(place, change)
 
 
 async def _update(place: Place, change: Callable[[ClusterSpec], None]) -> None:
     async with connect(place) as control:
         entry = await of_control_plane(control.catalog.update(place.name, change), place)
         await control.catalog.wait(entry.spec, lambda _: True, "the new capacity to apply")
+
+
+async def report(place: Place) -> Json:
+    """The form for programs. It does not resume a paused cluster."""
+    async with connect(place) as control:
+        spec = (await of_control_plane(control.catalog.get(place.name), place)).spec
+        reported = (await of_control_plane(control.cluster_status(), place)).instances
+    present = {each.status.instance: each.status.capacity_acu for each in reported if each.alive}
+    bounds = range_of(spec)
+    return {
+        "min_acu": bounds.min_acu if bounds else None,
+        "max_acu": bounds.max_acu if bounds else None,
+        "pause_after_s": spec.pause_after_s or None,
+        "instances": [_instance(each, present.get(each.name, 0)) for each in spec.instances],
+    }
+
+
+def _instance(spec: InstanceSpec, present_acu: float) -> Json:
+    acu = present_acu if spec.serverless else spec.size.memory_mib / ACU_MIB
+    return {"name": spec.name, "serverless": spec.serverless, "capacity_acu": acu or None}
+
+
+def to_lines(found: Json, width: int) -> list[Line]:
+    """The form for people."""
+    text = "no capacity range; `boreal capacity MIN:MAX` sets one"
+    if found["max_acu"]:
+        text = f"{found['min_acu']:g} to {found['max_acu']:g} ACUs"
+        if found["pause_after_s"]:
+            text += f"; pauses after {found['pause_after_s']} s without a connection"
+    rows = []
+    for each in found["instances"]:
+        kind = Kind.SERVERLESS if each["serverless"] else Kind.PROVISIONED
+        unknown = "-" if each["serverless"] else "unlimited"
+        acu = each["capacity_acu"]
+        rows.append((each["name"], kind.value, f"{acu:g}" if acu else unknown))
+    return [line(text), line(), *table(_COLUMNS, rows, width)]

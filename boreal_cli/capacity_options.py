@@ -2,30 +2,59 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from enum import StrEnum
+from typing import Any, TypeVar
+
 import click
 
-from boreal.capacity import CapacityRange
+from boreal.capacity import MAX_ACU, STEP_ACU, CapacityRange
 from boreal.errors import BadUsage
 
-RANGE_HELP = (
+_F = TypeVar("_F", bound=Callable[..., Any])
+_RANGE_HELP = (
     "Serverless: each instance's CPU and memory follow its load, between so many ACUs (2 GiB and "
     "a quarter of a CPU each), such as 0.5:16. With a MIN of 0 the cluster pauses when idle."
 )
 
 
-class Range(click.ParamType[CapacityRange]):
-    """MIN:MAX."""
+class Kind(StrEnum):
+    """Whether an instance's capacity follows its load."""
 
+    SERVERLESS = "serverless"
+    PROVISIONED = "provisioned"
+
+
+InstanceCapacity = Kind | float
+"""A number is the ACUs of a provisioned instance."""
+
+
+def parse_instance_capacity(text: str) -> InstanceCapacity:
+    """Read a kind or a number of ACUs. BadUsage."""
+    if text in tuple(Kind):
+        return Kind(text)
+    try:
+        return CapacityRange.parse(f"{text}:{text}").max_acu
+    except BadUsage:
+        raise BadUsage(
+            f"{text[:80]!r} is no capacity of an instance; write serverless, provisioned, or a "
+            f"number of ACUs from {STEP_ACU} to {MAX_ACU} in steps of {STEP_ACU}. A range is the "
+            "whole cluster's"
+        ) from None
+
+
+class _Range(click.ParamType[CapacityRange]):
     name = "min:max"
 
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> CapacityRange:
-        """Parse it; a click usage error if it is no range."""
         try:
             return CapacityRange.parse(str(value))
         except BadUsage as error:
             self.fail(error.message, param, ctx)
 
 
-capacity_option = click.option("--capacity", type=Range(), help=RANGE_HELP)
+def capacity_option(default: str = "unlimited") -> Callable[[_F], _F]:
+    """--capacity MIN:MAX. `default` is for the help text."""
+    return click.option("--capacity", type=_Range(), help=f"{_RANGE_HELP}  [default: {default}]")

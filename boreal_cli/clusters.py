@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from boreal.client.capacity import add_instance, range_of, set_range
+from boreal.client.capacity import add_instance, range_of, scales_to_zero, set_range
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines import POSTGRES
@@ -84,7 +84,7 @@ def add(
             if runtime:
                 add_instance(spec)
                 spec.port, spec.port_at_localhost = port or 0, True
-            if runtime == "local" or (spec.HasField("capacity") and not spec.capacity.min_acu):
+            if runtime == "local" or scales_to_zero(spec):
                 spec.pause_after_s = pause_after_s
             began = time.monotonic()
             entry = await of_control_plane(control.catalog.create(spec), place)
@@ -224,6 +224,11 @@ def _membership(entry: CatalogEntry) -> dict[str, str] | None:
     return {"name": membership.global_cluster, "role": role} if membership.global_cluster else None
 
 
+def _capacity(entry: CatalogEntry) -> dict[str, float] | None:
+    bounds = range_of(entry.spec)
+    return asdict(bounds) if bounds else None
+
+
 def port_of(place: Place, name: str) -> int | None:
     """The writer endpoint's, of a cluster on this machine."""
     if not isinstance(place, ClusterConfig):
@@ -270,6 +275,7 @@ def to_json(
             "source": each.source or None,
             "import": _import_stage(entries.get(each.name, CatalogEntry())),
             "global": _membership(entries.get(each.name, CatalogEntry())),
+            "capacity": _capacity(entries.get(each.name, CatalogEntry())),
             "lsn": format_lsn(each.lsn) if each.lsn else None,
             "made_at": _at(each.made_unix_ms) if each.made_unix_ms else None,
         }

@@ -16,6 +16,8 @@ from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
+from boreal_cli.capacity import apply_to_instance
+from boreal_cli.capacity_options import InstanceCapacity
 from boreal_cli.interrupt import on_interrupt
 from boreal_cli.pausing import resumed
 from boreal_cli.regions.membership import is_secondary, refresh
@@ -24,12 +26,16 @@ from boreal_cli.starting import Start
 from boreal_cli.status import entry_if_replicated, missing_extensions
 
 
-def add_reader(place: Place, tier: int, reporter: Reporter) -> str:
+def add_reader(
+    place: Place, tier: int, reporter: Reporter, capacity: InstanceCapacity | None = None
+) -> str:
     """Add an instance; when it takes clients, return its connection string or else its name."""
     if isinstance(place, ClusterConfig) and not control_plane_runs(place):
+        if capacity is not None:
+            raise BadUsage("--capacity needs the control plane; `boreal up` starts it")
         return _add_while_down(place, tier, reporter)
     began = time.monotonic()
-    spec = asyncio.run(_add(place, tier))
+    spec = asyncio.run(_add(place, tier, capacity))
     name = spec.instances[-1].name
     stays = (
         f"interrupted. {name} is part of the cluster and goes on starting; `boreal remove-reader` "
@@ -52,10 +58,12 @@ def _add_while_down(config: ClusterConfig, tier: int, reporter: Reporter) -> str
     return config.instance_dsn(entry.name)
 
 
-async def _add(place: Place, tier: int) -> ClusterSpec:
+async def _add(place: Place, tier: int, capacity: InstanceCapacity | None) -> ClusterSpec:
     def add(spec: ClusterSpec) -> None:
         spec.power = ClusterSpec.RUNNING
-        add_instance(spec, tier)
+        added = add_instance(spec, tier)
+        if capacity is not None:
+            apply_to_instance(added, capacity)
 
     async with connect(place) as control:
         return (await of_control_plane(control.catalog.update(place.name, add), place)).spec

@@ -13,6 +13,7 @@ from boreal_cli.experiment import experiment
 from boreal_cli.verbs import (
     aws,
     backups,
+    capacity,
     clusters,
     console,
     cost,
@@ -36,6 +37,7 @@ _ELSEWHERE = (
     "history",
     "add-reader",
     "remove-reader",
+    "capacity",
     "create",
     "clone",
     "restore",
@@ -97,6 +99,7 @@ for _verb in (
     sql.dsn,
     instances.add_reader,
     instances.remove_reader,
+    capacity.capacity,
     instances.failover,
     instances.wait,
     clusters.backtrack,

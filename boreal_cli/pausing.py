@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
-from boreal.client.control import Place, connect, if_reachable
-from boreal.errors import BadUsage
+from boreal.client.control import ControlClient, Place, connect, if_reachable
+from boreal.errors import BadUsage, UnknownCall
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 
@@ -19,10 +19,18 @@ async def resumed(place: Place) -> AsyncIterator[None]:
     verb itself reports a control plane that is down.
     """
     async with AsyncExitStack() as stack:
-        if place.name:
-            control = await stack.enter_async_context(connect(place))
+        control = await stack.enter_async_context(connect(place))
+        if place.name or await _first_may_pause(control):
             await if_reachable(stack.enter_async_context(control.catalog.hold(place.name)))
         yield
+
+
+async def _first_may_pause(control: ControlClient) -> bool:
+    try:
+        entry = await if_reachable(control.catalog.find(""))
+    except UnknownCall:  # a control plane from before the catalog
+        return False
+    return bool(entry and (entry.spec.pause_after_s or entry.spec.power == ClusterSpec.PAUSED))
 
 
 def resume(place: Place) -> None:

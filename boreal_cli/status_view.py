@@ -21,17 +21,19 @@ _LEGEND = (
     "epoch  grows with every new writer; storage nodes refuse older ones",
     "tier   failover priority; 0 is promoted first",
 )
+_ACU_LEGEND = "ACUs   a serverless instance's capacity now: 2 GiB and a quarter of a CPU each"
 _QUICK_MS, _SLOW_MS = 50.0, 1000.0
 """A reader's lag that is as good as none, and one that is worth a look."""
 
 
 def to_lines(report: Json, width: int) -> list[Line]:
     """The whole of it. Made for terminals of 80 columns and more."""
+    legend = (*_LEGEND, _ACU_LEGEND) if _has_serverless(report) else _LEGEND
     parts = (
         [*services(report, width), *backup(report, width), *_global(report, width)],
         [*instances(report, width), *engines(report, width)],
         storage(report, width),
-        [line(Cell(text, "dim")) for text in _LEGEND],
+        [line(Cell(text, "dim")) for text in legend],
     )
     return [*headline(report, width), *(each for part in parts for each in (line(), *part))]
 
@@ -156,11 +158,13 @@ def _leads(endpoint: Json, role: str, is_idle: bool) -> tuple[str, Cell]:
 
 def instances(report: Json, width: int) -> list[Line]:
     """Roles, and how far each instance is."""
+    scales = _has_serverless(report)
     columns = (
         *_PROCESS,
         Column("role"),
         Column("tier", spare=4),
         Column("state", wraps=True),
+        *([Column("ACUs", right=True)] if scales else []),
         Column("port", spare=3),
         Column("LSN", spare=1),
         Column("lag", right=True),
@@ -173,6 +177,7 @@ def instances(report: Json, width: int) -> list[Line]:
             Cell(row["role"] or "-", "bold green" if row["role"] == "writer" else ""),
             str(row["tier"]),
             _instance_state(row),
+            *([_capacity(row)] if scales else []),
             str(row["postgres_port"]),
             row["flush_lsn"] or row["replay_lsn"] or "-",
             "" if row["role"] == "writer" else size(row["lag_bytes"]),
@@ -181,6 +186,14 @@ def instances(report: Json, width: int) -> list[Line]:
         for row in report["compute"]
     ]
     return table(columns, rows, width)
+
+
+def _has_serverless(report: Json) -> bool:
+    return any(row["capacity_acu"] for row in report["compute"])
+
+
+def _capacity(row: Json) -> str:
+    return f"{row['capacity_acu']:g}" if row["capacity_acu"] else "-"
 
 
 def engines(report: Json, width: int) -> list[Line]:

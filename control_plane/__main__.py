@@ -19,6 +19,7 @@ import uvloop
 from grpc import aio
 from prometheus_client import Metric
 
+from boreal.capacity import CapacityRange
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage, BorealError
 from boreal.names import CONTROL, ENGINE_TITLES, ENVIRONMENT_PREFIX, FIRST, REPLICATOR
@@ -33,6 +34,7 @@ from boreal.rpc.options import identity_options, take_identity
 from boreal.settings_store import FILE as SETTINGS
 from boreal.settings_store import SettingsStore
 from boreal.types import VolumeId
+from control_plane.catalog.capacity import with_option
 from control_plane.catalog.service import CatalogService
 from control_plane.catalog.store import STORE, Catalog
 from control_plane.change_signal import ChangeSignal
@@ -90,6 +92,8 @@ class ControlConfig:
     """None: the stored one, or the default in a new store."""
     secondary_of: str = ""
     """The global cluster that the first cluster of a new store joins."""
+    capacity: CapacityRange | None = None
+    """The first cluster's; see `with_option`."""
 
 
 def new_volume_id() -> VolumeId:
@@ -163,6 +167,10 @@ async def _serve(
         with closing(catalog):
             if config.engine not in {None, stored := catalog.get(FIRST).spec.engine}:
                 _log.warning("--engine is ignored: the first cluster exists", engine=stored)
+
+            first = catalog.get(FIRST)
+            if changed := with_option(first.spec, config.capacity):
+                first.save(changed)
 
             def reconcile_soon(name: str) -> None:
                 if entry := catalog.find(name):
@@ -246,6 +254,17 @@ def _runtime(name: str | None, launch: Path | None) -> Runtime:
     return Runtime()
 
 
+def _first_range(text: str, runtime: Runtime) -> CapacityRange:
+    if runtime.name in {"local", "kubernetes"}:
+        raise BadUsage(f"--capacity is for Docker Compose, not for the {runtime.name} runtime")
+    wanted = CapacityRange.parse(text)
+    if not wanted.min_acu:
+        raise BadUsage(
+            "--capacity needs a MIN above 0: instances started from outside cannot pause"
+        )
+    return wanted
+
+
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})
 @click.option(
     "--data-dir",
@@ -283,6 +302,12 @@ def _runtime(name: str | None, launch: Path | None) -> Runtime:
     help="At the first start: the first cluster joins this global cluster as a secondary, once a "
     "link leads to it.",
 )
+@click.option(
+    "--capacity",
+    metavar="MIN:MAX",
+    help="The first cluster's capacity range, for instances that are started from outside. It "
+    "applies whenever it differs from the last one that was given here.",
+)
 @click.option("--state", metavar="URL", help=STATE_HELP)
 @click.option(
     "--founder",
@@ -308,6 +333,7 @@ def main(
     engine: str | None,
     region: str | None,
     secondary_of: str,
+    capacity: str | None,
     state: str | None,
     founder: str,
     state_from: str | None,
@@ -330,6 +356,7 @@ def main(
             engine=engine,
             region=check_region(region) if region else None,
             secondary_of=secondary_of,
+            capacity=_first_range(capacity, chosen) if capacity else None,
         )
         if secondary_of:
             records.check_name(secondary_of)

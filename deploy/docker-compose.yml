@@ -88,6 +88,8 @@ services:
       # Both count only at the first start. `make compose-global-up` sets them.
       BOREAL_REGION:
       BOREAL_SECONDARY_OF:
+      # MIN:MAX makes the instances serverless. It counts whenever it changes.
+      BOREAL_CAPACITY:
       BOREAL_PORT: "7000"
       BOREAL_METRICS_PORT: "9101"
     restart: always

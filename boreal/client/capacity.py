@@ -19,6 +19,11 @@ def range_of(spec: ClusterSpec) -> CapacityRange | None:
     return CapacityRange(min_acu=spec.capacity.min_acu, max_acu=spec.capacity.max_acu)
 
 
+def scales_to_zero(spec: ClusterSpec) -> bool:
+    """Whether the cluster has a range with a minimum of 0."""
+    return spec.HasField("capacity") and not spec.capacity.min_acu
+
+
 def instance_size(acu: float) -> InstanceSize:
     """The size of an instance with that capacity."""
     size = size_of(acu)
@@ -41,10 +46,9 @@ def set_range(spec: ClusterSpec, wanted: CapacityRange | None) -> None:
 
 def change_range(spec: ClusterSpec, wanted: CapacityRange | None) -> None:
     """`set_range`, and as on Aurora the cluster pauses when idle only with a minimum of 0."""
-    had_zero = spec.HasField("capacity") and not spec.capacity.min_acu
     if wanted and not wanted.min_acu:
         spec.pause_after_s = spec.pause_after_s or PAUSE_AFTER_S
-    elif wanted or had_zero:
+    elif wanted or scales_to_zero(spec):
         spec.pause_after_s = 0
         if spec.power == ClusterSpec.PAUSED:
             spec.power = ClusterSpec.RUNNING

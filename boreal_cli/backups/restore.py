@@ -10,7 +10,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from boreal.capacity import CapacityRange
 from boreal.client.backups import restore_spec
+from boreal.client.capacity import range_of, set_range
 from boreal.client.control import ControlClient, Place, connect, of_control_plane
 from boreal.client.history import history_of
 from boreal.client.recovery_target import RecoveryTarget
@@ -55,6 +57,8 @@ class RestoreOptions:
     key_file: Path | None = None
     retention_days: int | None = None
     port: int | None = None
+    capacity: CapacityRange | None = None
+    """None: that of the source."""
     pause_after_s: int = 0
 
 
@@ -74,6 +78,7 @@ def restore(place: Place | None, options: RestoreOptions, reporter: Reporter) ->
     else:
         spec = clusters.new_spec(options.name, source.name, options.target or RecoveryTarget())
         spec.backup_retention_days = options.retention_days or 0
+        set_range(spec, options.capacity)
         try:
             return clusters.create(place, spec, options.port, options.pause_after_s, reporter)
         except BadUsage as refusal:
@@ -210,6 +215,7 @@ def _restore(
     """Leaves no cluster unless its volume is complete, and none after an interrupt."""
     spec = restore_spec(backup, options.name, url=access.url, target=options.target)
     spec.backup_retention_days = default_retention(place, options.retention_days)
+    set_range(spec, options.capacity or range_of(backup.spec))
     spec.origin.archive.needs_grant = bool(access.credentials or access.master_key)
     asyncio.run(_admit(place, spec.name, access))
     reporter.notice(f"restoring {_what(backup, options.target)}")

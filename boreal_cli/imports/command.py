@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 import click
 
+from boreal.capacity import CapacityRange
 from boreal.errors import BadUsage
 from boreal_cli.common import agrees
 from boreal_cli.imports import run, view
@@ -37,6 +38,7 @@ class Command:
         pause_after_s: int,
         encrypt: bool,
         retention_days: int | None,
+        capacity: CapacityRange | None = None,
     ) -> None:
         """Check the source and, unless `check_only`, import it. A physical import is resumed."""
         name = self.destination.name
@@ -70,6 +72,7 @@ class Command:
             method=checked.method,
             port=port,
             pause_after_s=pause_after_s,
+            capacity=capacity,
             encrypt=encrypt,
             retention_days=retention_days,
             reporter=Terminal(err=self.as_json),

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from boreal.client.capacity import scales_to_zero
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.errors import BadUsage
 from boreal.files import write_atomic
@@ -107,7 +108,7 @@ class Destination:
 
         def change(now: Record, spec: ClusterSpec) -> None:
             del spec.attributes[ATTRIBUTE]
-            if isinstance(self.place, ClusterConfig):
+            if isinstance(self.place, ClusterConfig) or scales_to_zero(spec):
                 spec.pause_after_s = now.pause_after_s
 
         self._change(record, change)

@@ -9,6 +9,8 @@ from copy import deepcopy
 from functools import partial
 from urllib.parse import quote
 
+from boreal.capacity import CapacityRange
+from boreal.client.capacity import set_range
 from boreal.errors import BadUsage, BorealError, Failed
 from boreal.names import check_name
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
@@ -46,6 +48,7 @@ def begin(
     encrypt: bool,
     retention_days: int | None,
     reporter: Reporter,
+    capacity: CapacityRange | None = None,
 ) -> str:
     """Create the cluster and copy a checked source into it; return its connection string.
 
@@ -54,6 +57,7 @@ def begin(
     spec = clusters.new_spec(destination.name, "", None)
     spec.engine, spec.encrypted = source.engine, encrypt
     spec.backup_retention_days = default_retention(destination.place, retention_days)
+    set_range(spec, capacity)
     if method is Method.PHYSICAL:
         spec.origin.physical_import = True
     attempt = partial(_attempt, destination, source, given, spec, port, pause_after_s, reporter)

@@ -6,13 +6,14 @@ import asyncio
 import time
 from dataclasses import replace
 
+from boreal.client.capacity import add_instance
 from boreal.client.control import ControlClient, Place, connect, of_control_plane
 from boreal.errors import BadUsage, BorealError
 from boreal.local import cluster, regions
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.master_key import ensure_master_key
-from boreal.names import DEFAULT_TIER, FIRST, check_name, connection_string
+from boreal.names import FIRST, check_name, connection_string
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, Origin
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState, Member
 from boreal_cli import clusters
@@ -100,7 +101,7 @@ async def _create_secondary(place: Place, spec: ClusterSpec, readers: int | None
     async with connect(place) as control:
         has_runtime = bool((await control.catalog.listing(FIRST)).runtime)
         for _ in range(int(has_runtime) if readers is None else readers):
-            spec.instances.add(tier=DEFAULT_TIER)
+            add_instance(spec)
         entry = await control.catalog.create(spec)
         return await control.catalog.wait(entry.spec, lambda _: True, f"{spec.name} to be placed")
 

@@ -97,7 +97,7 @@ def history(data_dir: Path, as_json: bool) -> None:
 @data_dir_option
 @click.argument("name")
 @port_option
-@capacity_option
+@capacity_option()
 @pause_option
 @encrypt_option
 @retention_option
@@ -140,7 +140,7 @@ def create(
 @_FROM
 @_AT
 @port_option
-@capacity_option
+@capacity_option("that of its source")
 @pause_option
 @click.option(
     "--retention",
@@ -200,6 +200,7 @@ def clone(
     "[default: the fleet's if it comes from an archive, else 0]",
 )
 @port_option
+@capacity_option("that of its source")
 @pause_option
 def restore(
     data_dir: Path,
@@ -211,6 +212,7 @@ def restore(
     master_key: Path | None,
     retention: int | None,
     port: int | None,
+    capacity: CapacityRange | None,
     pause_after: int,
 ) -> None:
     """Make another cluster of an earlier state, a snapshot or a backup. The present one serves on.
@@ -236,7 +238,8 @@ def restore(
         key_file=master_key,
         retention_days=retention,
         port=port,
-        pause_after_s=pause_after,
+        capacity=capacity,
+        pause_after_s=pause_with(capacity, pause_after),
     )
     click.echo(run(place_if_any(data_dir) if url else place_of(data_dir), options, Terminal()))
 

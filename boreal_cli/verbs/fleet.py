@@ -15,7 +15,7 @@ from boreal.local import cluster
 from boreal.names import DEFAULT_RETENTION_DAYS, ENGINE_TITLES, MAX_INSTANCES
 from boreal.regions import DEFAULT_REGION
 from boreal_cli.backup_options import ArchiveUrl, RetentionDays
-from boreal_cli.capacity_options import RANGE_HELP, Range
+from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import agrees, cluster_option, data_dir_option, not_empty, was_named
 from boreal_cli.regions.options import region_name, round_trip_option
 from boreal_cli.size import Mebibytes, Size
@@ -68,7 +68,7 @@ _LONGEST_ARCHIVE_TIMEOUT_S = 3600
     type=click.IntRange(0, MAX_INSTANCES - 1),
     help="Have at least so many readers; none is taken away.  [default: as before]",
 )
-@click.option("--capacity", type=Range(), help=f"{RANGE_HELP}  [default: unlimited, or as before]")
+@capacity_option("unlimited, or as before")
 @click.option(
     "--retain-log-mib",
     type=Mebibytes(),

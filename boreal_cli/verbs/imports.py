@@ -6,14 +6,16 @@ from pathlib import Path
 
 import click
 
+from boreal.capacity import CapacityRange
 from boreal.client.durations import Duration
 from boreal.errors import BadUsage
 from boreal.names import ENVIRONMENT_PREFIX, check_name
 from boreal_cli.backup_options import retention_option
+from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import data_dir_option, not_empty, on_command_line, place_of
-from boreal_cli.verbs.clusters import encrypt_option, pause_option, port_option
+from boreal_cli.verbs.clusters import encrypt_option, pause_option, pause_with, port_option
 
-_ONLY_AT_BEGIN = ("check", "method", "port", "pause_after", "encrypt", "retention")
+_ONLY_AT_BEGIN = ("check", "method", "port", "capacity", "pause_after", "encrypt", "retention")
 
 
 @click.command("import")
@@ -46,6 +48,7 @@ _ONLY_AT_BEGIN = ("check", "method", "port", "pause_after", "encrypt", "retentio
     help="How long --finish waits for writes to stop and for the last of them to arrive.",
 )
 @port_option
+@capacity_option()
 @pause_option
 @encrypt_option
 @retention_option
@@ -68,6 +71,7 @@ def import_(
     abort: bool,
     wait: int,
     port: int | None,
+    capacity: CapacityRange | None,
     pause_after: int,
     encrypt: bool,
     retention: int | None,
@@ -102,7 +106,8 @@ def import_(
             method=Method(method),
             check_only=check,
             port=port,
-            pause_after_s=pause_after,
+            capacity=capacity,
+            pause_after_s=pause_with(capacity, pause_after),
             encrypt=encrypt,
             retention_days=retention,
         )

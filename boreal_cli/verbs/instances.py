@@ -8,6 +8,7 @@ import click
 
 from boreal.client.durations import Timeout
 from boreal.names import DEFAULT_TIER, LAST_TIER, MAX_INSTANCES
+from boreal_cli.capacity_options import parse_instance_capacity
 from boreal_cli.common import cluster_option, not_empty, place_of
 
 
@@ -20,12 +21,19 @@ from boreal_cli.common import cluster_option, not_empty, place_of
     show_default=True,
     help="Who takes over when the writer fails: 0 before 1, and so on.",
 )
-def add_reader(data_dir: Path, tier: int) -> None:
+@click.option(
+    "--capacity",
+    metavar="VALUE",
+    help="serverless, a fixed number of ACUs, or provisioned, which is unlimited.  "
+    "[default: serverless if the cluster has a capacity range, else provisioned]",
+)
+def add_reader(data_dir: Path, tier: int, capacity: str | None) -> None:
     """Add an instance; return when it can be read from."""
     from boreal_cli.instances import add_reader as run
     from boreal_cli.summary import Terminal
 
-    click.echo(run(place_of(data_dir), tier, Terminal()))
+    wanted = None if capacity is None else parse_instance_capacity(capacity)
+    click.echo(run(place_of(data_dir), tier, Terminal(), wanted))
 
 
 @click.command()

@@ -6,9 +6,11 @@ from pathlib import Path
 
 import click
 
+from boreal.capacity import CapacityRange
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.names import FIRST, MAX_INSTANCES
+from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import Verbs, agrees, data_dir_option, not_empty, place_of
 from boreal_cli.regions.options import region_name, round_trip_option
 from boreal_cli.verbs.clusters import port_option
@@ -233,15 +235,23 @@ def create(data_dir: Path, name: str | None, primary: str) -> None:
     help="How many instances it has; with 0 it is headless.  [default: 1]",
 )
 @port_option
+@capacity_option()
 def add(
-    data_dir: Path, name: str | None, secondary: str | None, readers: int | None, port: int | None
+    data_dir: Path,
+    name: str | None,
+    secondary: str | None,
+    readers: int | None,
+    port: int | None,
+    capacity: CapacityRange | None,
 ) -> None:
     """Add a secondary in this region; return when its readers serve."""
+    from boreal.client.capacity import change_range
     from boreal.rpc.generated.catalog_pb2 import ClusterSpec
     from boreal_cli.regions import members
     from boreal_cli.summary import Terminal
 
     spec = ClusterSpec(name=secondary or "", port=port or 0, port_at_localhost=bool(port))
+    change_range(spec, capacity)
     click.echo(members.add(place_of(data_dir), name, spec, readers, Terminal()))
 
 

@@ -13,6 +13,7 @@ from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
+from boreal.local.process_record import ProcessState, look
 from boreal.names import DATABASES, ENGINE_TITLES, HOST, MASTER_USER
 from boreal_cli.common import cluster_option
 from boreal_cli.regions import current
@@ -45,10 +46,11 @@ def _target(
         current.check_member(config)
         return config.hosts.global_writer, config.postgres_port, config.global_dsn
     if instance:
-        if config.fleet_dir:  # only a connection to an endpoint resumes a paused cluster
+        config.instance(instance)
+        # Only a connection to an endpoint resumes a paused cluster.
+        if config.fleet_dir or look(config.data_dir, instance).state is ProcessState.STOPPED:
             from boreal_cli.pausing import resume
 
-            config.instance(instance)
             resume(config)
             config = cluster.load(config.data_dir)
         return HOST, config.instance(instance).postgres_port, config.instance_dsn(instance)

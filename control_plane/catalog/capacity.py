@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
-from boreal.client.capacity import instance_size, range_of
+from copy import deepcopy
+from typing import Final
+
+from boreal.capacity import CapacityRange
+from boreal.client.capacity import instance_size, range_of, set_range
 from boreal.errors import BadUsage
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+
+_LAST_OPTION: Final = "control_plane --capacity"
+"""A key of `ClusterSpec.attributes`."""
 
 
 def complete_capacity(spec: ClusterSpec) -> None:
@@ -27,6 +34,22 @@ def complete_capacity(spec: ClusterSpec) -> None:
                 f"{each.name or 'an instance'} can be serverless only while {spec.name} has a "
                 "capacity range; `boreal capacity MIN:MAX` sets one"
             )
+
+
+def with_option(spec: ClusterSpec, option: CapacityRange | None) -> ClusterSpec | None:
+    """The spec with the range of the control plane's option; None if there is nothing to change.
+
+    Each value applies once, so that a restart does not undo what a client has changed since.
+    """
+    text = str(option or "")
+    if spec.attributes.get(_LAST_OPTION, "") == text:
+        return None
+    spec = deepcopy(spec)
+    spec.attributes[_LAST_OPTION] = text
+    if option:
+        set_range(spec, option)
+        complete_capacity(spec)
+    return spec
 
 
 def is_serverless(spec: ClusterSpec, instance: str) -> bool:
