@@ -11,6 +11,9 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from aws_api import notifications, sts
+from aws_api.autoscaling.alarms import PolicyAlarms
+from aws_api.autoscaling.scaler import Scaler
+from aws_api.autoscaling.service import AutoScaling
 from aws_api.cloudwatch import global_database
 from aws_api.cloudwatch.alarms.calls import AlarmCalls
 from aws_api.cloudwatch.alarms.monitor import Monitor
@@ -78,7 +81,10 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         sns = Sns(context.records, outbox, context.region, context.clock)
         alarms = Monitor(context.records, notices, metrics, outbox, context.region)
         events = EventCollector(context, notices, outbox)
+        scaler = Scaler(context, PolicyAlarms(alarms, metrics))
+        alarms.on_scaling_action = scaler.alarm_fired
         handlers: dict[str, Handler] = {
+            "application-autoscaling": AutoScaling(context, scaler),
             "iam": partial(_account_wide, context, iam.handle),
             "logs": CloudWatchLogs(log_store, context.region),
             "monitoring": CloudWatch(
@@ -106,6 +112,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             insights.publish,
             outbox.deliver,
             alarms.run,
+            scaler.run,
             events.run,
             log_store.keep_expiring,
             partial(exports.export_logs, context, log_store),

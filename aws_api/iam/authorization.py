@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from aws_api.iam import principals
-from aws_api.iam.rules import iam, monitoring, rds, secrets
+from aws_api.iam.rules import autoscaling, iam, monitoring, rds, secrets
 from aws_api.iam.rules.call import Call, Rule
 from aws_api.rds.context import RdsContext
 from aws_api.wire.errors import AwsError
@@ -28,6 +28,9 @@ class _Service:
 
 
 SERVICES: Final[Mapping[str, _Service]] = {
+    "application-autoscaling": _Service(
+        "application-autoscaling", autoscaling.RULES, "AccessDeniedException", 400
+    ),
     "iam": _Service("iam", iam.RULES),
     "logs": _Service("logs", monitoring.LOGS_RULES, "AccessDeniedException", 400),
     "monitoring": _Service("cloudwatch", monitoring.CLOUDWATCH_RULES),

@@ -51,10 +51,11 @@ _POLICIES: Final = (
         "ReadOnlyAccess",
         _allow(*_READ_RDS, "rds:Download*", *_READ_INSIGHTS, *_READ_CLOUDWATCH, *_READ_LOGS),
         _allow(*_READ_SNS, *_READ_IAM, *_READ_SECRETS),
+        _allow("application-autoscaling:Describe*", "application-autoscaling:ListTagsForResource"),
     ),
     _policy(
         "AmazonRDSFullAccess",
-        _allow("rds:*", *_READ_METRICS, *_READ_LOG_STREAMS),
+        _allow("rds:*", "application-autoscaling:*", *_READ_METRICS, *_READ_LOG_STREAMS),
         _allow("cloudwatch:DescribeAlarms", "cloudwatch:PutMetricAlarm", "cloudwatch:DeleteAlarms"),
         _allow("sns:ListSubscriptions", "sns:ListTopics", "sns:Publish"),
         _allow("pi:*", on="arn:aws:pi:*:*:metrics/rds/*"),

@@ -270,7 +270,8 @@ def _check_deletable(context: RdsContext, cluster: Cluster, parameters: Paramete
             "InvalidParameterCombination",
             "Cannot delete protected Cluster, please disable deletion protection and try again.",
         )
-    if any(each.status != DELETING for each in cluster.instances):
+    # Terraform does not know the readers that auto scaling added, and could never destroy it.
+    if any(each.status != DELETING and not each.is_auto_scaled for each in cluster.instances):
         raise AwsError(
             "InvalidDBClusterStateFault",
             "Cluster cannot be deleted, it still contains DB instances in non-deleting state.",

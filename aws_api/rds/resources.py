@@ -237,6 +237,11 @@ class Instance(Resource):
     The time is 0 while the cluster is being restored, which has no bound."""
 
     @property
+    def is_auto_scaled(self) -> bool:
+        """Whether auto scaling added it. Unlike its tag, users cannot change this."""
+        return bool(fields_of(self.spec).get("auto_scaled"))
+
+    @property
     def monitoring(self) -> Monitoring:
         """What is collected from it, by its own options and its cluster's."""
         return effective(self.cluster.options, self.options)

@@ -126,7 +126,7 @@ class AlarmCalls:
             )
         state, reason = parameters["StateValue"], parameters["StateReason"]
         new = Status(state=state, reason=reason, data=data, at=self._monitor.clock())
-        await self._monitor.set_state(alarm, new)
+        await self._monitor.set_state(alarm, new, by_hand=True)
         return {}
 
     async def _switch_actions(self, parameters: Parameters, *, on: bool) -> Result:

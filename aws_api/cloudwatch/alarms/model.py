@@ -19,6 +19,8 @@ ACTIONS: Final = {
     State.ALARM: "AlarmActions",
     State.INSUFFICIENT_DATA: "InsufficientDataActions",
 }
+SCALING_ACTION: Final = "arn:aws:autoscaling:"
+"""How the action of a scaling policy's alarm begins. Only auto scaling makes such alarms."""
 _SINGLE_METRIC: Final = (
     "Namespace", "MetricName", "Dimensions", "Period", "Unit", "Statistic", "ExtendedStatistic",
 )  # fmt: skip

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final, NoReturn
 
 from aws_api.cloudwatch.alarms import describe, history
 from aws_api.cloudwatch.alarms.evaluation import State, Verdict, decide
-from aws_api.cloudwatch.alarms.model import ACTIONS, Alarm, Status
+from aws_api.cloudwatch.alarms.model import ACTIONS, SCALING_ACTION, Alarm, Status
 from aws_api.cloudwatch.model import invalid
 from aws_api.cloudwatch.queries import evaluate
 from aws_api.cloudwatch.store import MetricStore
@@ -24,7 +24,7 @@ from boreal.observability import logs
 
 MAX_ALARMS: Final = 1000
 _INTERVAL_S: Final = 10
-_ARRIVAL_S: Final = 2
+ARRIVAL_S: Final = 2
 """How long after a period's end its last samples are expected."""
 
 _log = logs.Log()
@@ -41,6 +41,8 @@ class Monitor:
     ) -> None:
         self.region = region
         self.clock = metrics.clock
+        self.on_scaling_action: Callable[[str, bool], None] = lambda *_: None
+        """Takes the name of a scaling policy's alarm that has entered ALARM, and `by_hand`."""
         self._records = records
         self._file = file
         self._metrics = metrics
@@ -102,7 +104,7 @@ class Monitor:
             statuses.pop(name, None)
             statuses |= {name: status} if status else {}
 
-    async def set_state(self, alarm: Alarm, new: Status) -> None:
+    async def set_state(self, alarm: Alarm, new: Status, *, by_hand: bool = False) -> None:
         """Enter a state and run its actions, unless the alarm is in it or has been replaced."""
         async with self._lock:
             old = await self.status(alarm)
@@ -112,21 +114,25 @@ class Monitor:
             topics = dict.fromkeys(
                 given[ACTIONS[State(new.state)]] if given["ActionsEnabled"] else ()
             )
+            policies = [each for each in topics if each.startswith(SCALING_ACTION)]
             items = [history.transitioned(alarm, old, new)]
             items += (
-                history.acted(alarm, x, new.at, exists=self._outbox.has_topic(x)) for x in topics
+                history.acted(alarm, x, new.at, exists=x in policies or self._outbox.has_topic(x))
+                for x in topics
             )
             await self._outbox.publish(
                 [(each, describe.notification(self.region, alarm, old, new)) for each in topics],
                 partial(history.store, items=items, changed={alarm.name: new}),
             )
             (await self._load_statuses())[alarm.name] = new
+            if policies:
+                self.on_scaling_action(alarm.name, by_hand)
             _log.info("an alarm changed its state", alarm=alarm.name, old=old.state, new=new.state)
 
     async def run(self) -> NoReturn:
         """Evaluate the alarms shortly after each multiple of ten seconds."""
         while True:
-            await asyncio.sleep(_INTERVAL_S - (self.clock() - _ARRIVAL_S) % _INTERVAL_S + 0.01)
+            await asyncio.sleep(_INTERVAL_S - (self.clock() - ARRIVAL_S) % _INTERVAL_S + 0.01)
             try:
                 await self.evaluate_due()
             except NotNow as error:
@@ -136,7 +142,7 @@ class Monitor:
         """Evaluate each alarm that is new or whose evaluation range has moved."""
         now = self.clock()
         for alarm in list(self._alarms.values()):
-            periods = alarm.evaluation_range(now - _ARRIVAL_S)
+            periods = alarm.evaluation_range(now - ARRIVAL_S)
             if self._evaluated.get(alarm.name) == periods:
                 continue
             verdict = await self._verdict(alarm, periods)

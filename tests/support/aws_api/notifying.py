@@ -1,4 +1,4 @@
-"""SNS, alarms and RDS events behind a real HTTP server in a thread, on a movable clock."""
+"""SNS, alarms, events and auto scaling behind a real HTTP server, on a movable clock."""
 
 from __future__ import annotations
 
@@ -13,6 +13,9 @@ from aiohttp import web
 from botocore.exceptions import ClientError
 
 from aws_api import notifications
+from aws_api.autoscaling.alarms import PolicyAlarms
+from aws_api.autoscaling.scaler import Scaler
+from aws_api.autoscaling.service import AutoScaling
 from aws_api.cloudwatch.alarms.calls import AlarmCalls
 from aws_api.cloudwatch.alarms.monitor import Monitor
 from aws_api.cloudwatch.service import CloudWatch
@@ -105,7 +108,10 @@ class NotifyingService:
         self._monitor = Monitor(context.records, self.file, metrics, outbox, REGION)
         self._events = EventCollector(context, self.file, outbox)
         alarms = AlarmCalls(self._monitor, self.file).operations
+        self.metrics, self.scaler = metrics, Scaler(context, PolicyAlarms(self._monitor, metrics))
+        self._monitor.on_scaling_action = self.scaler.alarm_fired
         handlers = {
+            "application-autoscaling": AutoScaling(context, self.scaler),
             "sns": sns,
             "monitoring": CloudWatch(metrics, alarms, region=REGION),
             "rds": partial(handle, context, handlers={**HANDLERS, **calls.handlers(self._events)}),
@@ -138,6 +144,10 @@ class NotifyingService:
     @cached_property
     def cloudwatch(self):
         return self._client("cloudwatch")
+
+    @cached_property
+    def autoscaling(self):
+        return self._client("application-autoscaling")
 
     @cached_property
     def rds(self):

@@ -1,0 +1,1 @@
+"""Application Auto Scaling of a DB cluster's readers: `service` has the calls, `scaler` acts."""
