@@ -61,6 +61,7 @@ _DIFFERENCES = {
     **{f"pg_stat_statements.track_{each}": _COUNTS for each in ("planning", "utility")},
     "superuser_reserved_connections": "Boreal's own sessions",
     "rds.global_db_rpo": "Aurora has it",
+    "boreal.scale_down_delay": "serverless instances",
     "krb_server_keyfile": "where the PostgreSQL lies that runs",
 }
 

@@ -134,7 +134,10 @@ class PostgresInstance(Instance):
         self._fenced: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._context: InstanceContext | None = None
         self._hot_pages = HotPages(
-            self.postgres, spec.incarnation, lambda: self._view.writer_address
+            self.postgres,
+            spec.incarnation,
+            lambda: self._view.writer_address,
+            lambda: self._context.capacity.prewarm_pages() if self._context else None,
         )
         self._statistics = Statistics(self.postgres, regularly=config.metrics_port is not None)
         self._cache: BoundedCache | None = None
@@ -179,6 +182,11 @@ class PostgresInstance(Instance):
     def server_pid(self) -> int:
         """The postmaster's."""
         return self.postgres.pid
+
+    @property
+    def resources(self) -> Capacity | None:
+        """The throttle and the shared buffers."""
+        return self._context.capacity if self._context else None
 
     @property
     def has_served(self) -> bool:
@@ -254,6 +262,8 @@ class PostgresInstance(Instance):
         if view.roles != self._view.roles:
             self._roles_changed.set()
         self._view = view
+        if self._context:
+            self._context.capacity.set_bounds(view.capacity)
         if self._reader:
             self._reader.writer_at(view.wal_source)
         if (settings := self._user_settings.accepted) != self._settings:
@@ -348,7 +358,7 @@ class PostgresInstance(Instance):
         reader.consistent()
         spawn(self.postgres.check_health(), "health check")
         spawn(self._exchange_files(), "replica status")
-        spawn(context.capacity.run(self.postgres), "capacity")
+        spawn(context.capacity.cache.run(), "buffer cache")
         spawn(self._hot_pages.run(), "hot pages")
         spawn(self._statistics.run(), "statistics")
         spawn(self.postgres.log.keep_rotating(), "log rotation")
@@ -390,13 +400,13 @@ class PostgresInstance(Instance):
         walsender.observer = planner
         lease = Lease(config.page_socket, self._binaries.account)
         stack.callback(lease.close)
-        prewarm = AutoPrewarm(config, self._binaries)
+        capacity = Capacity(config, self._binaries.account, self.postgres, self._view.capacity)
+        prewarm = AutoPrewarm(config, self._binaries, capacity.prewarm_pages())
         stack.callback(prewarm.close)
         logins = await TokenServer.start(
             self._spec.check_token, socket=config.login_socket, account=self._binaries.account
         )
         stack.callback(logins.close)
-        capacity = Capacity(config, self._binaries.account)
         self.postgres.start()
         return InstanceContext(
             config=config,

@@ -197,7 +197,7 @@ async def test_sessions_are_sampled_without_pg_stat_statements():
 
 
 async def test_a_throttled_backend_has_no_wait_event(driver):
-    (driver.data / "pages.budget").write_bytes(struct.pack("=qq", 100, 0))  # 0.1 CPUs
+    (driver.data / "pages.budget").write_bytes(struct.pack("=qqq", 100, 0, 0))  # 0.1 CPUs
     assert await driver.run(_THROTTLED) == [True, 5]
 
 

@@ -1,4 +1,4 @@
-"""The default shared_buffers follows a cgroup memory limit and a local size file.
+"""The default shared_buffers follows a cgroup memory limit, a size file and a capacity range.
 
 The cgroup is a directory tree with a matching /proc/self, as a container would see them.
 """
@@ -11,11 +11,13 @@ from pathlib import Path
 import pytest
 
 from boreal.accounts import Account
+from boreal.capacity import CapacityRange
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.instance_size import Size, write_size
 from boreal.memory import memory_limit_bytes
 from compute_node.config import ComputeConfig
-from compute_node.engines.postgres.server import configuration
+from compute_node.engines.postgres.server import configuration, prewarm
+from compute_node.engines.postgres.server.buffer_cache import CacheLimit
 
 
 @pytest.mark.parametrize(
@@ -41,3 +43,34 @@ def test_the_lower_limit_wins(tmp_path, monkeypatch, limit_mib, size_mib, expect
     )
     binaries = PostgresBinaries(home=Path("/nowhere"), account=Account.current())
     assert configuration.settings_of(config, binaries)["shared_buffers"] == expected
+
+
+@pytest.mark.parametrize(
+    ("limit_mib", "bounds", "buffers", "connections"),
+    [
+        (16_384, "0.5:0.5", "128MB", "112"),
+        (16_384, "0:2", "1024MB", "450"),
+        (16_384, "0.5:16", "2048MB", "2000"),
+        (16_384, "1:16", "2048MB", "3604"),
+        (512, "1:256", "128MB", "5000"),
+    ],
+)
+def test_serverless_defaults_follow_the_maximum(
+    monkeypatch, limit_mib, bounds, buffers, connections
+):
+    monkeypatch.setattr(configuration, "memory_limit_bytes", lambda: limit_mib << 20)
+    defaults = configuration.serverless_defaults(CapacityRange.parse(bounds))
+    assert (defaults["shared_buffers"], defaults["max_connections"]) == (buffers, connections)
+
+
+@pytest.mark.parametrize(("warm", "kept"), [(0, 20), (30, 30), (90, 40)])
+def test_warm_pages_are_kept_up_to_the_share_of_the_maximum(warm, kept):
+    limit = CacheLimit(share_bytes=20, floor_bytes=10, ceiling_bytes=40, working_set_s=1)
+    assert limit.kept_bytes(warm) == kept
+
+
+def test_the_list_for_prewarming_is_shortened():
+    dump = b"<<3>>\n5,1663,7,0,0\n5,1663,7,0,1\n5,1663,7,0,2\n"
+    assert prewarm.shortened(dump, 2) == b"<<2>>\n5,1663,7,0,0\n5,1663,7,0,1\n"
+    assert prewarm.shortened(dump, 3) == dump
+    assert prewarm.shortened(b"", 3) == b""

@@ -305,7 +305,8 @@ on_command(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 
 	if (kind == T_AlterOwnerStmt && change_owner((const AlterOwnerStmt *) statement))
 		return;
-	if (kind == T_VariableSetStmt && read_hot_pages((VariableSetStmt *) planned->utilityStmt))
+	if (kind == T_VariableSetStmt && (read_hot_pages((VariableSetStmt *) planned->utilityStmt) ||
+									  run_buffer_command((VariableSetStmt *) planned->utilityStmt)))
 		return;
 	if (kind == T_DropdbStmt)
 		terminate_prewarm_sessions(((const DropdbStmt *) statement)->dbname);

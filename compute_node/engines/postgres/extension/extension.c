@@ -11,6 +11,7 @@
  *	global_rpo.c		rds.global_db_rpo
  *	exported_log.c		the server's log in Aurora's format, for log exports
  *	hot_pages.c			lists and prewarms shared buffers
+ *	buffer_release.c	returns cold shared buffers to the kernel
  *	index_prefetch.c	heap prefetch for index scans
  */
 #include "extension.h"
@@ -43,5 +44,6 @@ _PG_init(void)
 	init_global_rpo();
 	init_commands();
 	init_hot_pages();
+	init_buffer_release();
 	init_index_prefetch();
 }

@@ -34,6 +34,7 @@ extern void init_event_triggers(void);
 extern void init_replication(void);
 extern void init_subscriptions(void);
 extern void init_hot_pages(void);
+extern void init_buffer_release(void);
 extern void init_commands(void);
 extern void init_exported_log(void);
 
@@ -46,8 +47,11 @@ extern bool changes_membership(NodeTag kind);
 extern ReplicationMembers list_replication_members(void);
 extern void sync_replication_attribute(ReplicationMembers before);
 
-/* Executes SET boreal.hot_pages; false for any other SET. */
+/* Executes SET boreal.hot_pages or boreal.cold_pages; false for any other SET. */
 extern bool read_hot_pages(VariableSetStmt *set);
+
+/* Executes a SET of buffer_release.c; false for any other SET. */
+extern bool run_buffer_command(VariableSetStmt *set);
 
 /* Call before DROP DATABASE. */
 extern void terminate_prewarm_sessions(const char *name);

@@ -5,6 +5,7 @@
  *
  *	SHOW boreal.hot_pages			lines of: DATABASE TABLESPACE RELFILENUMBER BLOCK ...
  *	SET boreal.hot_pages = 'LINE'	reads those pages, if they exist
+ *	SET boreal.cold_pages = 'LINE'	the same, but only into the local files
  */
 #include "extension.h"
 
@@ -23,6 +24,7 @@
 #include "utils/acl.h"
 #include "utils/backend_status.h"
 #include "utils/guc.h"
+#include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/relfilenumbermap.h"
 #include "utils/snapmgr.h"
@@ -92,12 +94,28 @@ list_pages(void)
 	return text.data;
 }
 
-/* If shared buffers are full, a ring buffer is used: the pages only reach the local files. */
+/* One for the session, because each new ring would take more free buffers. */
+static BufferAccessStrategy
+session_ring(void)
+{
+	static BufferAccessStrategy ring;
+
+	if (!ring)
+	{
+		const MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+
+		ring = GetAccessStrategy(BAS_BULKREAD);
+		MemoryContextSwitchTo(caller);
+	}
+	return ring;
+}
+
+/* With `cold`, or if shared buffers are full, the pages only reach the local files. */
 static void
-read_blocks(Relation relation, const uint32 *blocks, int count)
+read_blocks(Relation relation, const uint32 *blocks, int count, bool cold)
 {
 	const BlockNumber size = RelationGetNumberOfBlocks(relation);
-	BufferAccessStrategy ring = have_free_buffer() ? NULL : GetAccessStrategy(BAS_BULKREAD);
+	BufferAccessStrategy ring = cold || !have_free_buffer() ? session_ring() : NULL;
 
 	for (int at = 0; at < count; at++)
 		if (blocks[at] < size)
@@ -111,7 +129,7 @@ read_blocks(Relation relation, const uint32 *blocks, int count)
 }
 
 static void
-read_line(const char *line)
+read_line(const char *line, bool cold)
 {
 	uint32 numbers[3 + LINE_PAGES];
 	int count = 0;
@@ -132,16 +150,21 @@ read_line(const char *line)
 		return;
 	InvalidateCatalogSnapshot(); /* replay would wait for it */
 	if (RELKIND_HAS_STORAGE(relation->rd_rel->relkind) && RelationIsPermanent(relation))
-		read_blocks(relation, numbers + 3, count - 3);
+		read_blocks(relation, numbers + 3, count - 3, cold);
 	relation_close(relation, AccessShareLock);
 }
 
 bool
 read_hot_pages(VariableSetStmt *set)
 {
-	if (set->kind != VAR_SET_VALUE || strcmp(set->name, SETTING) != 0 || !superuser())
+	bool cold;
+
+	if (set->kind != VAR_SET_VALUE)
 		return false;
-	read_line(ExtractSetVariableArgs(set));
+	cold = strcmp(set->name, "boreal.cold_pages") == 0;
+	if ((!cold && strcmp(set->name, SETTING) != 0) || !superuser())
+		return false;
+	read_line(ExtractSetVariableArgs(set), cold);
 	return true;
 }
 

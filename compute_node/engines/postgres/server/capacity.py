@@ -1,32 +1,30 @@
-"""Enforces a local instance's size (`boreal.instance_size`) without privileges.
+"""PostgreSQL's side of an instance's limits (`compute_node.scaling`), without privileges.
 
-The shim throttles CPU time (`shim/throttle.c`). Memory is polled here: while the backends exceed
-their share, the largest is terminated, even an autovacuum worker. A container has no size file; its
-runtime enforces the limits.
+The shim throttles CPU time (`shim/throttle.c`), and `buffer_cache` releases shared buffers. While
+the backends exceed their share of the instance's size, the largest is terminated, even an
+autovacuum worker.
 """
 
 from __future__ import annotations
 
-import asyncio
-import sys
-from contextlib import suppress
-from typing import NoReturn
-
-import psutil
-import psycopg
+import mmap
+from collections.abc import Mapping
+from typing import Final
 
 from boreal.accounts import Account
-from boreal.errors import BadUsage
-from boreal.instance_size import Size, read_size
-from boreal.memory import memory_limit_bytes
+from boreal.capacity import CapacityRange
+from boreal.instance_size import Size
 from boreal.observability import logs
-from boreal.waiting import until_beat_s
+from boreal.types import PAGE_BYTES
 from compute_node.config import ComputeConfig
+from compute_node.engines.postgres.server.buffer_cache import BufferCache, CacheLimit
 from compute_node.engines.postgres.server.server import Postgres
+from compute_node.scaling.resources import Limits, MemoryUse, Resources, cache_share_bytes
 
-_POLL_S = 1.0
-_MIB = 1024 * 1024
-_WORD_BYTES = 8
+_MIB: Final = 1024 * 1024
+_MILLICORES, _CHARGED_UNTIL, _SLEPT_NS = range(3)
+"""The 64-bit words of the budget file."""
+_BUDGET_BYTES: Final = 3 * 8
 _END_LARGEST = """
     select pid, pg_terminate_backend(pid) from (
         select pid from pg_stat_activity where pid = any(%(pids)s)
@@ -36,61 +34,87 @@ _END_LARGEST = """
 _log = logs.Log()
 
 
-class Capacity:
-    """Enforces the size for one incarnation. A change takes effect within a second."""
+class Capacity(Resources):
+    """The CPU and the memory of one incarnation."""
 
-    def __init__(self, config: ComputeConfig, account: Account) -> None:
+    def __init__(
+        self,
+        config: ComputeConfig,
+        account: Account,
+        postgres: Postgres,
+        bounds: CapacityRange | None,
+    ) -> None:
         """Create the shim's CPU budget file. Call it before PostgreSQL starts."""
-        self._directory = config.data_dir
-        self._budget = config.page_socket.with_suffix(".budget")
-        self._budget.write_bytes(bytes(2 * _WORD_BYTES))
-        account.own(self._budget)
-        self._machine_mib = memory_limit_bytes() // _MIB
-        self._size: Size | None = None
+        path = config.page_socket.with_suffix(".budget")
+        path.write_bytes(bytes(_BUDGET_BYTES))
+        account.own(path)
+        with path.open("r+b") as file:
+            self._budget = memoryview(mmap.mmap(file.fileno(), _BUDGET_BYTES)).cast("q")
+        self._postgres = postgres
+        self._bounds = bounds
+        self._limits = Limits()
+        self.cache = BufferCache(postgres)
 
-    async def run(self, postgres: Postgres) -> NoReturn:
-        """Poll the size and the memory use until cancelled."""
-        logged = ""
-        while True:
-            try:
-                self._resize(read_size(self._directory))
-                if self._size and self._size.memory_mib < self._machine_mib:
-                    await _bound_memory(postgres, self._size)
-            except (BadUsage, OSError, psutil.Error, psycopg.Error) as error:
-                if logged != str(error):
-                    _log.warning("cannot enforce the instance size", why=str(error))
-                logged = str(error)
-            await asyncio.sleep(until_beat_s(_POLL_S))
+    @property
+    def throttled_s(self) -> float:
+        """The shim counts it."""
+        return self._budget[_SLEPT_NS] / 1e9
 
-    def _resize(self, size: Size | None) -> None:
-        if size != self._size:
-            millicores = round(size.cpus * 1000) if size else 0
-            with self._budget.open("r+b") as file:
-                file.write(millicores.to_bytes(_WORD_BYTES, sys.byteorder))
-            self._size = size
-            _log.info("instance size changed", size=str(size))
+    def prewarm_pages(self) -> int | None:
+        """How many pages prewarming may load; None: any number.
 
+        They count as working set, and half of the share does not raise the capacity.
+        """
+        if self._bounds is None:
+            return None
+        share = self._limits.cache_bytes or cache_share_bytes(self._bounds.lowest_acu)
+        return share // 2 // PAGE_BYTES
 
-async def _bound_memory(postgres: Postgres, size: Size) -> None:
-    used = await asyncio.to_thread(_private_bytes, postgres.pid)
-    if sum(used.values()) <= (size.memory_mib - size.buffers_mib) * _MIB:
-        return
-    pids = sorted(used, key=used.__getitem__, reverse=True)
-    async with postgres.connect() as connection:
-        async for pid, _ in await connection.execute(_END_LARGEST, {"pids": pids}):
-            _log.warning(
-                "out of memory: terminated the largest session; use a larger instance",
-                pid=pid,
-                session_mib=used[int(str(pid))] // _MIB,
-                instance_mib=size.memory_mib,
-            )
+    def set_bounds(self, bounds: CapacityRange | None) -> None:
+        """Follow the instance's capacity range; None if it is not serverless."""
+        self._bounds = bounds
+        self._limit_cache()
 
+    async def apply(self, limits: Limits) -> None:
+        """Sleeping backends notice a new CPU limit by themselves."""
+        millicores = round(limits.cpus * 1000) if limits.cpus else 0
+        if millicores != self._budget[_MILLICORES]:
+            self._budget[_MILLICORES] = millicores
+            self._budget[_CHARGED_UNTIL] = 0
+        self._limits = limits
+        self._limit_cache()
 
-def _private_bytes(postmaster: int) -> dict[int, int]:
-    """The private resident memory of each child, by pid."""
-    used = {}
-    for child in psutil.Process(postmaster).children():
-        with suppress(psutil.NoSuchProcess):
-            memory = child.memory_info()
-            used[child.pid] = memory.rss - memory.shared
-    return used
+    def _limit_cache(self) -> None:
+        share, bounds = self._limits.cache_bytes, self._bounds
+        if share is None or bounds is None:
+            self.cache.set_limit(None)
+            return
+        limit = CacheLimit(
+            share_bytes=share,
+            floor_bytes=cache_share_bytes(bounds.lowest_acu),
+            ceiling_bytes=cache_share_bytes(bounds.max_acu),
+            working_set_s=self._limits.working_set_s,
+        )
+        self.cache.set_limit(limit)
+
+    async def memory_use(self, private_bytes: Mapping[int, int]) -> MemoryUse:
+        """The cache's figures are a few seconds old."""
+        return MemoryUse(
+            session_bytes=sum(private_bytes.values()),
+            cache_bytes=self.cache.used_bytes,
+            working_set_bytes=self.cache.working_set_bytes,
+        )
+
+    async def bound_sessions(self, size: Size, private_bytes: Mapping[int, int]) -> None:
+        """The default shared_buffers never exceed `size.buffers_mib`; sessions have the rest."""
+        if sum(private_bytes.values()) <= (size.memory_mib - size.buffers_mib) * _MIB:
+            return
+        pids = sorted(private_bytes, key=private_bytes.__getitem__, reverse=True)
+        async with self._postgres.connect() as connection:
+            async for pid, _ in await connection.execute(_END_LARGEST, {"pids": pids}):
+                _log.warning(
+                    "out of memory: terminated the largest session; use a larger instance",
+                    pid=pid,
+                    session_mib=private_bytes[int(str(pid))] // _MIB,
+                    instance_mib=size.memory_mib,
+                )

@@ -11,6 +11,7 @@ from types import MappingProxyType
 
 import psutil
 
+from boreal.capacity import STEP_ACU, CapacityRange, size_of
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.settings import PRELOADED, preloaded, refusal, render
 from boreal.errors import BadUsage, CorruptData
@@ -26,8 +27,12 @@ from compute_node.engines.postgres.server.admin_session import RESERVED
 from compute_node.engines.postgres.server.catalog import IAM_USERS
 from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB
 from compute_node.engines.postgres.server.unlogged import PLACE_COMMAND
+from compute_node.scaling.resources import cache_share_bytes
 
 _MIN_BUFFERS_MIB, _MAX_BUFFERS_MIB = 128, 8192
+_MIB = 1024 * 1024
+_CONNECTION_BYTES = 9_531_392
+_MAX_CONNECTIONS, _MAX_CONNECTIONS_AT_LEAST_CAPACITY = 5000, 2000
 
 
 def shared_buffers_mib(memory_bytes: int) -> int:
@@ -35,8 +40,33 @@ def shared_buffers_mib(memory_bytes: int) -> int:
 
     It is small because instances may share the machine, and the kernel caches the files too.
     """
-    memory_mib = memory_bytes // (1024 * 1024)
+    memory_mib = memory_bytes // _MIB
     return min(max(memory_mib // 16, _MIN_BUFFERS_MIB), _MAX_BUFFERS_MIB, memory_mib // 4)
+
+
+def serverless_defaults(capacity: CapacityRange | None) -> dict[str, str]:
+    """The defaults that follow a serverless instance's maximum. They change only at a start.
+
+    Each buffer's descriptor takes memory and time at the start, used or not. So shared_buffers is
+    at most twice the default of an instance without a size. max_connections is Aurora's.
+    """
+    if capacity is None:
+        return {}
+    memory_bytes = memory_limit_bytes()
+    buffers_mib = min(
+        cache_share_bytes(capacity.max_acu) // _MIB,
+        2 * shared_buffers_mib(memory_bytes),
+        memory_bytes // _MIB // 4,
+    )
+    connections = min(
+        size_of(capacity.max_acu).memory_mib * _MIB // _CONNECTION_BYTES,
+        _MAX_CONNECTIONS if capacity.min_acu > STEP_ACU else _MAX_CONNECTIONS_AT_LEAST_CAPACITY,
+    )
+    return {
+        "shared_buffers": f"{buffers_mib}MB",
+        "max_connections": str(connections),
+        "huge_pages": "off",  # they could not be released one buffer at a time
+    }
 
 
 def _socket_dirs(config: ComputeConfig) -> tuple[Path, ...]:

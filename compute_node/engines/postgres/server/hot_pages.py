@@ -36,6 +36,7 @@ _SERVING: Final = (IncarnationState.READER, IncarnationState.WRITER)
 _APPLICATION: Final = "boreal_hot_pages"
 """The extension terminates sessions of this name when their database is dropped."""
 _READ: Final = sql.SQL("set boreal.hot_pages = {}")
+_READ_COLD: Final = sql.SQL("set boreal.cold_pages = {}")
 _NAME: Final = """
     select datname from pg_database
     where oid::text = %s and datallowconn and not datistemplate
@@ -52,8 +53,14 @@ class HotPages:
         postgres: Postgres,
         incarnation: Incarnation,
         writer: Callable[[], str | None],
+        most_pages: Callable[[], int | None] = lambda: None,
     ) -> None:
-        """`writer` returns the address of the writer's agent."""
+        """`writer` returns the address of the writer's agent.
+
+        Pages beyond `most_pages` reach the local files, but not shared buffers.
+        """
+        self._most_pages = most_pages
+        self._loaded = 0
         self._postgres = postgres
         self._incarnation = incarnation
         self._writer = writer
@@ -64,7 +71,7 @@ class HotPages:
     @property
     def listed(self) -> int:
         """The number of pages in the writer's latest list."""
-        return sum(line.count(" ") - 2 for line in self._lines.splitlines())
+        return sum(map(_pages_in, self._lines.splitlines()))
 
     async def list_local(self) -> str:
         """List this instance's shared buffers. Raises NotNow."""
@@ -112,6 +119,7 @@ class HotPages:
         return True
 
     async def _fetch(self) -> None:
+        self._loaded = 0
         by_database: defaultdict[str, deque[str]] = defaultdict(deque)
         for line in self._lines.splitlines():
             by_database[line.partition(" ")[0]].append(line)
@@ -135,11 +143,22 @@ class HotPages:
                 until = time.monotonic() + _SLICE_S
                 while goes_on() and time.monotonic() < until:
                     with suppress(psycopg.errors.SerializationFailure):  # replay wants the relation
-                        await session.execute(_READ.format(lines.popleft()))
+                        await session.execute(self._statement(lines.popleft()))
             await asyncio.sleep(_SLICE_S)
+
+    def _statement(self, line: str) -> sql.Composed:
+        most = self._most_pages()
+        if most is not None and self._loaded + _pages_in(line) > most:
+            return _READ_COLD.format(line)
+        self._loaded += _pages_in(line)
+        return _READ.format(line)
 
     @asynccontextmanager
     async def _session(self, database: str = DATABASE) -> AsyncIterator[Connection]:
         async with self._postgres.connect(database, application=_APPLICATION) as session:
             await session.execute("set pg_stat_statements.track = none")
             yield session
+
+
+def _pages_in(line: str) -> int:
+    return line.count(" ") - 2

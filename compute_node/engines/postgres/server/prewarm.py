@@ -44,6 +44,12 @@ def put_aside(config: ComputeConfig) -> None:
         dump.replace(config.data_dir / WARM_BLOCKS)
 
 
+def shortened(dump: bytes, pages: int) -> bytes:
+    """The list's first pages. It has a line with their number, and then a line for each."""
+    _, *lines = dump.splitlines(keepends=True) or [b""]
+    return dump if len(lines) <= pages else b"<<%d>>\n" % pages + b"".join(lines[:pages])
+
+
 class AutoPrewarm:
     """Delays pg_prewarm until the instance serves clients.
 
@@ -52,14 +58,17 @@ class AutoPrewarm:
     We hold both ends, so opening it never blocks.
     """
 
-    def __init__(self, config: ComputeConfig, binaries: PostgresBinaries) -> None:
+    def __init__(
+        self, config: ComputeConfig, binaries: PostgresBinaries, most_pages: int | None = None
+    ) -> None:
         """Create after PGDATA is rebuilt and before PostgreSQL starts."""
         self._dump = config.pgdata / WARM_BLOCKS
         self._unsent = b""
         self._pipe = -1
         with suppress(FileNotFoundError):
+            dump = (config.data_dir / WARM_BLOCKS).read_bytes()
             # The final character ends pg_prewarm's scan for whitespace.
-            self._unsent = (config.data_dir / WARM_BLOCKS).read_bytes() + b"."
+            self._unsent = (dump if most_pages is None else shortened(dump, most_pages)) + b"."
             os.mkfifo(self._dump, 0o600)
             binaries.account.own(self._dump)
             self._pipe = os.open(self._dump, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)

@@ -10,7 +10,9 @@ import asyncio
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from types import MappingProxyType
 
+from boreal.capacity import CapacityRange
 from boreal.engines.formulas import is_formula
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.settings import FORCE_SSL, LEAST, admit, check, evaluated, render
@@ -20,7 +22,11 @@ from boreal.instance_size import size_or_machine
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from compute_node.config import ComputeConfig, Settings
-from compute_node.engines.postgres.server.configuration import needed, settings_of
+from compute_node.engines.postgres.server.configuration import (
+    needed,
+    serverless_defaults,
+    settings_of,
+)
 from compute_node.engines.postgres.server.server import Postgres
 
 _log = logs.Log()
@@ -46,7 +52,10 @@ class Validation:
 
 
 def validate(
-    config: ComputeConfig, binaries: PostgresBinaries, wanted: Mapping[str, str]
+    config: ComputeConfig,
+    binaries: PostgresBinaries,
+    wanted: Mapping[str, str],
+    defaults: Mapping[str, str] = MappingProxyType({}),
 ) -> Validation:
     """Accept as many settings as PostgreSQL starts with. Blocks; may raise ProcessFailed.
 
@@ -65,7 +74,7 @@ def validate(
         names = batches.pop()
         try:
             validation = _try(
-                config, binaries, {**validation.accepted, **{n: wanted[n] for n in names}}
+                config, binaries, {**validation.accepted, **{n: wanted[n] for n in names}}, defaults
             )
         except BadUsage as error:
             if len(names) > 1:
@@ -76,10 +85,14 @@ def validate(
 
 
 def _try(
-    config: ComputeConfig, binaries: PostgresBinaries, wanted: Mapping[str, str]
+    config: ComputeConfig,
+    binaries: PostgresBinaries,
+    wanted: Mapping[str, str],
+    defaults: Mapping[str, str],
 ) -> Validation:
     def file_of(values: Mapping[str, str]) -> str:
-        return render(settings_of(replace(config, settings=tuple(values.items())), binaries))
+        settings = tuple({**defaults, **values}.items())
+        return render(settings_of(replace(config, settings=settings), binaries))
 
     size = size_or_machine(config.data_dir)
     found = check(binaries, wanted, size, file_of)
@@ -98,15 +111,18 @@ class UserSettings:
         self._binaries = binaries
         self._chosen: Mapping[str, str] | None = None
         """The cluster's settings at the last validation."""
+        self._capacity: CapacityRange | None = None
+        self._defaults: Mapping[str, str] = {}
+        """Those that follow `_capacity`."""
         self._validation = Validation()
         self._taking: asyncio.Task[None] | None = None
 
     @property
     def accepted(self) -> Settings:
         """The settings to write to postgresql.conf."""
-        return tuple(self._validation.accepted.items())
+        return tuple({**self._defaults, **self._validation.accepted}.items())
 
-    async def take(self, chosen: Mapping[str, str]) -> None:
+    async def take(self, chosen: Mapping[str, str], capacity: CapacityRange | None = None) -> None:
         """Validate the cluster's settings. Invalid ones are omitted and logged as errors.
 
         It is called for every heartbeat, and trials continue if the caller is cancelled. Only the
@@ -115,23 +131,25 @@ class UserSettings:
         if self._taking is not None and self._taking.done():
             finished, self._taking = self._taking, None
             finished.result()
-        if self._taking is None and chosen != self._chosen:
-            self._taking = asyncio.create_task(self._take(chosen), name="settings")
+        if self._taking is None and (chosen, capacity) != (self._chosen, self._capacity):
+            self._taking = asyncio.create_task(self._take(chosen, capacity), name="settings")
         if self._taking is not None:
             await asyncio.wait({self._taking}, timeout=None if self._chosen is None else _WAIT_S)
 
-    async def _take(self, chosen: Mapping[str, str]) -> None:
-        self._validation, self._chosen = await self._validate(chosen), dict(chosen)
+    async def _take(self, chosen: Mapping[str, str], capacity: CapacityRange | None) -> None:
+        defaults = serverless_defaults(capacity)
+        self._validation, self._chosen = await self._validate(chosen, defaults), dict(chosen)
+        self._capacity, self._defaults = capacity, defaults
         for name, why in self._validation.problems.items():
             _log.error("a setting is left out", setting=name, why=why)
 
-    async def _validate(self, chosen: Mapping[str, str]) -> Validation:
+    async def _validate(self, chosen: Mapping[str, str], defaults: Mapping[str, str]) -> Validation:
         given = (*self._config.settings, *chosen.items())
         wanted = {name.lower(): value for name, value in given}
-        if not wanted and not self.accepted:
+        if not wanted and not self._validation.accepted:
             return Validation()  # most clusters have none, and start without a trial
         try:
-            return await asyncio.to_thread(validate, self._config, self._binaries, wanted)
+            return await asyncio.to_thread(validate, self._config, self._binaries, wanted, defaults)
         except ProcessFailed as error:
             # Keep what was accepted, and keep TLS required: that setting cannot prevent a start.
             kept = {
@@ -155,7 +173,7 @@ class UserSettings:
         if known is None:
             raise NotNow(f"{self._config.name} has not heard from the control plane yet")
         chosen = {name: known[name] for name in names if name in known} | dict(proposed)
-        validation = present if chosen == known else await self._validate(chosen)
+        validation = present if chosen == known else await self._validate(chosen, self._defaults)
         least = needed(self._config.pgdata)
         problems = {**validation.problems, **_lowered(chosen, validation, least)}
         for name, why in problems.items():
@@ -186,13 +204,14 @@ class UserSettings:
         self, postgres: Postgres, validation: Validation, least: Mapping[str, int]
     ) -> dict[str, str]:
         """The value after a restart of each setting that has changed since PostgreSQL started."""
-        changed = {name for name, _ in set(postgres.started_with) ^ validation.accepted.items()}
+        settings = {**self._defaults, **validation.accepted}
+        changed = {name for name, _ in set(postgres.started_with) ^ settings.items()}
         if not changed:
             return {}
         found = validation.found
         if not found:
             with suppress(ProcessFailed):
-                arguments = (self._config, self._binaries, validation.accepted)
+                arguments = (self._config, self._binaries, validation.accepted, self._defaults)
                 found = (await asyncio.to_thread(validate, *arguments)).found
         after = {name: found[name].value for name in changed & found.keys()}
         return after | {n: str(max(int(after[n]), least[n])) for n in after.keys() & least}

@@ -6,28 +6,32 @@
 
 #define MS INT64_C(1000000)
 #define TICK_NS (10 * MS)
+#define POLL_NS (20 * MS)		 /* how soon a sleeper notices a new limit */
 #define BURST_NS (100 * MS)		 /* short queries are not delayed */
 #define MAX_AHEAD_NS (5000 * MS) /* a sleeper may hold a spinlock, which times out */
 
 /* Shared with the agent (server/capacity.py). */
 static struct
 {
-	int64_t millicores; /* 0: no limit */
-	int64_t charged_until;
+	int64_t millicores;	   /* 0: no limit */
+	int64_t charged_until; /* the agent clears it when it changes the limit */
+	int64_t slept_ns;	   /* by all sessions together */
 } *budget;
 
 static int64_t charged_ns; /* this process's CPU time that has been charged */
 
 /* Returns the time at which the process may continue. */
 static int64_t
-charge(int64_t cost_ns)
+charge(int64_t cpu_ns, int64_t millicores)
 {
 	const int64_t now = monotonic_ns();
+	/* Also below one CPU, the burst is that much CPU time. */
+	const int64_t earliest = now - (millicores < 1000 ? BURST_NS * 1000 / millicores : BURST_NS);
 	int64_t known = __atomic_load_n(&budget->charged_until, __ATOMIC_RELAXED), until;
 
 	do
 	{
-		until = (known > now - BURST_NS ? known : now - BURST_NS) + cost_ns;
+		until = (known > earliest ? known : earliest) + cpu_ns * 1000 / millicores;
 		if (until > now + MAX_AHEAD_NS)
 			until = now + MAX_AHEAD_NS;
 	} while (!__atomic_compare_exchange_n(&budget->charged_until, &known, until, true,
@@ -47,11 +51,38 @@ may_sleep(void)
 		   !*pg.QueryCancelPending;
 }
 
+static int64_t
+current_limit(void)
+{
+	return __atomic_load_n(&budget->millicores, __ATOMIC_RELAXED);
+}
+
+/* Returns early if the limit is no longer `millicores`. */
+static void
+sleep_until(int64_t until, int64_t millicores)
+{
+	const uint32_t wait_event = **pg.my_wait_event_info;
+	int64_t now = monotonic_ns();
+
+	while (now < until && may_sleep() && current_limit() == millicores)
+	{
+		const int64_t before = now;
+		const struct timespec slice = {.tv_nsec = until - now < POLL_NS ? until - now : POLL_NS};
+
+		**pg.my_wait_event_info = 0; /* it waits for CPU, not for the I/O that was interrupted */
+		nanosleep(&slice, NULL);
+		now = monotonic_ns();
+		__atomic_fetch_add(&budget->slept_ns, (now < until ? now : until) - before,
+						   __ATOMIC_RELAXED);
+	}
+	**pg.my_wait_event_info = wait_event;
+}
+
 static void
 on_tick(int signal)
 {
 	const int error = errno;
-	const int64_t millicores = __atomic_load_n(&budget->millicores, __ATOMIC_RELAXED);
+	const int64_t millicores = current_limit();
 	const int64_t before = charged_ns;
 	struct timespec at;
 
@@ -59,17 +90,7 @@ on_tick(int signal)
 	clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &at);
 	charged_ns = at.tv_sec * 1000 * MS + at.tv_nsec;
 	if (millicores > 0)
-	{
-		const int64_t until = charge((charged_ns - before) * 1000 / millicores);
-		const uint32_t wait_event = **pg.my_wait_event_info;
-
-		at = (struct timespec){.tv_sec = until / (1000 * MS), .tv_nsec = until % (1000 * MS)};
-		if (may_sleep()) /* it waits for CPU, not for the I/O that the tick interrupted */
-			**pg.my_wait_event_info = 0;
-		while (may_sleep() && clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &at, NULL) == EINTR)
-			continue;
-		**pg.my_wait_event_info = wait_event;
-	}
+		sleep_until(charge(charged_ns - before, millicores), millicores);
 	errno = error;
 }
 
