@@ -28,8 +28,8 @@ from compute_node.engines.mysql.data_directory import (
     writer_uuid,
 )
 from compute_node.engines.mysql.pages import PageService
-from compute_node.engines.mysql.server.capacity import Capacity
 from compute_node.engines.mysql.server.configuration import data_directory, handover_socket
+from compute_node.engines.mysql.server.resources import MysqlResources
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.statistics import Statistics
 from compute_node.engines.mysql.server.user_settings import UserSettings
@@ -58,6 +58,7 @@ class Server:
     pages: PageService
     lease: Lease
     statistics: Statistics
+    resources: MysqlResources
 
 
 @dataclass(slots=True, kw_only=True)
@@ -124,7 +125,10 @@ class InstanceContext:
             )
             stack.callback(logins.close)
             configured = replace(config, settings=self.settings.options())
-            mysqld = Mysqld(configured, self.binaries, environment, writer=writer)
+            overrides = self.settings.overrides()
+            mysqld = Mysqld(
+                configured, self.binaries, environment, writer=writer, overrides=overrides
+            )
             stack.push_async_callback(mysqld.kill)
             tasks = await stack.enter_async_context(task_group())
             stack.push_async_callback(tasks.end)
@@ -134,11 +138,20 @@ class InstanceContext:
             await mysqld.wait_ready()
             await self.settings.start(mysqld)
             tasks.spawn(self.settings.follow(mysqld), "settings")
-            tasks.spawn(self._refresh(mysqld), "refresh")
+            tasks.spawn(self._refresh(), "refresh")
             await remove_orphaned_directories(path, state, mysqld.session)
             statistics = Statistics(mysqld.session, regularly=config.metrics_port is not None)
             tasks.spawn(statistics.run(), "statistics")
-            self.server = Server(mysqld=mysqld, pages=pages, lease=lease, statistics=statistics)
+            resources = MysqlResources(
+                mysqld,
+                stack.enter_context(mysqld.own_session()),
+                self.settings,
+                plugin.budget_file(config),
+                started_serverless=bool(overrides),
+            )
+            self.server = Server(
+                mysqld=mysqld, pages=pages, lease=lease, statistics=statistics, resources=resources
+            )
             try:
                 yield self.server
             finally:
@@ -166,10 +179,7 @@ class InstanceContext:
         except OSError as error:
             _log.debug("replica status not written", reason=str(error))
 
-    async def _refresh(self, mysqld: Mysqld) -> NoReturn:
-        capacity = Capacity(self.config.data_dir, mysqld.session)
+    async def _refresh(self) -> NoReturn:
         while True:
             self.write_replica_status()
-            if await capacity.refresh():
-                self.settings.resized()
             await asyncio.sleep(until_beat_s(_REFRESH_S))

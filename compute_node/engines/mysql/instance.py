@@ -48,6 +48,7 @@ from compute_node.metrics import (
 )
 from compute_node.orders import Order, OrderKind, check_order
 from compute_node.sampling import Sampler
+from compute_node.scaling.resources import Resources
 from compute_node.shipping.shipper import storage_addresses
 from compute_node.status import base_status, links_to_wire
 from compute_node.storage.recovery import recover
@@ -114,6 +115,12 @@ class MysqlInstance(Instance):
         """That of `mysqld`, once it answers."""
         server = self.context.server
         return server.mysqld.pid if server else 0
+
+    @property
+    def resources(self) -> Resources | None:
+        """A promotion replaces them, with the server."""
+        server = self.context.server
+        return server.resources if server else None
 
     @property
     def has_served(self) -> bool:

@@ -21,6 +21,8 @@ OF_PRIMARY: Row = {
 _DIRECTORY, _LIBRARY = "plugins", "boreal.so"
 _COMPONENT = "component_reference_cache.so"
 """MySQL loads it at every start."""
+BUDGET_BYTES = 16
+"""The size of `Budget` in plugin.h."""
 
 
 def install(into: Path) -> Path:
@@ -36,6 +38,11 @@ def status_file(config: ComputeConfig) -> Path:
 def global_status_file(config: ComputeConfig) -> Path:
     """The file behind `information_schema.aurora_global_db_status` and `…_instance_status`."""
     return config.run_dir / "global_status.json"
+
+
+def budget_file(config: ComputeConfig) -> Path:
+    """The file through which the agent and `throttle.c` share the CPU limit and its effect."""
+    return config.run_dir / "budget"
 
 
 def link_libraries(config: ComputeConfig, binaries: MysqlBinaries) -> None:
@@ -62,4 +69,5 @@ def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
         "aurora_global_status_file": str(global_status_file(config)),
         "aurora_login_socket": str(config.login_socket),
         "aurora_agent_uid": str(os.geteuid()),
+        "aurora_budget_file": str(budget_file(config)),
     }

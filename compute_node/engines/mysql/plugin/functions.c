@@ -1,7 +1,8 @@
-/* aurora_version(), and the functions that return the agent's status files. */
+/* aurora_version(), the functions that return the agent's status files, and its malloc_trim(). */
 #include "plugin.h"
 
 #include <errno.h>
+#include <malloc.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -88,10 +89,32 @@ global_status(Call *call, Arguments *arguments, char *short_result, unsigned lon
 	return read_status(options.global_status_file, call, length, failed);
 }
 
+static bool
+begin_release(Call *call, Arguments *arguments, char *error)
+{
+	if (!is_client(current_session()))
+		return begin(call, arguments, error, 1);
+	snprintf(error, FUNCTION_ERROR_BYTES, "it is reserved for Boreal");
+	return true;
+}
+
+/* By itself, malloc returns only the free memory at the end of a heap to the kernel. */
+static char *
+release_memory(Call *call, Arguments *arguments, char *short_result, unsigned long *length,
+			   unsigned char *is_null, unsigned char *failed)
+{
+	(void) arguments, (void) short_result, (void) is_null, (void) failed;
+	malloc_trim(0);
+	*length = 0;
+	return call->buffer;
+}
+
 bool
 register_functions(void)
 {
 	return !register_function("aurora_version", STRING_RESULT, version, begin_version, end) &&
+		   !register_function("aurora_release_memory", STRING_RESULT, release_memory, begin_release,
+							  end) &&
 		   !register_function("aurora_replica_status_json", STRING_RESULT, status, begin_status,
 							  end) &&
 		   !register_function("aurora_global_db_status_json", STRING_RESULT, global_status,
@@ -104,6 +127,7 @@ unregister_functions(void)
 	int was_present;
 
 	unregister_function("aurora_version", &was_present);
+	unregister_function("aurora_release_memory", &was_present);
 	unregister_function("aurora_replica_status_json", &was_present);
 	unregister_function("aurora_global_db_status_json", &was_present);
 }

@@ -2,12 +2,12 @@
  * Boreal's plugins for MySQL: `aurora`, `AWSAuthenticationPlugin` and `boreal_agent`.
  *
  *	plugin.c			their declarations; @@aurora_version, @@aurora_server_id, @@innodb_read_only
- *	functions.c			aurora_version(), and the rows of Aurora's status tables
+ *	functions.c			aurora_version(), the rows of Aurora's status tables, and malloc_trim()
  *	rewrite.c			edits a query before it is parsed
  *	guard.c				refuses what the volume cannot store, and what no privilege prevents
  *	authentication.c	IAM tokens, and the agent's own login
  *	connections.c		reserves connections for Boreal
- *	throttle.c			the CPU limit of an instance size
+ *	throttle.c			the CPU limit of an instance's size or capacity
  *	tokens.c			splits SQL into tokens
  */
 #include "plugin.h"
@@ -26,6 +26,13 @@
 
 Options options;
 
+/* `init` points it at the budget. */
+static Variable millicores = {.flags = VARIABLE_READ_ONLY | VARIABLE_INT,
+							  .name = "millicores",
+							  .comment = "The CPU limit; 0: none",
+							  .value = &(int){0},
+							  .most = INT32_MAX};
+
 static Variable *variables[] = {
 	OPTION(version, VARIABLE_STRING, "The Aurora version that drivers see"),
 	OPTION(server_id, VARIABLE_STRING, "The name of this instance"),
@@ -34,11 +41,8 @@ static Variable *variables[] = {
 	OPTION(global_status_file, VARIABLE_STRING | VARIABLE_HIDDEN, "The rows of aurora_global_db_*"),
 	OPTION(login_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent checks IAM tokens"),
 	OPTION(agent_uid, VARIABLE_STRING | VARIABLE_HIDDEN, "The OS account of the agent"),
-	&(Variable){.flags = VARIABLE_INT,
-				.name = "millicores",
-				.comment = "The CPU limit; 0: none",
-				.value = &options.millicores,
-				.most = INT32_MAX},
+	OPTION(budget_file, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent sets the CPU limit"),
+	&millicores,
 	NULL,
 };
 
@@ -63,11 +67,21 @@ init(void *plugin)
 {
 	(void) plugin;
 	if (!options.version || !options.server_id || !options.status_file ||
-		!options.global_status_file || !options.login_socket || !options.agent_uid)
+		!options.global_status_file || !options.login_socket || !options.agent_uid ||
+		!options.budget_file)
 	{
 		fprintf(stderr, "Boreal's plugin lacks one of its options aurora_*\n");
 		return 1;
 	}
+
+	Budget *budget = map_budget();
+
+	if (!budget)
+	{
+		perror(options.budget_file);
+		return 1;
+	}
+	millicores.value = &budget->millicores;
 	return !(init_tokens() && show_role_as_innodb_read_only() && register_functions());
 }
 

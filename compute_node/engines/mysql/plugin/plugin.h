@@ -13,9 +13,16 @@
 typedef struct Options
 {
 	char *version, *server_id, *status_file, *global_status_file, *login_socket, *agent_uid;
+	char *budget_file;
 	bool reader;
-	int millicores; /* the only one that changes after the start */
 } Options;
+
+/* The content of `budget_file`, which the agent maps too (server/resources.py). */
+typedef struct Budget
+{
+	int millicores;		  /* the CPU limit; 0: none */
+	int64_t throttled_ns; /* the time that sessions have slept, summed */
+} Budget;
 
 extern Options options;
 extern AuthenticationDescriptor agent_authentication, iam_authentication;
@@ -23,6 +30,7 @@ extern AuthenticationDescriptor agent_authentication, iam_authentication;
 bool register_functions(void);
 void unregister_functions(void);
 void rewrite_query(Session *, const ParseEvent *);
+Budget *map_budget(void); /* NULL if that fails */
 void throttle(Session *);
 bool is_import_applier(Session *);
 bool is_client(Session *); /* or an import's applier; not the agent, a reader or its applier */

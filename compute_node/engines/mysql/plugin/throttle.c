@@ -1,22 +1,48 @@
 /*
- * Enforces a local instance's CPU limit, @@aurora_millicores (server/capacity.py).
+ * Enforces an instance's CPU limit, and counts the time that it denies.
  *
  * All CPU time of the server counts, but only clients wait, before a statement begins. A thread
  * cannot be paused within a statement, where it may hold a latch that others need.
  */
 #include "plugin.h"
 
+#include <fcntl.h>
 #include <pthread.h>
+#include <sys/mman.h>
 #include <time.h>
+#include <unistd.h>
 
 #define MS INT64_C(1000000)
 #define TICK_NS (10 * MS)
 #define BURST_NS (100 * MS)		 /* short queries are not delayed */
 #define MAX_AHEAD_NS (5000 * MS) /* the longest wait after a long statement */
 
+static Budget *budget;
+
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static int64_t measured_at, used_ns; /* the last reading of the server's CPU time */
 static int64_t charged_until;
+static int charged_millicores; /* the limit under which those were charged */
+
+Budget *
+map_budget(void)
+{
+	const int fd = open(options.budget_file, O_RDWR | O_CLOEXEC);
+
+	if (fd < 0)
+		return NULL;
+
+	void *mapped = mmap(NULL, sizeof *budget, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+
+	close(fd);
+	return budget = mapped == MAP_FAILED ? NULL : mapped;
+}
+
+static int
+current_millicores(void)
+{
+	return __atomic_load_n(&budget->millicores, __ATOMIC_RELAXED);
+}
 
 static int64_t
 read_clock(clockid_t clock)
@@ -32,7 +58,13 @@ static int64_t
 charge(int64_t now, int millicores)
 {
 	pthread_mutex_lock(&lock);
-	if (now - measured_at >= TICK_NS) /* reading that clock visits every thread */
+	if (millicores != charged_millicores) /* a new limit cancels the debt */
+	{
+		__atomic_store_n(&charged_millicores, millicores, __ATOMIC_RELAXED);
+		measured_at = charged_until = 0;
+	}
+	if (millicores != 0 &&
+		now - measured_at >= TICK_NS) /* reading that clock visits every thread */
 	{
 		const int64_t used = read_clock(CLOCK_PROCESS_CPUTIME_ID);
 		const int64_t unused_since = measured_at - BURST_NS;
@@ -56,16 +88,23 @@ charge(int64_t now, int millicores)
 void
 throttle(Session *session)
 {
-	const int millicores = __atomic_load_n(&options.millicores, __ATOMIC_RELAXED);
+	const int millicores = current_millicores();
 	const struct timespec tick = {.tv_nsec = TICK_NS};
 
-	if (millicores == 0)
+	if (millicores == 0 && __atomic_load_n(&charged_millicores, __ATOMIC_RELAXED) == 0)
 		return;
 
-	const int64_t now = read_clock(CLOCK_MONOTONIC), until = charge(now, millicores);
+	int64_t now = read_clock(CLOCK_MONOTONIC);
+	const int64_t until = charge(now, millicores);
 
 	if (until <= now || !is_client(session))
 		return;
-	while (read_clock(CLOCK_MONOTONIC) < until && !thd_killed(session))
+	while (now < until && current_millicores() == millicores && !thd_killed(session))
+	{
+		const int64_t before = now;
+
 		nanosleep(&tick, NULL);
+		now = read_clock(CLOCK_MONOTONIC);
+		__atomic_fetch_add(&budget->throttled_ns, now - before, __ATOMIC_RELAXED);
+	}
 }

@@ -189,6 +189,7 @@ def write_configuration(config: ComputeConfig, binaries: MysqlBinaries, *, write
     _ensure_rsa_keys(config, binaries)
     prepare_directory(config.log_dir, binaries.account)
     plugin.link_libraries(config, binaries)
+    write_for(binaries, plugin.budget_file(config), bytes(plugin.BUDGET_BYTES))
     path = config.run_dir / "my.cnf"
     write_for(binaries, path, option_file(settings_of(config, binaries, writer=writer)).encode())
     return path

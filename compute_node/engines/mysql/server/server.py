@@ -6,6 +6,7 @@ import asyncio
 import signal
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import NoReturn
 
 import pymysql
@@ -13,7 +14,7 @@ import pymysql
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.errors import ProcessFailed
 from boreal.waiting import until_beat_s
-from compute_node.config import ComputeConfig
+from compute_node.config import ComputeConfig, Settings
 from compute_node.engines.mysql.server.configuration import (
     data_directory,
     pid_file,
@@ -39,12 +40,15 @@ class Mysqld:
         environment: Mapping[str, str],
         *,
         writer: bool,
+        overrides: Settings = (),
     ) -> None:
+        """`overrides` are options that replace or add to the user settings in `config`."""
         self._config = config
         self.writer = writer
         self.started_with = config.settings
         """The user settings at its start. Read only."""
-        options = write_configuration(config, binaries, writer=writer)
+        configured = replace(config, settings=(*config.settings, *overrides))
+        options = write_configuration(configured, binaries, writer=writer)
         self._error_log = ErrorLogCopy(config.log_dir)
         log = f"--log-error={self._error_log.source}"
         self._process = ServerProcess(
@@ -61,7 +65,7 @@ class Mysqld:
         self.is_killed = False
         """Read only."""
         self.transactions_read_at = 0.0
-        """When a sampler last read INNODB_TRX, which then stays as it is for 0.1 s."""
+        """When the agent last read INNODB_TRX, which then stays as it is for 0.1 s."""
 
     @contextmanager
     def own_session(self) -> Iterator[Session]:

@@ -14,6 +14,7 @@ from typing import NoReturn
 
 import pymysql
 
+from boreal.capacity import CapacityRange, size_of
 from boreal.engines.mysql.parameters import OF_THE_AGENT, PARAMETERS
 from boreal.engines.mysql.settings import Value, value_of
 from boreal.errors import BadUsage, NotNow
@@ -22,7 +23,7 @@ from boreal.memory import memory_limit_bytes
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from compute_node.config import ComputeConfig, Settings
-from compute_node.engines.mysql.server import performance_schema
+from compute_node.engines.mysql.server import performance_schema, pool_sizing
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Session
 
@@ -59,22 +60,38 @@ class UserSettings:
     def __init__(self, config: ComputeConfig) -> None:
         self._config = config
         self._chosen: Mapping[str, str] | None = None
+        self._capacity: CapacityRange | None = None
         self._changed = asyncio.Event()
         self._applied: Collection[str] = ()
         """The settings that may differ from their defaults on the running server."""
         self._rejected: Mapping[str, str] = {}
         """The running server's reasons for not taking a value."""
+        self._resized: Mapping[str, str] = {}
+        """The static settings that have changed on the running server."""
 
-    def take(self, chosen: Mapping[str, str]) -> None:
+    def take(self, chosen: Mapping[str, str], capacity: CapacityRange | None = None) -> None:
         """Take the cluster's settings. Invalid ones are omitted and logged as errors."""
-        if chosen != self._chosen:
-            self._chosen = dict(chosen)
+        if (chosen, capacity) != (self._chosen, self._capacity):
+            self._chosen, self._capacity = dict(chosen), capacity
             self._changed.set()
             _log_problems(self._validate(chosen).problems)
 
     def resized(self) -> None:
         """Evaluate the formulas again, for a new instance size."""
         self._changed.set()
+
+    @property
+    def pool_bytes(self) -> int:
+        """The size of the buffer pool; on a serverless instance, the most."""
+        return int(self._server_values()[_BUFFER_POOL])
+
+    def pool_resized(self, size_bytes: int) -> None:
+        """Note that the running server's pool needs no restart to have this size."""
+        self._resized = {_BUFFER_POOL: str(size_bytes)}
+
+    def overrides(self) -> Settings:
+        """What a serverless instance starts with, over `options`."""
+        return tuple(pool_sizing.start_options(self.pool_bytes).items()) if self._capacity else ()
 
     def options(self) -> Settings:
         """The settings for the option file of a server that starts now."""
@@ -84,6 +101,7 @@ class UserSettings:
     async def start(self, mysqld: Mysqld) -> None:
         """Complete the settings of a server that has just started."""
         self._applied = [name for name, _ in mysqld.started_with]
+        self._resized = {}
         await self._apply(mysqld)
 
     async def follow(self, mysqld: Mysqld) -> NoReturn:
@@ -100,7 +118,7 @@ class UserSettings:
     async def _apply(self, mysqld: Mysqld) -> None:
         self._changed.clear()
         values = self._server_values()
-        size = size_or_machine(self._config.data_dir)
+        size = self._size()
         reset = {
             name: value_of(name, PARAMETERS[name].default, size)
             for name in self._applied
@@ -116,12 +134,17 @@ class UserSettings:
         self._applied = list(values)
         _log_problems(self._rejected)
 
+    def _size(self) -> Size:
+        if self._capacity:  # a container has no size file
+            return size_of(self._capacity.max_acu)
+        return size_or_machine(self._config.data_dir)
+
     def _server_values(self) -> dict[str, Value]:
         values = self._validate(self._chosen or {}).values
         return {name: value for name, value in values.items() if name not in OF_THE_AGENT}
 
     def _validate(self, chosen: Mapping[str, str]) -> _Validation:
-        size = size_or_machine(self._config.data_dir)
+        size = self._size()
         values = {name: self._value(name, PARAMETERS[name].default, size) for name in _OWN_DEFAULTS}
         problems = {}
         for name, text in {**dict(self._config.settings), **chosen}.items():
@@ -166,9 +189,11 @@ class UserSettings:
         try:
             await _try_in_session(mysqld, {n: v for n, v in validation.values.items() if n in new})
             rejected = {n: why for n, why in self._rejected.items() if n in chosen.keys() - new}
-            return await _states(
-                mysqld, chosen, validation.values, rejected | {**validation.problems}
-            )
+            in_effect = {**dict(mysqld.started_with), **self._resized}
+            if self._capacity:  # the pool's upper bound applies at once
+                in_effect[_BUFFER_POOL] = str(validation.values[_BUFFER_POOL])
+            problems = rejected | {**validation.problems}
+            return await _states(mysqld, chosen, validation.values, in_effect, problems)
         except pymysql.Error as error:
             raise NotNow(f"{self._config.name} does not answer: {error}") from error
 
@@ -226,9 +251,9 @@ async def _states(
     mysqld: Mysqld,
     chosen: Collection[str],
     values: Mapping[str, Value],
+    started: Mapping[str, str],
     problems: Mapping[str, str],
 ) -> list[compute_pb2.SettingState]:
-    started = dict(mysqld.started_with)
     awaiting = {
         name
         for name, each in PARAMETERS.items()

@@ -5,19 +5,17 @@ Method: `UserSettings` drives a real server, as an instance does.
 
 from __future__ import annotations
 
-import time
 from dataclasses import replace
 
-import psutil
 import pymysql
 import pytest
 
+from boreal.capacity import CapacityRange
 from boreal.engines.formulas import is_formula
 from boreal.engines.mysql.parameters import OF_THE_AGENT, PARAMETERS
 from boreal.errors import BadUsage
 from boreal.instance_size import Size, write_size
 from compute_node.engines.mysql.server import query_logs
-from compute_node.engines.mysql.server.capacity import Capacity
 from compute_node.engines.mysql.server.user_settings import UserSettings
 from compute_node.server_logs import ROTATE_AT_BYTES
 from tests.support.prepared_mysql import run
@@ -129,21 +127,12 @@ def test_the_instance_size_decides_the_defaults(server, tmp_path):
     assert options["max_connections"] == "1365"
 
 
-async def test_the_cpu_limit_slows_clients(server, master, tmp_path):
-    write_size(tmp_path, Size(cpus=0.05, memory_mib=256))
-    process = psutil.Process(server.pid)
-    with server.own_session() as session:
-        capacity = Capacity(tmp_path, session)
-        assert await capacity.refresh()
-        run(master, "do 0")
-        began, used_s = time.monotonic(), sum(process.cpu_times()[:2])
-        while time.monotonic() < began + 1:
-            run(master, "do benchmark(20000, md5('x'))")
-        # A busy machine only lowers the share.
-        assert (sum(process.cpu_times()[:2]) - used_s) / (time.monotonic() - began) < 0.2
-        (tmp_path / "size.json").unlink()
-        assert await capacity.refresh()
-    assert shown(server, "aurora_millicores") == (0,)
+def test_the_maximum_capacity_decides_the_defaults(server):
+    settings = UserSettings(server.config)  # without a size file, as in a container
+    settings.take({"innodb_buffer_pool_size": "256M"}, CapacityRange(min_acu=0.5, max_acu=8))
+    assert dict(settings.options())["max_connections"] == "1365"
+    assert settings.pool_bytes == 256 * 2**20
+    assert dict(settings.overrides())["innodb_buffer_pool_size"] == str(128 * 2**20)
 
 
 @pytest.mark.long

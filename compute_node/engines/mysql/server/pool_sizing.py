@@ -1,0 +1,128 @@
+"""Chooses the size of a serverless instance's buffer pool. Pure.
+
+A resize stalls queries, so the pool does not follow each change of the capacity. It grows when it
+is full and still loads pages. InnoDB cannot tell which pages are in use, so the pool shrinks when
+page requests have fallen for a while, in the same proportion. A steady load changes nothing.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
+
+from boreal.engines.mysql.items import PAGE_BYTES
+
+_MIB: Final = 1024 * 1024
+_START_BYTES: Final = 128 * _MIB
+_LEAST_CHUNK_MIB, _MOST_CHUNK_MIB, _CHUNKS = 32, 128, 128
+_KEPT_FREE_BYTES: Final = 1024 * PAGE_BYTES
+"""InnoDB evicts pages to keep this much free: innodb_lru_scan_depth."""
+_PRESSURE_BYTES_PER_S: Final = 2 * _MIB
+"""A miss reads a local file, so fewer than this cost less than a resize."""
+_FACTOR: Final = 4
+"""The most growth at once, and the least fall of requests that is followed."""
+_MOST_GROWTH_BYTES: Final = 1024 * _MIB
+"""Queries wait while InnoDB initializes the new chunks."""
+
+
+def start_options(most_bytes: int) -> dict[str, str]:
+    """The server options for a pool that can be resized in small steps, up to `most_bytes`."""
+    chunk_mib = _LEAST_CHUNK_MIB
+    while chunk_mib < _MOST_CHUNK_MIB and chunk_mib * _MIB * _CHUNKS < most_bytes:
+        chunk_mib *= 2
+    return {
+        "innodb_buffer_pool_size": str(min(most_bytes, _START_BYTES)),
+        "innodb_buffer_pool_chunk_size": str(chunk_mib * _MIB),
+        "innodb_buffer_pool_instances": "1",  # several cannot shrink below 1 GiB
+    }
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Bounds:
+    """What limits the pool now."""
+
+    unit_bytes: int
+    """Its size is a multiple of this: a chunk for each of InnoDB's pool instances."""
+    least_bytes: int
+    most_bytes: int
+    """The setting `innodb_buffer_pool_size`."""
+    share_bytes: int
+    """What the present capacity may keep."""
+    quiet_s: float
+
+    def rounded(self, size_bytes: float) -> int:
+        """The size that InnoDB would take for it."""
+        return math.ceil(max(size_bytes, self.least_bytes) / self.unit_bytes) * self.unit_bytes
+
+    @property
+    def limit_bytes(self) -> int:
+        """The largest size that is allowed now."""
+        return self.rounded(min(self.most_bytes, self.share_bytes))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reading:
+    """The pool now, and its use since the previous reading."""
+
+    elapsed_s: float
+    size_bytes: int
+    used_bytes: int
+    requested_bytes: int
+    """A page counts each time that it is requested."""
+    loaded_bytes: int
+    """Pages that were read or created."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class State:
+    """The requests that justify the pool's size, and those since they have fallen."""
+
+    peak_bytes_per_s: float = 0.0
+    quiet_s: float = 0.0
+    quiet_bytes: int = 0
+
+
+class Decision(NamedTuple):
+    """If the resize has to wait, deciding again with `state` asks for it again."""
+
+    state: State
+    size_bytes: int
+    working_set_bytes: int
+
+
+def decide(state: State, reading: Reading, bounds: Bounds) -> Decision:
+    """The size that the pool should have. It is at most `bounds.limit_bytes`."""
+    size, used = reading.size_bytes, reading.used_bytes
+    rate = reading.requested_bytes / reading.elapsed_s
+    # At most so many different pages can be requested within the period.
+    reach_bytes = rate * bounds.quiet_s
+    busy = State(peak_bytes_per_s=max(state.peak_bytes_per_s, rate))
+    if _is_short(reading) and reach_bytes > size:
+        grown = min(size * _FACTOR, size + _MOST_GROWTH_BYTES, 2 * reach_bytes, bounds.most_bytes)
+        return Decision(busy, min(bounds.rounded(grown), bounds.limit_bytes), max(int(grown), used))
+    size = min(size, bounds.limit_bytes)
+    if rate * _FACTOR > state.peak_bytes_per_s and reach_bytes * _FACTOR > used:
+        return Decision(busy, size, used)
+    state = replace(
+        state,
+        quiet_s=state.quiet_s + reading.elapsed_s,
+        quiet_bytes=state.quiet_bytes + reading.requested_bytes,
+    )
+    if state.quiet_s < bounds.quiet_s:
+        return Decision(state, size, used)
+    rate = state.quiet_bytes / state.quiet_s
+    fallen = rate / state.peak_bytes_per_s if rate < state.peak_bytes_per_s else 1
+    shrunk = bounds.rounded(min(used * fallen, 2 * rate * bounds.quiet_s))
+    if shrunk < used:
+        return Decision(state, min(shrunk, size), used)
+    return Decision(State(peak_bytes_per_s=rate), size, used)
+
+
+def _is_short(reading: Reading) -> bool:
+    """Whether the pool loads many pages, and is full or will be at the next reading."""
+    free_bytes = reading.size_bytes - reading.used_bytes
+    return (
+        reading.loaded_bytes >= _PRESSURE_BYTES_PER_S * reading.elapsed_s
+        and free_bytes <= _KEPT_FREE_BYTES + reading.loaded_bytes
+    )

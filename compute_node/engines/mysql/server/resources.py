@@ -1,0 +1,72 @@
+"""The CPU and the memory of one `mysqld`, as `compute_node.scaling` limits and measures them."""
+
+from __future__ import annotations
+
+import mmap
+import time
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+
+from compute_node.engines.mysql.server.buffer_pool import BufferPool
+from compute_node.engines.mysql.server.server import Mysqld
+from compute_node.engines.mysql.server.session import Session
+from compute_node.engines.mysql.server.user_settings import UserSettings
+from compute_node.scaling.resources import Limits, MemoryUse, Resources
+
+_MILLICORES, _THROTTLED_NS = 0, 1
+"""The indexes of the members of `Budget` (plugin/plugin.h), by their own sizes."""
+
+
+class MysqlResources(Resources):
+    """The CPU limit needs no query, so it changes even while the server is slow to answer."""
+
+    def __init__(
+        self,
+        mysqld: Mysqld,
+        session: Session,
+        settings: UserSettings,
+        budget_file: Path,
+        *,
+        started_serverless: bool,
+    ) -> None:
+        self._session = session
+        self._settings = settings
+        self._pool = BufferPool(mysqld, session)
+        self._pool_follows_load = started_serverless
+        self._limits = Limits()
+        self._released_at_s = time.monotonic()
+        with budget_file.open("r+b") as file:
+            self._budget = memoryview(mmap.mmap(file.fileno(), 0))
+
+    @property
+    def throttled_s(self) -> float:
+        """Sleepers add to it every 10 ms."""
+        return self._budget.cast("q")[_THROTTLED_NS] / 1e9
+
+    async def apply(self, limits: Limits) -> None:
+        """An instance that is no longer serverless gets the buffer pool of its size."""
+        self._budget.cast("i")[_MILLICORES] = round((limits.cpus or 0) * 1000)
+        if limits.size != self._limits.size:
+            self._settings.resized()
+        self._limits = limits
+        if limits.cache_bytes is not None:
+            self._pool_follows_load = True
+        elif self._pool_follows_load:
+            size_bytes = self._settings.pool_bytes
+            await self._pool.fix_size(size_bytes)
+            self._settings.pool_resized(size_bytes)
+            self._pool_follows_load = False
+
+    async def memory_use(self, private_bytes: Mapping[int, int]) -> MemoryUse:
+        """Also resizes the buffer pool, and has malloc return its free memory now and then."""
+        limits, most_bytes = self._limits, self._settings.pool_bytes
+        use = await self._pool.follow_load(
+            most_bytes=most_bytes,
+            share_bytes=limits.cache_bytes or most_bytes,
+            quiet_s=limits.working_set_s,
+        )
+        if time.monotonic() - self._released_at_s >= limits.working_set_s:
+            self._released_at_s = time.monotonic()
+            await self._session.execute("DO aurora_release_memory()")
+        return replace(use, session_bytes=max(sum(private_bytes.values()) - use.cache_bytes, 0))
