@@ -83,6 +83,18 @@ def failover(fleet: Fleet, cluster: str, target: str = "") -> Action:
     )
 
 
+def upgrade(fleet: Fleet, cluster: str, version: str) -> Action:
+    """A minor version upgrade, without waiting for the maintenance window."""
+    return Action(
+        label="Upgrade now",
+        title=f"Upgrade {cluster} to {version}",
+        effect="Restarts the readers on the new version, and then fails over. No commit is lost, "
+        "but all sessions end once.",
+        command=lambda _: boreal(fleet.setup, "upgrade", "--to", version, cluster=cluster),
+        destructive=True,
+    )
+
+
 def switch_over_region(fleet: Fleet, name: str, region: str) -> Action:
     """Make a global cluster's secondary its primary, without loss."""
     return Action(

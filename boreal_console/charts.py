@@ -85,8 +85,10 @@ def chart(
     span_s: tuple[float, float],
     *,
     stacked: bool = False,
+    bounds: tuple[float, float] | None = None,
 ) -> Node:
-    """Lines, or stacked bars."""
+    """Lines, or stacked bars. `bounds` are a minimum and a maximum, which are always in view."""
+    drawn = [_bar(each) if stacked else _line(each) for each in series]
     options = {
         "animation": False,
         "aria": {"enabled": True, "label": {"description": f"{title}, in {unit}, over time"}},
@@ -115,7 +117,7 @@ def chart(
             "axisLabel": {":formatter": "v => v.toLocaleString('en-US', {notation: 'compact'})"},
             "splitLine": {"lineStyle": {"color": "#8d99a82e"}},
         },
-        "series": [_bar(each) if stacked else _line(each) for each in series],
+        "series": drawn + ([_bounds(bounds, span_s)] if bounds else []),
     }
     return Node(tag=CHART, classes="chart tall" if stacked else "chart", attributes=options)
 
@@ -137,6 +139,23 @@ def _line(series: Series) -> dict[str, Any]:
         "lineStyle": {"width": 1.75},
         "emphasis": {"disabled": True},
         "data": data,
+    }
+
+
+def _bounds(bounds: tuple[float, float], span_s: tuple[float, float]) -> dict[str, Any]:
+    """Two dashed lines. The series itself is invisible, and only makes the axis reach them."""
+    return {
+        "type": "line",
+        "data": [[span_s[0] * 1000, bounds[1]]],
+        "symbol": "none",
+        "tooltip": {"show": False},
+        "markLine": {
+            "silent": True,
+            "symbol": "none",
+            "label": {"show": False},
+            "lineStyle": {"color": _OTHER, "type": "dashed"},
+            "data": [{"yAxis": each} for each in bounds],
+        },
     }
 
 

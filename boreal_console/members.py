@@ -51,6 +51,8 @@ class Instance:
     writer: bool = False
     lsn: int = 0
     lag_ms: float | None = None
+    capacity_acu: float = 0
+    """0 unless it is serverless and runs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -179,4 +181,5 @@ def _instance(
         writer=writer,
         lsn=status.flush_lsn if writer else status.replay_lsn,
         lag_ms=status.replay_lag_us / 1000 if status.state == compute_pb2.READER else None,
+        capacity_acu=status.capacity_acu,
     )

@@ -9,7 +9,7 @@ from boreal.engines import POSTGRES
 from boreal.names import ENGINE_TITLES, FIRST
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterState
 from boreal.types import format_lsn
-from boreal_console import actions
+from boreal_console import actions, upgrades
 from boreal_console.clone_tree import tree
 from boreal_console.fleet import identifier_of, primary_region_of
 from boreal_console.formatting import UNKNOWN, counted, local_time
@@ -92,7 +92,7 @@ def _row(tab: Tab, entry: CatalogEntry, lines: tuple[bool, ...]) -> list[Child]:
     return [
         _name(tab, entry, lines),
         phase(entry),
-        ENGINE_TITLES.get(spec.engine or POSTGRES, spec.engine),
+        _engine(entry),
         _instances(entry),
         node("code", endpoint),
         local_time(spec.created_unix_ms / 1000, "%Y-%m-%d %H:%M") if spec.created_unix_ms else "",
@@ -126,6 +126,12 @@ def _name(tab: Tab, entry: CatalogEntry, lines: tuple[bool, ...]) -> Node:
         details.append(f"from {spec.origin.source} at {format_lsn(entry.state.origin_lsn)}")
     text = node("div", name, node(".detail", " · ".join(details)))
     return node(".branch", *guides, icon("photo_camera" if spec.snapshot else "dns"), text)
+
+
+def _engine(entry: CatalogEntry) -> Node:
+    title = ENGINE_TITLES.get(entry.spec.engine or POSTGRES, entry.spec.engine)
+    details = filter(None, (entry.state.engine_version, upgrades.summary(entry)))
+    return node("div", title, node(".detail", " · ".join(details)))
 
 
 def _instances(entry: CatalogEntry) -> Child:

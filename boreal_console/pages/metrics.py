@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from itertools import cycle
 from typing import Any, Final
 
+from boreal.capacity import CapacityRange
 from boreal.client.aws import AwsClient
+from boreal.client.capacity import range_of
 from boreal_console import alarms
 from boreal_console.charts import LINE_COLORS, Series, chart, legend
 from boreal_console.fleet import described, instances_of
@@ -27,6 +29,7 @@ class _Metric:
     of_cluster: bool = False
 
 
+_CAPACITY: Final = _Metric("ServerlessDatabaseCapacity", "Serverless capacity", "ACUs")
 _METRICS: Final = (
     _Metric("CPUUtilization", "CPU", "%"),
     _Metric("DatabaseConnections", "Connections", "connections"),
@@ -36,7 +39,7 @@ _METRICS: Final = (
     _Metric("ReadIOPS", "Read I/Os", "per second"),
     _Metric("AuroraReplicaLag", "Replica lag", "ms"),
     _Metric("BufferCacheHitRatio", "Buffer cache hits", "%"),
-    _Metric("ServerlessDatabaseCapacity", "Serverless capacity", "ACUs"),
+    _CAPACITY,
     _Metric("FreeableMemory", "Freeable memory", "GiB", 2**-30),
     _Metric("Deadlocks", "Deadlocks", "per second"),
     _Metric("VolumeBytesUsed", "Volume size", "MiB", 2**-20, of_cluster=True),
@@ -58,7 +61,8 @@ def build(tab: Tab) -> None:
         end_s = (int(time.time()) // period_s + 1) * period_s
         times = range(end_s - tab.selection.range_s, end_s, period_s)
         found = await tab.fleet.with_aws(lambda client: _fetch(client, cluster, times))
-        panels = node(".charts", *(_panel(each, found[each], times) for each in _METRICS))
+        bounds = {_CAPACITY: range_of((await tab.fleet.entry(tab.selection.cluster)).spec)}
+        panels = node(".charts", *(_panel(x, found[x], times, bounds.get(x)) for x in _METRICS))
         return [card("Metrics", panels, aside=[tab.range_choice()])]
 
     tab.live(alarm_list, 3.0)
@@ -110,12 +114,16 @@ def _query(index: int, metric: _Metric, identifier: str, period_s: int) -> dict[
     }
 
 
-def _panel(metric: _Metric, series: Sequence[Series], times: range) -> Node:
+def _panel(
+    metric: _Metric, series: Sequence[Series], times: range, bounds: CapacityRange | None
+) -> Node:
+    limits = (bounds.min_acu, bounds.max_acu) if bounds else None
+    unit = "{}, from {:g} to {:g}".format(metric.unit, *limits) if limits else metric.unit
     heading = node("header", node("h3", metric.title), node("code", metric.name))
     body = [node(".chart.none", "No data in this range")]
     if series:
         latest = legend((each.name, each.color, number(_latest(each))) for each in series)
-        body = [chart(metric.title, metric.unit, series, (times.start, times[-1])), latest]
+        body = [chart(metric.title, unit, series, (times.start, times[-1]), bounds=limits), latest]
     return node(".metric", heading, *body, role="group", aria_label=metric.title)
 
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from boreal.capacity import CapacityRange
+from boreal.client.capacity import range_of
 from boreal.names import FIRST, ZONES
 from boreal.quorum import SIX_WAY
 from boreal.types import format_lsn
-from boreal_console import actions
+from boreal_console import actions, upgrades
 from boreal_console.commands import Action
 from boreal_console.fleet import Fleet
 from boreal_console.formatting import UNKNOWN, number, size
@@ -52,7 +54,7 @@ def build(tab: Tab) -> None:
         failover = offer(actions.failover(fleet, name)) if can_fail_over else None
         aside = (offer(actions.add_reader(fleet, name)), failover)
         zones = card("Zones", _zones(fleet, name, found), node("p.quiet", _CAPTION), aside=aside)
-        return [_figures(found), zones]
+        return [*upgrades.notices(fleet, entry), _figures(found, range_of(entry.spec)), zones]
 
     async def events() -> list[Node]:
         found = await fleet.control.of(name).events()
@@ -63,7 +65,7 @@ def build(tab: Tab) -> None:
     tab.live(events, 1.0)
 
 
-def _figures(members: Members) -> Node:
+def _figures(members: Members, bounds: CapacityRange | None) -> Node:
     if writer := members.writer:
         role = figure("Writer", writer.name, f"epoch {members.epoch}")
     elif members.primary_region:
@@ -76,10 +78,17 @@ def _figures(members: Members) -> Node:
     return node(
         ".figures",
         role,
+        _capacity(members, bounds) if bounds else None,
         _quorum(members, "Write quorum", SIX_WAY.write, "commits wait"),
         _quorum(members, "Read quorum", SIX_WAY.read, "no recovery"),
         figure("Durable LSN", _lsn(members.vdl), f"on at least {SIX_WAY.write} storage nodes"),
     )
+
+
+def _capacity(members: Members, bounds: CapacityRange) -> Node:
+    total = sum(each.capacity_acu for each in members.instances)
+    detail = f"{bounds.min_acu:g} to {bounds.max_acu:g} for each serverless instance"
+    return figure("Capacity", f"{total:g} ACUs", detail)
 
 
 def _quorum(members: Members, label: str, needed: int, consequence: str) -> Node:
@@ -145,6 +154,8 @@ def _instance(fleet: Fleet, cluster: str, members: Members, instance: Instance) 
         facts["Replica lag"] = f"{number(instance.lag_ms)} ms"
     else:
         facts["Failover tier"] = str(instance.tier)
+    if instance.capacity_acu:
+        facts["Capacity"] = f"{instance.capacity_acu:g} ACUs"
     effect = "A reader takes over, if there is one." if instance.writer else ""
     offered = list(_signals(fleet, cluster, instance.name, instance.condition, effect))
     if instance.condition is Condition.UP and not instance.writer:
