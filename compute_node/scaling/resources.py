@@ -27,7 +27,7 @@ class Limits:
     """What a server may use now. The default is no limit."""
 
     size: Size | None = None
-    """The instance's size file: a serverless instance's maximum. A container has none."""
+    """A serverless instance's maximum, or else the size file, which a container lacks."""
     cpus: float | None = None
     """For the throttle."""
     cache_bytes: int | None = None

@@ -73,7 +73,7 @@ class Scaler:
             cpus=len(os.sched_getaffinity(0)), memory_mib=memory_limit_bytes() >> 20
         )
         self._view = ClusterView()
-        self._size: Size | None = None
+        self._size_in_file: Size | None = None
         self._policy: Policy | None = None
         """None unless the instance is serverless."""
         self._state = State()
@@ -152,8 +152,8 @@ class Scaler:
     async def tick(self) -> None:
         """Read the size file, measure, decide and enforce."""
         async with self._attempt("read the instance size"):
-            if (size := read_size(self._config.data_dir)) != self._size:
-                self._size = size
+            if (size := read_size(self._config.data_dir)) != self._size_in_file:
+                self._size_in_file = size
                 _log.info("instance size changed", size=str(size))
         private_bytes = await self._scale()
         if self._policy:
@@ -169,6 +169,11 @@ class Scaler:
         if size := self._memory_bound:
             async with self._attempt("bound the sessions' memory"):
                 await server.bound_sessions(size, private_bytes)
+
+    @property
+    def _size(self) -> Size | None:
+        """A serverless instance's is its maximum, also where no runtime writes a size file."""
+        return size_of(self.max_acu) if self._policy else self._size_in_file
 
     @property
     def _memory_bound(self) -> Size | None:

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from boreal.capacity import SCALE_DOWN_SETTING, CapacityRange
+from boreal.capacity import SCALE_DOWN_SETTING, CapacityRange, size_of
 from boreal.engines.mysql import settings as mysql
 from boreal.engines.postgres import settings as postgres
 from boreal.errors import BadUsage
@@ -77,7 +77,7 @@ async def test_unlimited_provisioned_serverless_and_back(tmp_path):
     scaler.update(view_of(low=2))
     assert scaler.acu == 2  # the first heartbeat already says so
     await scaler.tick()
-    assert server.limits == Limits(size=SMALL, cpus=0.5, cache_bytes=1 << 30)
+    assert server.limits == Limits(size=size_of(2), cpus=0.5, cache_bytes=1 << 30)
 
     scaler.update(ClusterView())
     billed = scaler.capacity_time()
