@@ -75,6 +75,13 @@ class Namespace:
         """Merge `patch` into an object or, with NAME/status, into its status."""
         await self._call("PATCH", kind, name, patch, "merge-patch+json")
 
+    async def resize(self, pod: str, container: str, resources: Object) -> None:
+        """Ask for other resources for a running container. BadUsage if it cannot have them."""
+        patch = {"spec": {"containers": [{"name": container, "resources": resources}]}}
+        form = "strategic-merge-patch+json"
+        if not await self._call("PATCH", "Pod", f"{pod}/resize", patch, form):
+            raise BadUsage("Kubernetes: the pod is gone, or this version has no in-place resize")
+
     async def delete(self, kind: str, name: str, **options: object) -> None:
         """Delete an object; `options` are Kubernetes' DeleteOptions."""
         await self._call("DELETE", kind, name, options)

@@ -157,8 +157,9 @@ class Reconciler:
             await self._namespace.delete(KIND, mirror.name, preconditions=unchanged)
             return {}
         spec = _mirror(entry.spec)["spec"]
-        if mirror.body["spec"].get("backupRetentionDays"):
-            spec.setdefault("backupRetentionDays", None)  # a merge patch removes the field
+        for optional in ("backupRetentionDays", "capacity"):
+            if mirror.body["spec"].get(optional):
+                spec.setdefault(optional, None)  # a merge patch removes the field
         if spec != mirror.body["spec"]:
             return await self._patch(mirror, spec)
         return described(entry, mirror.status, _now()) | {"clusterId": entry.spec.uid}
@@ -182,6 +183,8 @@ def _mirror(entry: ClusterSpec) -> Object:
         spec["from"] = {"cluster": entry.origin.source}
     elif entry.origin.HasField("archive"):
         spec["from"] = {"backup": entry.origin.archive.backup, "archive": entry.origin.archive.url}
+    if entry.HasField("capacity"):
+        spec["capacity"] = {"min": entry.capacity.min_acu, "max": entry.capacity.max_acu}
     if entry.backup_retention_days:
         spec["backupRetentionDays"] = entry.backup_retention_days
     metadata = {"name": entry.name, "labels": {MIRROR_LABEL: entry.uid}}

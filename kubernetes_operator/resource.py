@@ -11,7 +11,9 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
 
+from boreal.capacity import CapacityRange
 from boreal.client.backups import restore_spec
+from boreal.client.capacity import add_instance, set_range
 from boreal.client.recovery_target import RecoveryTarget, parse
 from boreal.errors import BadUsage
 from boreal.kubernetes_api import (
@@ -23,13 +25,15 @@ from boreal.kubernetes_api import (
     label,
     ordinal,
 )
-from boreal.names import DEFAULT_TIER, FIRST, check_name
+from boreal.names import FIRST, check_name
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess, Backup, BackupListing
 
 KIND: Final = "BorealCluster"
 MIRROR_LABEL: Final = f"{GROUP}/mirror"
 ADOPT_ANNOTATION: Final = f"{GROUP}/adopt"
+_SET_CAPACITY: Final = f"{KIND}.capacity"
+"""A key of `ClusterSpec.attributes`."""
 _IDS_SHOWN: Final = 10
 _CLOCK_SKEW_S: Final = 60.0
 """Between the API server and the control plane."""
@@ -130,11 +134,20 @@ class Resource:
         entry.backup_retention_days = spec.get("backupRetentionDays", entry.backup_retention_days)
         options = {key: spec.get(key, {}) for key in ("settings", "resources")}
         entry.attributes[ATTRIBUTE] = json.dumps(options)
+        self._apply_capacity(entry)
         staying = sorted(staying_instances(entry), key=lambda each: ordinal(each.name))
         for each in staying[spec["instances"] :]:
             each.deleting = True
         for _ in range(spec["instances"] - len(staying)):
-            entry.instances.add(tier=DEFAULT_TIER)
+            add_instance(entry)
+
+    def _apply_capacity(self, entry: ClusterSpec) -> None:
+        """Without the field, a range is removed only if it came from a resource."""
+        if wanted := self.body["spec"].get("capacity"):
+            set_range(entry, CapacityRange(min_acu=wanted["min"], max_acu=wanted["max"]))
+            entry.attributes[_SET_CAPACITY] = "true"
+        elif entry.attributes.pop(_SET_CAPACITY, ""):
+            set_range(entry, None)
 
     def last_snapshot(self) -> str:
         """The name of the final snapshot, or nothing. BadUsage if it is invalid."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
+from boreal.client.capacity import range_of
 from boreal.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL, Object
 from boreal.rpc.generated.catalog_pb2 import BackupState, CatalogEntry, ClusterSpec, RestoreState
 from kubernetes_operator.resource import staying_instances
@@ -41,6 +42,7 @@ def described(entry: CatalogEntry, before: Object, now: datetime) -> Object:
         "writer": writer,
         "readers": f"{len(serving) - bool(writer)}/{wanted if secondary else max(wanted - 1, 0)}",
         "instances": len(serving),
+        "capacity": str(range_of(spec) or ""),
         "selector": f"{CLUSTER_LABEL}={spec.name},{COMPONENT_LABEL}=compute",
         "backup": _backup(state.backup),
         **ready(reason, "; ".join(filter(None, (message, state.error))), before, now),

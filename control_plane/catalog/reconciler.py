@@ -178,6 +178,10 @@ class Reconciler:
         run = sorted(step.run, key=lambda name: (name != seen.writer, name))
         placement = await self._runtime.apply(spec, run)
         self._publish(placement, spec.generation)
+        if spec.HasField("capacity"):
+            reported = (each.status for each in self._service.instances())
+            acus = {each.instance: each.capacity_acu for each in reported}
+            await self._runtime.follow_capacity(spec, acus)
         removing = self._forget_removed(spec, placement)
         final = plan(spec, seen, starts_at_once=_STARTS_AT_ONCE, stalled=True)
         return not removing and observed(entry).started == final.run and step.run == seen.started

@@ -65,6 +65,12 @@ class Runtime:
         """
         return Placement()
 
+    async def follow_capacity(self, spec: ClusterSpec, acus: Mapping[str, float]) -> None:
+        """Reserve what serverless instances use now, if this runtime reserves anything.
+
+        Called after `apply` for a cluster with a range. `acus` is what its instances last reported.
+        """
+
     async def remove(self, spec: ClusterSpec) -> None:
         """Delete everything that exists for the cluster. Its instances have been stopped."""
 

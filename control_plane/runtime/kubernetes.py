@@ -10,7 +10,7 @@ import asyncio
 import hashlib
 import json
 import time
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass
@@ -18,6 +18,8 @@ from functools import partial
 from typing import Final
 
 from boreal import engines
+from boreal.capacity import CapacityRange
+from boreal.client.capacity import range_of, scales_to_zero, set_range
 from boreal.errors import BadUsage, BorealError, NotNow
 from boreal.kubernetes_api import (
     ATTRIBUTE,
@@ -34,6 +36,7 @@ from boreal.names import DEFAULT_TIER, FIRST, MAX_INSTANCES
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
 from control_plane.runtime import Runtime
 from control_plane.runtime import kubernetes_objects as build
+from control_plane.runtime.kubernetes_resize import Resizer
 
 _WORKLOADS: Final = ("StatefulSet", "Deployment", "Service")
 _CACHE_S: Final = 0.5
@@ -90,6 +93,7 @@ class KubernetesRuntime(Runtime):
         self._namespace = Namespace()
         self._listing = _Listing({}, 0)
         self._lock = asyncio.Lock()
+        self._resizer = Resizer(self._namespace)
 
     def instance_names(self, cluster: str) -> Sequence[str]:
         """See `Runtime`, as for all methods."""
@@ -97,6 +101,7 @@ class KubernetesRuntime(Runtime):
 
     def check(self, spec: ClusterSpec, before: ClusterSpec | None) -> None:
         """Refuse what the endpoints, the storage nodes or the StatefulSet `db` cannot do."""
+        _check_capacity(spec)
         if spec.pause_after_s or spec.power == ClusterSpec.PAUSED:
             raise BadUsage("auto-pause is not available on Kubernetes; stop the cluster instead")
         if spec.endpoints:
@@ -170,6 +175,16 @@ class KubernetesRuntime(Runtime):
                 placement.instances[each.name].restarts = _restarts(each, pods.get(each.name))
         return placement
 
+    async def follow_capacity(self, spec: ClusterSpec, acus: Mapping[str, float]) -> None:
+        """Resize the pods that were started as serverless ones."""
+        listing, bounds = await self._list(), range_of(spec)
+        pods = listing.pods(spec.name)
+        self._resizer.forget_others({p["metadata"]["uid"] for p in listing.objects["Pod"].values()})
+        for each in _staying(spec):
+            pod = pods.get(each.name)
+            if bounds and each.serverless and pod and annotation(pod, build.CAPACITY_ANNOTATION):
+                await self._resizer.follow(pod, bounds, acus.get(each.name, 0))
+
     async def remove(self, spec: ClusterSpec) -> None:
         """Kubernetes' garbage collector then deletes the endpoints' pods."""
         listing = await self._list()
@@ -221,7 +236,7 @@ class KubernetesRuntime(Runtime):
             wanted = []
         # An instance that leaves the shared StatefulSet is started again once its pod has ended.
         wanted += [
-            build.dedicated_statefulset(spec, first, instances[name])
+            self._dedicated(spec, instances[name], listing)
             for name in run
             if ordinal(name) not in ordinals and (name in sets or name not in started)
         ]
@@ -239,6 +254,25 @@ class KubernetesRuntime(Runtime):
                 await self._write(
                     self._namespace.delete("StatefulSet", name, propagationPolicy="Foreground")
                 )
+
+    def _dedicated(self, spec: ClusterSpec, instance: InstanceSpec, listing: _Listing) -> Object:
+        """The StatefulSet of one instance. A new template replaces the pod, so it keeps its former
+        range while nothing else changes and the pod can be resized in place.
+        """
+        first = listing.template("StatefulSet", "db")
+        current = build.dedicated_statefulset(spec, first, instance)
+        pod = listing.pods(spec.name).get(instance.name)
+        text = annotation(pod, build.CAPACITY_ANNOTATION) if pod else ""
+        if not (pod and text and instance.serverless):
+            return current
+        started = CapacityRange.parse(text)
+        stuck = self._resizer.was_refused(pod) and started.max_acu != spec.capacity.max_acu
+        if stuck or _restarts(instance, pod) != instance.restarts:
+            return current
+        former = deepcopy(spec)
+        set_range(former, started)
+        kept = build.dedicated_statefulset(former, first, instance)
+        return current if _differs(deepcopy(kept), listing) else kept
 
     async def _restart(self, spec: ClusterSpec, pods: dict[str, Object]) -> None:
         for each in spec.instances:
@@ -265,6 +299,16 @@ class KubernetesRuntime(Runtime):
         async with self._lock:
             self._listing = _Listing(self._listing.objects, 0)
             await call
+
+
+def _check_capacity(spec: ClusterSpec) -> None:
+    if scales_to_zero(spec):
+        raise BadUsage("auto-pause is not available on Kubernetes, so the minimum is 0.5 ACUs")
+    if spec.name == FIRST and any(each.serverless for each in spec.instances):
+        raise BadUsage(
+            f"the instances of {FIRST} cannot be serverless: their sizes are set in the manifests. "
+            "Those of other clusters can, also of a clone"
+        )
 
 
 def _staying(spec: ClusterSpec) -> list[InstanceSpec]:

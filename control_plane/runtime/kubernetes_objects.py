@@ -13,6 +13,8 @@ from collections.abc import Callable, Sequence
 from copy import deepcopy
 from typing import Final
 
+from boreal.capacity import CapacityRange, size_of
+from boreal.client.capacity import range_of
 from boreal.engines import MYSQL, POSTGRES
 from boreal.kubernetes_api import (
     API_VERSIONS,
@@ -29,6 +31,8 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 
 INSTANCE_LABEL: Final = f"{GROUP}/instance"
 """On a dedicated StatefulSet and its pod, whose name is the instance's with `-0` appended."""
+CAPACITY_ANNOTATION: Final = f"{GROUP}/capacity"
+"""On a serverless pod: the range that its template's resources are for."""
 _SETTING: Final = "--setting="
 _ENGINE: Final = "BOREAL_ENGINE"
 _DEFAULT_PORTS: Final = {POSTGRES: 5432, MYSQL: 3306}
@@ -128,14 +132,33 @@ def dedicated_statefulset(spec: ClusterSpec, first: Object, instance: InstanceSp
     for each in (made, made["spec"]["template"]):
         each["metadata"]["labels"][INSTANCE_LABEL] = instance.name
     container(made)["args"] += [f"--name={instance.name}", f"--tier={instance.tier}"]
-    if instance.HasField("size"):
+    if instance.serverless and (bounds := range_of(spec)):
+        metadata = made["spec"]["template"]["metadata"]
+        metadata.setdefault("annotations", {})[CAPACITY_ANNOTATION] = str(bounds)
+        for part, values in serverless_resources(bounds, bounds.lowest_acu).items():
+            resources = container(made)["resources"]
+            resources[part] = resources.get(part, {}) | values
+    elif instance.HasField("size"):
         size, resources = instance.size, container(made)["resources"]
         limits = {"cpu": f"{round(size.cpus * 1000)}m", "memory": f"{size.memory_mib}Mi"}
         resources.setdefault("limits", {}).update(limits)
         requests = resources.setdefault("requests", {})
         for name, limit in limits.items():  # Kubernetes refuses a request above the limit
-            requests[name] = min(requests.get(name, limit), limit, key=_quantity)
+            requests[name] = min(requests.get(name, limit), limit, key=quantity)
     return made
+
+
+def serverless_resources(bounds: CapacityRange, acu: float) -> Object:
+    """The CPU and memory of a serverless pod with that capacity."""
+    now = size_of(min(max(acu, bounds.lowest_acu), bounds.max_acu))
+    most = size_of(bounds.max_acu)
+    limit_millicpus = round(most.cpus * 1000)
+    # A request below its limit keeps the pod Burstable: a resize must not change the QoS class.
+    millicpus = min(round(now.cpus * 1000), limit_millicpus - 1)
+    return {
+        "limits": {"cpu": f"{limit_millicpus}m", "memory": f"{most.memory_mib}Mi"},
+        "requests": {"cpu": f"{millicpus}m", "memory": f"{now.memory_mib}Mi"},
+    }
 
 
 def roles(first: Object) -> tuple[str, ...]:
@@ -190,7 +213,7 @@ def _object(kind: str, name: str, spec: ClusterSpec, body: Object) -> Object:
     return {"apiVersion": version, "kind": kind, "metadata": metadata, "spec": body}
 
 
-def _quantity(text: object) -> float:
+def quantity(text: object) -> float:
     """Kubernetes' notation as a number; infinite if it is beyond any instance size or invalid."""
     found = re.fullmatch(r"(\d*\.?\d+)([mkMG]|[KMG]i)?", str(text))
     return float(found[1]) * _UNITS.get(found[2], 1) if found else float("inf")

@@ -28,6 +28,7 @@ spec:
         - {name: Readers, type: string, jsonPath: .status.readers}
         - {name: From, type: string, jsonPath: .spec.from.cluster}
         - {name: State, type: string, jsonPath: ".status.conditions[?(@.type=='Ready')].reason"}
+        - {name: Capacity, type: string, priority: 1, jsonPath: .status.capacity}
         - {name: Restorable, type: string, priority: 1, jsonPath: .status.backup.latestRestorableTime}
         - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
       schema:
@@ -57,6 +58,19 @@ spec:
                   minimum: 0
                   maximum: 16
                   default: 1
+                capacity:
+                  description: Makes the instances serverless, within this range of ACUs (2 GiB and a quarter of a CPU each).
+                  type: object
+                  required: [min, max]
+                  x-kubernetes-validations:
+                    - rule: self.min <= self.max
+                      message: the field `capacity.min` cannot be above `capacity.max`
+                    # `multipleOf: 0.5` would refuse whole numbers.
+                    - rule: "[self.min, self.max].all(n, double(int(n * 2.0)) == n * 2.0)"
+                      message: a capacity is a multiple of 0.5
+                  properties:
+                    min: {type: number, minimum: 0.5, maximum: 256}
+                    max: {type: number, minimum: 0.5, maximum: 256}
                 from:
                   description: The source of a clone, or a backup to restore. Without it, a new database.
                   type: object

@@ -24,6 +24,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, patch, delete]
+  # The requests of a serverless instance follow its capacity.
+  - apiGroups: [""]
+    resources: [pods/resize]
+    verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

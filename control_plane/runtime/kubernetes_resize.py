@@ -1,0 +1,87 @@
+"""In-place resize of serverless pods: limits are the maximum, and requests follow the capacity.
+
+The agent enforces the capacity, so nothing waits for a resize. Requests only tell the scheduler
+what a node has left, and the kernel how to share it.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Container
+from dataclasses import dataclass
+from typing import Final
+
+from boreal.capacity import CapacityRange
+from boreal.errors import BadUsage, BorealError
+from boreal.kubernetes_api import Namespace, Object
+from boreal.observability import logs
+from control_plane.runtime.kubernetes_objects import quantity, serverless_resources
+
+INTERVAL_S: Final = 30.0
+"""Between two resizes of a pod, unless the maximum changes. Each one is a write to etcd."""
+
+_log = logs.Log()
+
+
+def next_resources(pod: Object, bounds: CapacityRange, acu: float) -> Object | None:
+    """The resources to ask for; None if the pod asks for them already. Pure."""
+    asked = pod["spec"]["containers"][0]["resources"]
+    statuses = pod.get("status", {}).get("containerStatuses") or [{}]
+    granted = statuses[0].get("resources") or asked
+    wanted = serverless_resources(bounds, acu)
+    if not _agrees(granted, wanted, "limits"):
+        # The kubelet applies a resize as a whole, and defers one whose requests do not fit.
+        for name, request in wanted["requests"].items():
+            held = granted.get("requests", {}).get(name, request)
+            wanted["requests"][name] = min(request, held, key=quantity)
+    return None if all(_agrees(asked, wanted, part) for part in wanted) else wanted
+
+
+def _agrees(found: Object, wanted: Object, part: str) -> bool:
+    """As numbers: the API server rewrites 2048Mi as 2Gi."""
+    return all(
+        round(quantity(found.get(part, {}).get(name, 0)), 3) == round(quantity(value), 3)
+        for name, value in wanted[part].items()
+    )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Attempt:
+    at: float
+    max_acu: float
+    refused: bool
+
+
+class Resizer:
+    """Asks for resizes at a bounded rate, and remembers the pods that cannot have one."""
+
+    def __init__(self, namespace: Namespace, clock: Callable[[], float] = time.monotonic) -> None:
+        self._namespace = namespace
+        self._clock = clock
+        self._attempts: dict[str, _Attempt] = {}
+        """The last one, by the pod's UID."""
+
+    def was_refused(self, pod: Object) -> bool:
+        """Whether only a new pod can have other limits."""
+        last = self._attempts.get(pod["metadata"]["uid"])
+        return last is not None and last.refused
+
+    def forget_others(self, uids: Container[str]) -> None:
+        """Forget the pods that are gone."""
+        self._attempts = {uid: each for uid, each in self._attempts.items() if uid in uids}
+
+    async def follow(self, pod: Object, bounds: CapacityRange, acu: float) -> None:
+        """Resize the pod if it is due. A failure is logged."""
+        name, uid = pod["metadata"]["name"], pod["metadata"]["uid"]
+        now, last = self._clock(), self._attempts.get(uid)
+        is_recent = last and last.max_acu == bounds.max_acu and now < last.at + INTERVAL_S
+        resources = next_resources(pod, bounds, acu)
+        if resources is None or is_recent or self.was_refused(pod):
+            return
+        refused = False
+        try:
+            await self._namespace.resize(name, pod["spec"]["containers"][0]["name"], resources)
+        except BorealError as error:
+            refused = isinstance(error, BadUsage)
+            _log.warning("cannot resize a pod in place", pod=name, why=error.message)
+        self._attempts[uid] = _Attempt(at=now, max_acu=bounds.max_acu, refused=refused)

@@ -1,0 +1,108 @@
+"""Goal: a serverless instance's pod is resized in place, within what Kubernetes allows.
+
+Method: the manifests run on a real API server (installation.py). There is no kubelet that defers a
+resize, so pods as a kubelet reports them are given to the decision directly.
+"""
+
+import pytest
+
+from boreal.capacity import CapacityRange
+from boreal.client.capacity import range_of, set_range
+from boreal.errors import BadUsage, Unreachable
+from control_plane.runtime.kubernetes_objects import serverless_resources
+from control_plane.runtime.kubernetes_resize import INTERVAL_S, Resizer, next_resources
+from tests.kubernetes.api_server import APPS, CORE, RESOURCES
+from tests.support.waiting import until
+
+SMALL, LARGE = CapacityRange.parse("0.5:4"), CapacityRange.parse("0.5:8")
+
+
+def pod(asked, granted=None):
+    return {
+        "metadata": {"name": "a-db-1-0", "uid": "1"},
+        "spec": {"containers": [{"name": "compute", "resources": asked}]},
+        "status": {"containerStatuses": [{"resources": granted}]},
+    }
+
+
+def test_requests_follow_the_capacity_and_stay_below_the_limits():
+    limits = {"cpu": "1", "memory": "8Gi"}
+    idle = pod({"limits": limits, "requests": {"cpu": "125m", "memory": "1Gi"}})
+    assert next_resources(idle, SMALL, 0) is None
+    assert next_resources(idle, SMALL, 2)["requests"] == {"cpu": "500m", "memory": "4096Mi"}
+    assert next_resources(idle, SMALL, 9)["requests"] == {"cpu": "999m", "memory": "8192Mi"}
+
+
+def test_a_deferred_request_is_not_repeated_and_does_not_hold_up_a_new_maximum():
+    granted = serverless_resources(SMALL, 1)
+    deferred = pod(serverless_resources(SMALL, 3), granted)
+    assert next_resources(deferred, SMALL, 3) is None
+    assert next_resources(deferred, LARGE, 3) == serverless_resources(LARGE, 1)
+
+
+class Server:
+    def __init__(self):
+        self.calls, self.error, self.now = 0, None, 0.0
+
+    async def resize(self, *_):
+        self.calls += 1
+        if self.error:
+            raise self.error
+
+
+async def test_resizes_are_rate_limited_retried_and_given_up_when_refused():
+    server, idle = Server(), pod(serverless_resources(SMALL, 0.5))
+    resizer = Resizer(server, lambda: server.now)
+
+    async def calls_after(seconds, bounds, error=None):
+        server.now, server.error = server.now + seconds, error
+        await resizer.follow(idle, bounds, 2)
+        return server.calls
+
+    assert await calls_after(0, SMALL) == 1
+    assert await calls_after(INTERVAL_S - 1, SMALL) == 1
+    assert await calls_after(0, LARGE, Unreachable("no answer")) == 2
+    assert await calls_after(INTERVAL_S, LARGE, BadUsage("no in-place resize")) == 3
+    assert resizer.was_refused(idle)
+    assert await calls_after(INTERVAL_S, SMALL) == 3
+
+
+@pytest.mark.apiserver
+def test_a_resource_changes_its_range_without_a_restart(k8s):
+    def apply(**spec):
+        k8s.apply("flex", **{"from": {"cluster": "main"}}, **spec)
+
+    def resources():
+        found = k8s.api.objects(f"{CORE}/pods")["flex-db-1-0"]
+        assert found["status"]["qosClass"] == "Burstable"
+        return found["spec"]["containers"][0]["resources"]
+
+    def template():
+        return k8s.api.objects(f"{APPS}/statefulsets")["flex-db-1"]["spec"]["template"]
+
+    with pytest.raises(BadUsage, match="sizes are set in the manifests"):
+        k8s.update("main", lambda spec: set_range(spec, SMALL))
+    with pytest.raises(AssertionError, match="a multiple of"):
+        apply(capacity={"min": 0.7, "max": 1})
+    apply(capacity={"min": 0.5, "max": 1})
+    k8s.wait_serving("flex", "flex-db-1")
+    assert (resources()["limits"]["cpu"], resources()["limits"]["memory"]) == ("250m", "2Gi")
+    with pytest.raises(BadUsage, match="auto-pause"):
+        k8s.update("flex", lambda spec: setattr(spec.capacity, "min_acu", 0))
+    pods, started = k8s.pods("flex-db-"), template()
+
+    apply(capacity={"min": 2, "max": 2})
+    k8s.wait_told("flex", "2:2")
+    until(lambda: resources()["limits"]["memory"] == "4Gi", "the new limits")
+    until(lambda: resources()["requests"]["memory"] == "4Gi", "requests of the new capacity")
+    assert resources()["requests"]["cpu"] == "499m"
+    assert (k8s.pods("flex-db-"), template()) == (pods, started)
+
+    k8s.update("flex", lambda spec: setattr(spec.instances[0], "restarts", 1))
+    k8s.wait_serving("flex", "flex-db-1")
+    assert template()["spec"]["containers"][0]["resources"]["limits"]["memory"] == "4Gi"
+
+    apply()
+    until(lambda: range_of(k8s.entries()["flex"].spec) is None, "the range to be removed")
+    k8s.api.request("DELETE", f"{RESOURCES}/flex")
+    k8s.wait_gone("flex")
