@@ -24,6 +24,7 @@ from tests.support.prometheus import (
     BACKUP_METRIC,
     DEPLOY,
     REGION_METRIC,
+    SERVERLESS_METRIC,
     Prometheus,
     needed,
     prometheus,
@@ -39,7 +40,9 @@ _OPENMETRICS = "application/openmetrics-text; version=1.0.0"
 _TARGETS = "prometheus-targets.json"
 _DASHBOARD = DEPLOY / "grafana" / "dashboards" / "boreal.json"
 _METRIC = re.compile(r"\b(boreal_[a-z0-9_]+)\b")
-_OPTIONAL = re.compile(f"{BACKUP_METRIC.pattern}|{REGION_METRIC.pattern}")
+_OPTIONAL = re.compile(
+    f"{BACKUP_METRIC.pattern}|{REGION_METRIC.pattern}|{SERVERLESS_METRIC.pattern}"
+)
 _MOST_SAMPLES = 1000
 """Of one process: labels that grow with the data or with time would soon exceed it."""
 _OF_THE_CLIENT_LIBRARY = "process_"

@@ -27,6 +27,8 @@ BACKUP_METRIC = re.compile(r"\bboreal_(?:backup|replicator(?!_secondary)|restore
 """Those that only a fleet with backups has."""
 REGION_METRIC = re.compile(r"\bboreal_(?:region|replicator_secondary|writer_rpo)_\w+")
 """Those that only a region of a global cluster has."""
+SERVERLESS_METRIC = re.compile(r"\bboreal_instance_(?:capacity|cache_resident|working_set)_\w+")
+"""Those that only a serverless instance has."""
 
 needed = needs("prometheus", "promtool")
 

@@ -5,11 +5,17 @@ Method: the commands on the shared fleet; the catalog and the instances' files s
 
 from __future__ import annotations
 
+import json
+from unittest.mock import ANY
+
 import pytest
 
 from boreal.capacity import size_of
 from boreal.client.capacity import range_of
 from boreal.instance_size import read_size
+from boreal.rpc.generated.catalog_pb2 import ClusterState
+from tests.e2e.local import local_cluster
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.serverless
 
@@ -22,6 +28,58 @@ def test_up_gives_the_first_cluster_its_range(fleet):
     assert not fleet.config.pending_capacity
 
 
-def test_a_clone_takes_the_range_that_it_is_given(create):
-    spec = create("given", "--capacity=1:2", verb="clone").entry().spec
-    assert (str(range_of(spec)), spec.pause_after_s) == ("1:2", 0)
+def reported(cluster):
+    return {row["name"]: row["capacity_acu"] for row in cluster.status()["compute"]}
+
+
+def test_a_running_cluster_changes_its_range_and_mixes_instances(create):
+    shop = create("mixed", "--capacity=1:1", verb="clone")
+    assert shop.entry().spec.pause_after_s == 0
+    shop.boreal("add-reader", "--capacity=2")
+    assert read_size(shop.directory / "db-2") == size_of(2)
+    with shop.connect() as session:
+        shop.boreal("capacity", "3:3")
+        until(lambda: reported(shop) == {"db-1": 3, "db-2": None}, "the new range")
+        assert " ACUs " in shop.boreal("status")
+        assert json.loads(shop.boreal("capacity", "--json"))["instances"] == [
+            {"name": "db-1", "serverless": True, "capacity_acu": ANY},
+            {"name": "db-2", "serverless": False, "capacity_acu": 2},
+        ]
+        shop.boreal("capacity", "--instance=db-2", "serverless")
+        until(lambda: reported(shop) == {"db-1": 3, "db-2": 3}, "db-2 to be serverless")
+        shop.boreal("capacity", "none")
+        until(lambda: not any(reported(shop).values()), "provisioned instances")
+        assert session.execute("select 1").fetchall() == [(1,)]
+    assert read_size(shop.directory / "db-2") == size_of(3)
+    assert "ACUs" not in shop.boreal("status")
+    refusal = shop.boreal("capacity", "--instance=db-2", "serverless", check=False)
+    assert "only while mixed has a capacity range" in refusal
+
+
+def test_a_snapshot_passes_the_range_on(fleet, create):
+    fleet.boreal("snapshot", "kept")
+    try:
+        spec = create("restored", "--snapshot=kept", verb="restore").entry().spec
+    finally:
+        fleet.boreal("drop", "kept", "--yes")
+    assert (str(range_of(spec)), spec.instances[0].serverless) == ("0.5:4", True)
+
+
+@pytest.mark.long
+def test_the_first_cluster_pauses_at_0_and_keeps_its_range_while_down():
+    with local_cluster("--readers=0", "--capacity=0:2") as main:
+        assert main.entry().spec.pause_after_s == 300
+        main.boreal("capacity", "0:3", "--pause-after=1")
+        until(lambda: main.entry().state.phase == ClusterState.PAUSED, "the pause")
+        assert "db-1 is the writer" in main.boreal("wait")
+        until(lambda: main.entry().state.phase == ClusterState.PAUSED, "another pause")
+        assert main.query("select 1") == [(1,)]
+        main.boreal("capacity", "0:3", "--pause-after=1h")
+        main.boreal("down")
+        main.up()
+        assert str(range_of(main.entry().spec)) == "0:3"
+        main.boreal("down")
+        main.up("--capacity=1:8", "--readers=1")
+        spec = main.entry().spec
+        assert (str(range_of(spec)), spec.pause_after_s) == ("1:8", 0)
+        assert [read_size(main.directory / name) for name in main.instances] == [size_of(8)] * 2
