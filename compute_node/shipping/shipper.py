@@ -130,6 +130,11 @@ class Shipper:
         """The recent WAL. Read only."""
         return self._outbox.buffer
 
+    def trim_buffer(self, kept_bytes: int) -> None:
+        """Free the buffered WAL that every node has, except the last durable `kept_bytes`."""
+        if (held := self.held_everywhere) is not None:
+            self._outbox.buffer.trim(Lsn(min(held, self.vdl - kept_bytes)))
+
     @property
     def end(self) -> Lsn:
         """The LSN of the next byte to push."""

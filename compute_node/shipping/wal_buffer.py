@@ -18,7 +18,7 @@ class WalBuffer:
 
     def __init__(self, start: Lsn, capacity_bytes: int) -> None:
         self._capacity_bytes = capacity_bytes
-        self._ring = mmap.mmap(-1, capacity_bytes)
+        self._ring = mmap.mmap(-1, capacity_bytes, mmap.MAP_PRIVATE)
         self._released = start
         self.start = start
         """The LSN of the oldest byte. Read only."""
@@ -33,6 +33,21 @@ class WalBuffer:
     def release(self, lsn: Lsn) -> None:
         """Allow the WAL below `lsn` to be dropped."""
         self._released = max(self._released, min(lsn, self.end))
+
+    def trim(self, lsn: Lsn) -> None:
+        """Drop the released WAL below `lsn`, and return its memory to the kernel."""
+        self.start = max(self.start, min(lsn, self._released))
+        at = self.end % self._capacity_bytes
+        until = at + self._capacity_bytes - (self.end - self.start)
+        self._discard(at, min(until, self._capacity_bytes))
+        self._discard(0, until - self._capacity_bytes)
+
+    def _discard(self, at: int, until: int) -> None:
+        """Zero the whole memory pages within these offsets."""
+        at += -at % mmap.PAGESIZE
+        until -= until % mmap.PAGESIZE
+        if at < until:
+            self._ring.madvise(mmap.MADV_DONTNEED, at, until - at)
 
     def push(self, start: Lsn, data: bytes) -> None:
         """Append the part of `data` that is new.

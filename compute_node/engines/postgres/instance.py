@@ -58,6 +58,7 @@ from compute_node.engines.postgres.pages.service import PageService
 from compute_node.engines.postgres.pages.shared_prefetch_cache import SharedPrefetchCache
 from compute_node.engines.postgres.promotion import promote
 from compute_node.engines.postgres.reader import Reader
+from compute_node.engines.postgres.server.buffer_cache import BufferCache
 from compute_node.engines.postgres.server.capacity import Capacity
 from compute_node.engines.postgres.server.fault_injection import (
     Crash,
@@ -89,6 +90,7 @@ from compute_node.metrics import (
 from compute_node.orders import Order, OrderKind, check_order
 from compute_node.sampling import Sampler
 from compute_node.shipping.disk_fault import DiskFault
+from compute_node.shipping.durable_wal import BACKLOG_BYTES
 from compute_node.shipping.shipper import storage_addresses
 from compute_node.status import base_status, links_to_wire
 from compute_node.storage.volume_client import BundlePut
@@ -400,7 +402,10 @@ class PostgresInstance(Instance):
         walsender.observer = planner
         lease = Lease(config.page_socket, self._binaries.account)
         stack.callback(lease.close)
-        capacity = Capacity(config, self._binaries.account, self.postgres, self._view.capacity)
+        buffers = BufferCache(self.postgres, self._trim_wal_buffer)
+        capacity = Capacity(
+            config, self._binaries.account, self.postgres, buffers, self._view.capacity
+        )
         prewarm = AutoPrewarm(config, self._binaries, capacity.prewarm_pages())
         stack.callback(prewarm.close)
         logins = await TokenServer.start(
@@ -424,6 +429,10 @@ class PostgresInstance(Instance):
             restored_redo=manifest.redo,
             restored_end=manifest.end,
         )
+
+    def _trim_wal_buffer(self) -> None:
+        if self._writer:
+            self._writer.shipper.trim_buffer(BACKLOG_BYTES)  # a follower is sent no more anyway
 
     async def _bound_cache(self, pages: PageService) -> None:
         config = self._config

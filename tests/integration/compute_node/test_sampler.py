@@ -196,9 +196,11 @@ async def test_sessions_are_sampled_without_pg_stat_statements():
     assert samples.texts[found.tokenized_id] == "select pg_sleep(?)"
 
 
-async def test_a_throttled_backend_has_no_wait_event(driver):
-    (driver.data / "pages.budget").write_bytes(struct.pack("=qqq", 100, 0, 0))  # 0.1 CPUs
+async def test_a_throttled_backend_has_no_wait_event_and_counts_its_sleep(driver):
+    budget = driver.data / "pages.budget"
+    budget.write_bytes(struct.pack("=qqq", 100, 0, 0))  # 0.1 CPUs
     assert await driver.run(_THROTTLED) == [True, 5]
+    assert struct.unpack("=qqq", budget.read_bytes())[2] > 0
 
 
 async def test_a_frozen_backend_is_given_up(postgres, admin, monkeypatch):

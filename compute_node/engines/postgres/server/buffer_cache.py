@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NoReturn
 
@@ -46,7 +47,9 @@ class CacheLimit:
 class BufferCache:
     """The shared buffers of one server. Without a limit it has no session and does nothing."""
 
-    def __init__(self, postgres: Postgres) -> None:
+    def __init__(self, postgres: Postgres, trim_agent: Callable[[], None]) -> None:
+        """`trim_agent` frees the agent's own buffers. It is called at the lowest capacity."""
+        self._trim_agent = trim_agent
         self._postgres = postgres
         self._limit: CacheLimit | None = None
         self._limited = asyncio.Event()
@@ -101,6 +104,8 @@ class BufferCache:
             self._aged_at = time.monotonic()
         if now - self._trimmed_at >= limit.working_set_s:
             self._trimmed_at = now
+            if limit.share_bytes <= limit.floor_bytes:
+                self._trim_agent()
             await session.execute("set boreal.trim_buffers = 1")
 
     async def _count(self, session: Connection) -> int:

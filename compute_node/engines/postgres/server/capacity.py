@@ -42,6 +42,7 @@ class Capacity(Resources):
         config: ComputeConfig,
         account: Account,
         postgres: Postgres,
+        cache: BufferCache,
         bounds: CapacityRange | None,
     ) -> None:
         """Create the shim's CPU budget file. Call it before PostgreSQL starts."""
@@ -53,7 +54,7 @@ class Capacity(Resources):
         self._postgres = postgres
         self._bounds = bounds
         self._limits = Limits()
-        self.cache = BufferCache(postgres)
+        self.cache = cache
 
     @property
     def throttled_s(self) -> float:
