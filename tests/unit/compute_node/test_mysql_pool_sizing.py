@@ -43,14 +43,15 @@ class Pool:
             reading = Reading(
                 elapsed_s=1,
                 size_bytes=self.size,
+                free_bytes=self.size - self.used,
                 used_bytes=self.used,
                 requested_bytes=mib_per_s * MIB,
                 loaded_bytes=loaded,
             )
             self.state, size, self.working_set = decide(self.state, reading, bounds)
             assert bounds.least_bytes <= size <= bounds.limit_bytes
-            if size < self.size:
-                self.state, self.used = State(), min(self.used, size)
+            if size < self.used:
+                self.state, self.used = State(), size
             if size != self.size:
                 self.size = size
                 sizes.append(size // MIB)

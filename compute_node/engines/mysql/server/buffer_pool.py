@@ -39,7 +39,7 @@ _log = logs.Log()
 class _Status(NamedTuple):
     at_s: float
     total_bytes: int
-    used_bytes: int
+    free_bytes: int
     requested_bytes: int
     loaded_bytes: int
     is_resizing: bool
@@ -53,11 +53,17 @@ class BufferPool:
         self._session = session
         self._state = pool_sizing.State()
         self._before: _Status | None = None
+        self._used_bytes = 0
         self._layout: tuple[int, int] | None = None
         """The chunk size and the number of pool instances."""
 
-    async def follow_load(self, *, most_bytes: int, share_bytes: int, quiet_s: float) -> MemoryUse:
-        """Take a reading, and begin a resize if one is due."""
+    async def follow_load(
+        self, *, most_bytes: int, share_bytes: int, quiet_s: float
+    ) -> MemoryUse | None:
+        """Take a reading, and begin a resize if one is due.
+
+        None during a resize and right after a shrink, when InnoDB and the kernel disagree.
+        """
         chunk_bytes, instances = await self._read_layout()
         bounds = pool_sizing.Bounds(
             unit_bytes=chunk_bytes * instances,
@@ -69,21 +75,28 @@ class BufferPool:
         now = await self._read_status()
         before, self._before = self._before, now
         if before is None or now.is_resizing:
-            return MemoryUse(cache_bytes=now.used_bytes, working_set_bytes=now.used_bytes)
+            return None
+        was_used_bytes = self._used_bytes
+        used = min(max(was_used_bytes, now.total_bytes - now.free_bytes), now.total_bytes)
+        self._used_bytes = used
+        if used < was_used_bytes:
+            self._state = pool_sizing.State()
+            return None
         reading = pool_sizing.Reading(
             elapsed_s=now.at_s - before.at_s,
             size_bytes=bounds.rounded(now.total_bytes - bounds.unit_bytes / 2),
-            used_bytes=now.used_bytes,
+            free_bytes=now.free_bytes,
+            used_bytes=used,
             requested_bytes=max(now.requested_bytes - before.requested_bytes, 0),
             loaded_bytes=max(now.loaded_bytes - before.loaded_bytes, 0),
         )
         decision = pool_sizing.decide(self._state, reading, bounds)
         self._state = decision.state
         if decision.size_bytes != reading.size_bytes:
-            shrinks = decision.size_bytes < reading.size_bytes
-            if await self._resize(decision.size_bytes, shrinks=shrinks) and shrinks:
-                self._state = pool_sizing.State()
-        return MemoryUse(cache_bytes=now.used_bytes, working_set_bytes=decision.working_set_bytes)
+            await self._resize(
+                decision.size_bytes, shrinks=decision.size_bytes < reading.size_bytes
+            )
+        return MemoryUse(cache_bytes=used, working_set_bytes=decision.working_set_bytes)
 
     async def fix_size(self, size_bytes: int) -> None:
         """Begin a resize to a provisioned size. Raises NotNow if that has to wait."""
@@ -120,7 +133,7 @@ class BufferPool:
         return _Status(
             at_s=time.monotonic(),
             total_bytes=total * PAGE_BYTES,
-            used_bytes=max(total - free, 0) * PAGE_BYTES,
+            free_bytes=free * PAGE_BYTES,
             requested_bytes=requests * PAGE_BYTES,
             loaded_bytes=(read + created) * PAGE_BYTES,
             is_resizing=code not in _RESIZE_ENDED,

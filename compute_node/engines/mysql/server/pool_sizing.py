@@ -67,7 +67,9 @@ class Reading:
 
     elapsed_s: float
     size_bytes: int
+    free_bytes: int
     used_bytes: int
+    """The pages that have ever been used. They stay resident even if they are freed."""
     requested_bytes: int
     """A page counts each time that it is requested."""
     loaded_bytes: int
@@ -121,8 +123,7 @@ def decide(state: State, reading: Reading, bounds: Bounds) -> Decision:
 
 def _is_short(reading: Reading) -> bool:
     """Whether the pool loads many pages, and is full or will be at the next reading."""
-    free_bytes = reading.size_bytes - reading.used_bytes
     return (
         reading.loaded_bytes >= _PRESSURE_BYTES_PER_S * reading.elapsed_s
-        and free_bytes <= _KEPT_FREE_BYTES + reading.loaded_bytes
+        and reading.free_bytes <= _KEPT_FREE_BYTES + reading.loaded_bytes
     )

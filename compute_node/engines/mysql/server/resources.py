@@ -35,6 +35,7 @@ class MysqlResources(Resources):
         self._pool = BufferPool(mysqld, session)
         self._pool_follows_load = started_serverless
         self._limits = Limits()
+        self._use = MemoryUse()
         self._released_at_s = time.monotonic()
         with budget_file.open("r+b") as file:
             self._budget = memoryview(mmap.mmap(file.fileno(), 0))
@@ -69,4 +70,7 @@ class MysqlResources(Resources):
         if time.monotonic() - self._released_at_s >= limits.working_set_s:
             self._released_at_s = time.monotonic()
             await self._session.execute("DO aurora_release_memory()")
-        return replace(use, session_bytes=max(sum(private_bytes.values()) - use.cache_bytes, 0))
+        if use:
+            session_bytes = max(sum(private_bytes.values()) - use.cache_bytes, 0)
+            self._use = replace(use, session_bytes=session_bytes)
+        return self._use
