@@ -196,6 +196,7 @@ def test_max_capacity_bounds_processor_time_and_memory(cluster, rds, dsn, ask):
     def shrink(spec):  # AWS's smallest size would take gigabytes to exceed
         for each in spec.instances:
             if each.name == writer:
+                each.serverless = False
                 each.size.CopyFrom(InstanceSize(cpus=2, memory_mib=256))
 
     log = {"DBInstanceIdentifier": member(rds, writer=True), "LogFileName": "error/postgresql.log"}
