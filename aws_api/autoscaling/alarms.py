@@ -116,8 +116,9 @@ class PolicyAlarms:
         start_s = end_s - period_s - EXTRA_PERIODS * PERIOD_S
         window = Window(start_s=start_s, end_s=end_s, period_s=PERIOD_S)
         found = await self._metrics.read(metric, window, Budget())
-        if not (points := list(found.values())[-(period_s // PERIOD_S) :]):
+        if not any(time_s >= end_s - (1 + EXTRA_PERIODS) * PERIOD_S for time_s, _ in found):
             return None
+        points = list(found.values())[-(period_s // PERIOD_S) :]
         sums = [each.total for each in points]
         return Load(mean=statistics.fmean(sums), peak=max(sums), reporting=int(points[-1].count))
 
