@@ -49,6 +49,7 @@ def temporary(experiment: Experiment, display: Display) -> Iterator[Deployment]:
                 postgres_port=port,
                 readers=experiment.readers,
                 engine=experiment.engine,
+                capacity=experiment.capacity,
                 settings=parse(_settings(experiment)),
             )
             config = bring_up(options)

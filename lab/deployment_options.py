@@ -69,6 +69,11 @@ class DeploymentOptions:
                 f"{experiment.name} has `regions`: the lab makes their fleets and links itself, on "
                 f"this machine, in order to kill and cut them. Run it without {option}"
             )
+        if experiment.capacity:
+            raise BadUsage(
+                f"{experiment.name} has a `capacity`, and the lab does not change that of your "
+                f"cluster. Move it to `boreal capacity`, or run it without {option}"
+            )
         if experiment.settings:
             raise BadUsage(
                 f"{experiment.name} has `settings`, and the lab does not change those of your "

@@ -143,6 +143,10 @@ class Value:
             found[name] = Value(self.source, node)
         return found
 
+    def names(self) -> list[Value]:
+        """The names of a mapping's fields, where they are values themselves."""
+        return [Value(self.source, key) for key, _ in self.node.value] if self.has_fields else []
+
     def plain(self) -> Any:
         """The value as Python's str, int, float, bool, None, list or dict."""
         if isinstance(self.node, yaml.MappingNode):

@@ -6,22 +6,28 @@ offending line.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import Any
+from typing import Any, TypeVar
 
+from boreal.capacity import (
+    DEFAULT_SCALE_DOWN_S,
+    SCALE_DOWN_SETTING,
+    CapacityRange,
+    parse_scale_down,
+)
 from boreal.errors import BadUsage
 from boreal.names import CONTROL, ENDPOINTS, ENGINE_TITLES, INSTANCE_NAMES, REPLICATOR, ZONES
 from boreal.regions import RPO_SETTING, parse_rpo
-from lab.checkers import Expectation, recovery_point
+from lab.checkers import Expectation, recovery_point, scaling
 from lab.document import Value, read, suggestion
+from lab.rates import RateCurve, parse_rate
 from lab.regions_spec import PRIMARY, SECONDARY, RegionsSpec, parse_regions
 
 MAX_READERS = 5
 MAX_CLIENTS = 200
-_MAX_RATE = 100_000
 _MAX_WORKLOADS = 10
 _MAX_TRIGGERS = 100
 _MAX_TARGETS = 20
@@ -29,6 +35,8 @@ _MAX_DURATION_S = 3600.0
 MIN_REMAINING_S = 1.0
 """A fault must start at least this long before the end."""
 _DEFAULT_FAULT_S = 5.0
+_T = TypeVar("_T")
+_CLUSTER_FIELDS = ("engine", "readers", "capacity", "settings")
 _NO_READER = "there is no reader; add `cluster: {readers: 1}` at the top"
 _NO_REGIONS = "needs a global cluster; add `regions: {secondaries: {us-east-2: }}` at the top"
 
@@ -37,9 +45,14 @@ ZONE_NAMES = {f"zone-{zone}": zone for zone in sorted(set(ZONES.values()))}
 
 _STORAGE_TARGETS = (STORAGE_NODE, ZONE, *ZONE_NAMES, *ZONES)
 
-WHOLE_AGAIN, PAGES_AGREE = "whole-again", "pages-agree"
+WHOLE_AGAIN, PAGES_AGREE, TABLES_ARE_INTACT = "whole-again", "pages-agree", "tables-are-intact"
+_OF_CAPACITY = (scaling.CAPACITY_SCALES, scaling.NO_OSCILLATION)
 _SECONDS = "seconds"
-CLUSTER_EXPECTATIONS = {WHOLE_AGAIN: _SECONDS, PAGES_AGREE: "", recovery_point.NAME: ""}
+CLUSTER_EXPECTATIONS = {
+    WHOLE_AGAIN: _SECONDS,
+    **dict.fromkeys((PAGES_AGREE, TABLES_ARE_INTACT, recovery_point.NAME), ""),
+    **dict.fromkeys((scaling.NO_SESSION_DROPPED, *_OF_CAPACITY), ""),
+}
 """Expectations that are checked on the cluster, not on the history, with their bounds' units."""
 
 
@@ -172,7 +185,7 @@ class WorkloadSpec:
     name: str
     kind: str
     clients: int
-    rate: float | None
+    rate: float | RateCurve | None
     """Operations per second, for all its clients together; None: unlimited."""
     options: Mapping[str, Any]
     place: str
@@ -204,6 +217,8 @@ class Experiment:
     triggers: tuple[Trigger, ...]
     expectations: tuple[ExpectationSpec, ...]
     settings: Mapping[str, str] = field(default_factory=dict)
+    capacity: CapacityRange | None = None
+    """None: the instances of a temporary cluster are unlimited."""
     regions: RegionsSpec | None = None
     """`engine`, `readers` and `settings` are those of its first primary."""
 
@@ -211,6 +226,11 @@ class Experiment:
     def rpo_s(self) -> float | None:
         """The setting rds.global_db_rpo; None if it is off."""
         return parse_rpo(self.settings.get(RPO_SETTING, "-1"))
+
+    @property
+    def scale_down_s(self) -> int:
+        """The setting boreal.scale_down_delay."""
+        return parse_scale_down(self.settings.get(SCALE_DOWN_SETTING, str(DEFAULT_SCALE_DOWN_S)))
 
     def expects(self, name: str) -> bool:
         """Whether the file lists this expectation."""
@@ -254,7 +274,8 @@ def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experime
         if needed not in fields:
             root.refuse(f"`{needed}` is missing; `boreal experiment show` has examples")
     duration_s = fields["duration"].duration_s(1, _MAX_DURATION_S)
-    engine, readers, settings = _cluster(fields.get("cluster"))
+    cluster = fields["cluster"].fields(_CLUSTER_FIELDS) if "cluster" in fields else {}
+    engine, readers, settings = _cluster(cluster)
     regions = parse_regions(fields["regions"], MAX_READERS) if "regions" in fields else None
     most_readers = max([readers, *(regions.secondaries.values() if regions else ())])
     scope = _Scope(readers=most_readers, regions=regions)
@@ -271,8 +292,11 @@ def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experime
         triggers=_triggers(fields.get("faults"), duration_s, scope),
         expectations=_expectations(fields["expectations"], vocabulary.expectations, loads),
         settings=settings,
+        capacity=_capacity(cluster["capacity"]) if "capacity" in cluster else None,
         regions=regions,
     )
+    if regions and (experiment.capacity or any(map(experiment.expects, _OF_CAPACITY))):
+        fields["regions"].refuse("capacity is not recorded with `regions`; leave one out")
     if experiment.expects(recovery_point.NAME) and not regions:
         fields["expectations"].refuse(f"{recovery_point.NAME} {_NO_REGIONS}")
     if FaultKind.CLONE in experiment.fault_kinds:
@@ -285,15 +309,27 @@ def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experime
     return experiment
 
 
-def _cluster(cluster: Value | None) -> tuple[str | None, int, dict[str, str]]:
-    fields = cluster.fields(("engine", "readers", "settings")) if cluster else {}
+def _parsed(value: Value, read_by: Callable[[str], _T]) -> _T:
+    """Adds the line to a BadUsage of `read_by`."""
+    text = value.text()
+    try:
+        return read_by(text)
+    except BadUsage as error:
+        value.refuse(error.message)
+
+
+def _capacity(value: Value) -> CapacityRange:
+    found = _parsed(value, CapacityRange.parse)
+    if not found.min_acu:
+        value.refuse("an experiment's cluster must not pause; give a MIN of at least 0.5")
+    return found
+
+
+def _cluster(fields: Mapping[str, Value]) -> tuple[str | None, int, dict[str, str]]:
     settings = fields["settings"].fields() if "settings" in fields else {}
-    if rpo := settings.get(RPO_SETTING):
-        text = rpo.text()
-        try:
-            parse_rpo(text)
-        except BadUsage as error:
-            rpo.refuse(error.message)
+    for name, read_by in ((RPO_SETTING, parse_rpo), (SCALE_DOWN_SETTING, parse_scale_down)):
+        if name in settings:
+            _parsed(settings[name], read_by)
     return (
         fields["engine"].word(ENGINE_TITLES, "engine") if "engine" in fields else None,
         fields["readers"].count(0, MAX_READERS) if "readers" in fields else 0,
@@ -325,11 +361,14 @@ def _load(
     else:
         value.refuse(f"workload `{name[:60]}` needs a `kind:`; {suggestion(name, kinds)}")
     options, region = fields.get("options"), fields.get("region")
+    rate = parse_rate(fields["rate"], _MAX_DURATION_S) if "rate" in fields else None
+    if kind == "pgbench" and isinstance(rate, RateCurve):
+        fields["rate"].refuse("pgbench has one rate; give a number, or use the kind `script`")
     return WorkloadSpec(
         name=name,
         kind=kind,
         clients=fields["clients"].count(1, MAX_CLIENTS) if "clients" in fields else 1,
-        rate=fields["rate"].number(0.1, _MAX_RATE) if "rate" in fields else None,
+        rate=rate,
         options={k: each.plain() for k, each in options.fields().items()} if options else {},
         place=(options or value).place,
         region=region.word(_required(regions, region, "`region`").names, "region")
@@ -535,6 +574,7 @@ def _expected(
     unit = known[name].BOUND if name in known else CLUSTER_EXPECTATIONS[name]
     workloads = {key: each.WORKLOADS for key, each in known.items()}
     workloads[recovery_point.NAME] = recovery_point.WORKLOADS
+    workloads[scaling.NO_SESSION_DROPPED] = scaling.SESSION_WORKLOADS
     if kinds.isdisjoint(judged := workloads.get(name, kinds)):
         value.refuse(f"{name} judges only workloads of the kinds {', '.join(sorted(judged))}")
     may_lack = name in CLUSTER_EXPECTATIONS or known[name].DEFAULT_BOUND is not None

@@ -15,7 +15,7 @@ from lab import region_roles, runner, verdicts
 from lab.checkers import recovery_point
 from lab.deployments.regions import GlobalDeployment
 from lab.display import Display
-from lab.experiment import PAGES_AGREE, WHOLE_AGAIN, Experiment
+from lab.experiment import WHOLE_AGAIN, Experiment
 from lab.faults.region_injector import RegionInjector
 from lab.history import SNAPSHOT
 from lab.result import Loss, Regions, Result, RoleChange, Span, Verdict, VerdictStatus
@@ -48,7 +48,7 @@ def run(
     def clock() -> float:
         return time.monotonic() - began
 
-    loads = WorkloadGroup(experiment.loads, seed, deployment.dsn, deployment.instance_dsns, clock)
+    loads = WorkloadGroup(experiment, seed, deployment.dsn, deployment.instance_dsns, clock)
     loads.prepare()
     _await_replicated(deployment)  # or an early failover could lose the tables
     began_at, began = datetime.now().astimezone(), time.monotonic()
@@ -76,8 +76,8 @@ def run(
                 found[recovery_point.NAME], losses = _recovery_point(
                     experiment, deployment, loads, injector.changes, clock
                 )
-    if experiment.expects(PAGES_AGREE):
-        found[PAGES_AGREE] = runner.pages_verdict(deployment.regions[deployment.primary], display)
+    found |= runner.data_verdicts(experiment, deployment.regions[deployment.primary], display)
+    found |= verdicts.scaling_verdicts(experiment, loads.history, faults, capacities={})
     return Result(
         name=experiment.name,
         description=experiment.description,

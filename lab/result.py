@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from lab.history import Operation
+
+Samples = tuple[tuple[float, float | None], ...]
+"""(time, value), in order of time. A value holds until the next sample; None: there is none."""
 
 
 class VerdictStatus(StrEnum):
@@ -78,7 +81,7 @@ class Regions:
 
     roles: dict[str, tuple[Span, ...]]
     """Each region's roles over time: primary, secondary, seeding, rejoining, reseeding, away."""
-    lags_s: dict[str, tuple[tuple[float, float | None], ...]]
+    lags_s: dict[str, Samples]
     """Each region's (time, lag); the lag is None unless it is a secondary."""
     changes: tuple[RoleChange, ...]
     losses: tuple[Loss, ...]
@@ -103,6 +106,8 @@ class Result:
     """Each instance's roles over time: writer, reader, away."""
     verdicts: tuple[Verdict, ...]
     regions: Regions | None = None
+    capacities_acu: dict[str, Samples] = field(default_factory=dict)
+    """Of each serverless instance, while it serves."""
 
     @property
     def holds(self) -> VerdictStatus:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import groupby
+from operator import itemgetter
 from typing import Any
 
 from boreal.local.process_record import ProcessState
 from lab.faults.targets import Topology
-from lab.result import Span
+from lab.result import Samples, Span
 
 SMALL_LAG_BYTES = 4 * 1024 * 1024
 """A storage node that lags by less is keeping up with the load."""
@@ -20,6 +22,12 @@ Status = Mapping[str, Any]
 def roles(status: Status) -> dict[str, str]:
     """Each instance's role as clients see it: writer, reader or away."""
     return {each["name"]: _role(each, status) for each in status["compute"]}
+
+
+def capacities(status: Status) -> dict[str, float]:
+    """The capacity of each serverless instance that serves, in ACUs."""
+    serving = (each for each in status["compute"] if each["takes_clients"])
+    return {each["name"]: each["capacity_acu"] for each in serving if each.get("capacity_acu")}
 
 
 def _role(instance: Status, status: Status) -> str:
@@ -82,6 +90,17 @@ def spans(
                 its[-1] = _until(its[-1], at_s)
             its.append(Span(title=role, began_s=at_s, ended_s=at_s))
     return {name: (*its[:-1], _until(its[-1], end_s)) for name, its in found.items()}
+
+
+def by_instance(
+    samples: Sequence[tuple[float, Mapping[str, float]]], end_s: float
+) -> dict[str, Samples]:
+    """Split time-ordered samples into each instance's changes."""
+    found: dict[str, Samples] = {}
+    for name in sorted({name for _, by_name in samples for name in by_name}):
+        runs = groupby(((at_s, by_name.get(name)) for at_s, by_name in samples), itemgetter(1))
+        found[name] = (*(next(run) for _, run in runs), (end_s, None))
+    return found
 
 
 def _until(span: Span, end_s: float) -> Span:

@@ -18,13 +18,20 @@ from lab import verdicts
 from lab.checkers import EXPECTATIONS
 from lab.deployments.deployment import Deployment
 from lab.display import Display
-from lab.experiment import PAGES_AGREE, WHOLE_AGAIN, Experiment, FaultKind, Vocabulary
+from lab.experiment import (
+    PAGES_AGREE,
+    TABLES_ARE_INTACT,
+    WHOLE_AGAIN,
+    Experiment,
+    FaultKind,
+    Vocabulary,
+)
 from lab.faults.injector import Injector
 from lab.faults.region_injector import RegionInjector
 from lab.faults.schedule import plan
 from lab.result import Fault, Result, Verdict, VerdictStatus
-from lab.roles import roles, spans, unhealthy
-from lab.sessions import engine_of
+from lab.roles import WRITER, by_instance, capacities, roles, spans, unhealthy
+from lab.sessions import engine_of, once_applied, retrying
 from lab.workloads import KINDS
 from lab.workloads.group import WorkloadGroup, workload
 
@@ -75,12 +82,13 @@ def run(
     def clock() -> float:
         return time.monotonic() - began
 
-    loads = WorkloadGroup(experiment.loads, seed, lambda _: dsn, deployment.instance_dsns, clock)
-    loads.prepare()  # before the clock starts, or a fault could come before the load
+    loads = WorkloadGroup(experiment, seed, lambda _: dsn, deployment.instance_dsns, clock)
+    with display.waiting("creating the tables ..."):
+        loads.prepare()  # before the clock starts, or a fault could come before the load
     began_at, began = datetime.now().astimezone(), time.monotonic()
     over = threading.Event()
     injector = Injector(deployment, clock, over, lambda text: display.log(text, clock()))
-    with sampled(lambda: roles(deployment.status()), clock) as changes, loads:
+    with sampled(_InstanceSampler(deployment, display, clock), clock) as changes, loads:
         faults = run_faults(experiment, seed, injector, over, loads, display, clock)
         whole = recovery_verdict(experiment, lacking, display)
         with display.waiting("reading the final state ..."):
@@ -89,8 +97,9 @@ def run(
         operations = loads.history
         duration_s = clock()
         cluster_verdicts = {WHOLE_AGAIN: whole, **verdicts.faults_verdict(faults)}
-        if experiment.expects(PAGES_AGREE):
-            cluster_verdicts[PAGES_AGREE] = pages_verdict(deployment, display)
+        acus = by_instance([(at_s, its) for at_s, (_, its) in changes], duration_s)
+        cluster_verdicts |= verdicts.scaling_verdicts(experiment, operations, faults, acus)
+        cluster_verdicts |= data_verdicts(experiment, deployment, display)
     return Result(
         name=experiment.name,
         description=experiment.description,
@@ -100,9 +109,26 @@ def run(
         duration_s=duration_s,
         operations=tuple(sorted(operations, key=lambda operation: operation.ended_s)),
         faults=tuple(sorted(faults, key=lambda fault: fault.began_s)),
-        roles=spans(changes, duration_s),
+        roles=spans([(at_s, its) for at_s, (its, _) in changes], duration_s),
+        capacities_acu=acus,
         verdicts=verdicts.judge(experiment.expectations, operations, cluster_verdicts),
     )
+
+
+class _InstanceSampler:
+    """Reads the instances' roles and capacities, and prints the capacities when they change."""
+
+    def __init__(self, deployment: Deployment, display: Display, clock: Clock) -> None:
+        self._deployment, self._display, self._clock = deployment, display, clock
+        self._shown: dict[str, float] = {}
+
+    def __call__(self) -> tuple[dict[str, str], dict[str, float]]:
+        status = self._deployment.status()
+        if (acus := capacities(status)) and acus != self._shown:
+            self._shown = acus
+            text = ", ".join(f"{name} {acu:g}" for name, acu in acus.items())
+            self._display.log(f"ACUs: {text}", self._clock())
+        return roles(status), acus
 
 
 @contextmanager
@@ -195,7 +221,32 @@ def recovery_verdict(
     return verdicts.recovery_verdict(missing, time.monotonic() - began)
 
 
-def pages_verdict(deployment: Deployment, display: Display) -> Verdict:
+def data_verdicts(
+    experiment: Experiment, deployment: Deployment, display: Display
+) -> dict[str, Verdict]:
+    """The expected verdicts on the stored data."""
+    checks = {TABLES_ARE_INTACT: _tables_verdict, PAGES_AGREE: _pages_verdict}
+    return {
+        name: check(deployment, display)
+        for name, check in checks.items()
+        if experiment.expects(name)
+    }
+
+
+def _tables_verdict(deployment: Deployment, display: Display) -> Verdict:
+    """`tables-are-intact`, on every instance that can be reached."""
+    with display.waiting("checking the tables and indexes ..."):
+        try:
+            dsn = deployment.dsn()
+            retrying(dsn, lambda session: session.prepare_checks())
+            instances = deployment.instance_dsns() or {WRITER: dsn}
+            found = once_applied(dsn, instances, lambda session: session.corruption())
+        except BorealError as error:  # the other verdicts are still valid
+            return verdicts.tables_void_verdict(error.message)
+    return verdicts.tables_verdict(found)
+
+
+def _pages_verdict(deployment: Deployment, display: Display) -> Verdict:
     """`pages-agree`, once the storage nodes have caught up."""
 
     def lacking() -> str:

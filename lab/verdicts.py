@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from boreal.rpc.generated import compute_pb2
-from lab.checkers import EXPECTATIONS
-from lab.experiment import PAGES_AGREE, WHOLE_AGAIN, ExpectationSpec
+from lab.checkers import EXPECTATIONS, scaling
+from lab.checkers.expectation import Findings
+from lab.experiment import PAGES_AGREE, TABLES_ARE_INTACT, WHOLE_AGAIN, ExpectationSpec, Experiment
 from lab.history import Operation
-from lab.result import Fault, Verdict, VerdictStatus
+from lab.rates import RateCurve, between
+from lab.result import Fault, Samples, Verdict, VerdictStatus
 
 FAULTS_HIT = "faults-hit"
 ENOUGH_HAPPENED = "enough-happened"
@@ -45,6 +47,48 @@ def faults_verdict(faults: Sequence[Fault]) -> dict[str, Verdict]:
         ),
     )
     return {FAULTS_HIT: verdict}
+
+
+def scaling_verdicts(
+    experiment: Experiment,
+    operations: Sequence[Operation],
+    faults: Sequence[Fault],
+    capacities: Mapping[str, Samples],
+) -> dict[str, Verdict]:
+    """The expected verdicts on sessions and capacity."""
+    found = {}
+    if experiment.expects(name := scaling.NO_SESSION_DROPPED):
+        found[name] = scaling.sessions_verdict(operations, faults)
+    if experiment.expects(name := scaling.CAPACITY_SCALES):
+        found[name] = scaling.scales_verdict(capacities)
+    if experiment.expects(name := scaling.NO_OSCILLATION):
+        found[name] = scaling.oscillation_verdict(capacities, plateaus(experiment, faults))
+    return found
+
+
+def plateaus(experiment: Experiment, faults: Sequence[Fault]) -> list[scaling.Interval]:
+    """The intervals without a fault or a change of rate in which capacity has time to oscillate."""
+    until_s = experiment.duration_s
+    curves = [each.rate for each in experiment.loads if isinstance(each.rate, RateCurve)]
+    changes = [each for curve in curves for each in curve.changes(until_s)]
+    least_s = scaling.PLATEAU_DELAYS * experiment.scale_down_s
+    steady = between([*changes, *scaling.disturbed(faults)], until_s)
+    return [(began_s, ended_s) for began_s, ended_s in steady if ended_s - began_s >= least_s]
+
+
+def tables_verdict(by_instance: Mapping[str, tuple[int, Sequence[str]]]) -> Verdict:
+    """`tables-are-intact`, from each instance's `Session.corruption`."""
+    checked = min(count for count, _ in by_instance.values())
+    wrong = [f"{name}: {each}" for name, (_, found) in by_instance.items() for each in found]
+    summary = f"{len(wrong)} errors in {checked} relations on {', '.join(by_instance)}"
+    findings = Findings(judged=checked, minimum=1, summary=summary, violations=wrong)
+    return findings.verdict(TABLES_ARE_INTACT)
+
+
+def tables_void_verdict(why: str) -> Verdict:
+    """`tables-are-intact` when the check could not be made."""
+    summary = f"the tables were not checked: {why}"
+    return Verdict(expectation=TABLES_ARE_INTACT, holds=VerdictStatus.VOID, summary=summary)
 
 
 def recovery_verdict(missing: str, took_s: float) -> Verdict:

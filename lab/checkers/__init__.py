@@ -10,6 +10,7 @@ from lab.checkers.expectation import Expectation
 from lab.checkers.liveness import EnoughHappened, LongestStall
 from lab.checkers.loss import NothingLost
 from lab.checkers.order import NoReadGoesBack, OneWriter
+from lab.checkers.scans import ScansAreComplete
 from lab.checkers.schemas import DdlIsAtomic
 from lab.checkers.sums import SumsAreConserved
 
@@ -25,6 +26,7 @@ EXPECTATIONS: Mapping[str, Expectation] = MappingProxyType(
             SumsAreConserved(),
             Consistent(),
             DdlIsAtomic(),
+            ScansAreComplete(),
             LongestStall(),
             EnoughHappened(),
         )

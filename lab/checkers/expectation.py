@@ -11,7 +11,9 @@ from typing import ClassVar
 from lab.history import WATCH, Operation, Outcome
 from lab.result import Verdict, VerdictStatus
 
-EVERY_KIND = frozenset({"append", "bank", "ddl", "ledger", "register", "set", "script", "pgbench"})
+EVERY_KIND = frozenset(
+    {"append", "bank", "ddl", "ledger", "register", "set", "scan", "script", "pgbench"}
+)
 
 _MIN_JUDGED = 10
 _SHOWN = 10

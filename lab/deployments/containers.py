@@ -30,6 +30,7 @@ from lab.faults.journal import UndoAction
 from lab.faults.schedule import ScheduledFault
 from lab.roles import Status
 from lab.workloads.ledger import WATCH_OPTION
+from lab.workloads.scan import EVERY_INSTANCE_OPTION
 
 FAULT_KINDS: Final = frozenset(
     {FaultKind.KILL, FaultKind.FREEZE, FaultKind.RESTART, FaultKind.FAILOVER}
@@ -44,9 +45,13 @@ Request = Callable[..., Any]
 
 def unsupported(experiment: Experiment) -> list[str]:
     """The experiment's faults and options that need a local cluster."""
-    watches = any(load.options.get(WATCH_OPTION) for load in experiment.loads)
-    sections = ["regions"] * bool(experiment.regions) + ["settings"] * bool(experiment.settings)
-    return [*sorted(experiment.fault_kinds - FAULT_KINDS), *[WATCH_OPTION] * watches, *sections]
+    options = [
+        name
+        for name in (WATCH_OPTION, EVERY_INSTANCE_OPTION)
+        if any(load.options.get(name) for load in experiment.loads)
+    ]
+    sections = [name for name in ("regions", "settings", "capacity") if getattr(experiment, name)]
+    return [*sorted(experiment.fault_kinds - FAULT_KINDS), *options, *sections]
 
 
 def check(experiment: Experiment) -> None:

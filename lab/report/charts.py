@@ -8,11 +8,11 @@ from itertools import accumulate
 from math import log10
 from typing import Final
 
-from lab.report.figures import Bucket, Figures, highest_lags_s
+from lab.report.figures import Bucket, Figures, highest_values
 from lab.report.formatting import format_duration, number, truncate
 from lab.report.layout import Label, TimeAxis, logarithmic, place, steps, text_width
 from lab.report.markup import Markup, concat, element
-from lab.result import Regions, Result, Span
+from lab.result import Regions, Result, Samples, Span
 
 MAX_FAULTS: Final = 100
 MAX_INSTANCES: Final = 30
@@ -26,6 +26,7 @@ _INSTANCE_ROW: Final = 26
 _INSTANCE_NAME: Final = 14
 _REGION_NAME: Final = 19
 """The most characters of a row's name, without and with its region."""
+_COLORS: Final = 6
 _MIN_LAG_S: Final = 0.001
 _ROLES: Final = frozenset({"writer", "reader", "away", "primary", "secondary"})
 """Roles that have their own CSS class."""
@@ -59,6 +60,8 @@ def draw(result: Result, figures: Figures, width: float) -> Markup:
     )
     if figures.buckets:
         _throughput(drawing, figures)
+        if result.capacities_acu:
+            _capacity(drawing, result.capacities_acu, figures.buckets)
         _latency(drawing, figures.buckets)
         _errors(drawing, figures)
     if regions := result.regions:
@@ -159,6 +162,20 @@ def _stalled(stall: Span, workloads: Sequence[str]) -> Sequence[str]:
     return f"{name}stalled {length}", length
 
 
+def _capacity(
+    drawing: _Drawing, capacities: Mapping[str, Samples], buckets: Sequence[Bucket]
+) -> None:
+    """The serverless instances' highest capacity in each bucket."""
+    classes = {name: f"w{index % _COLORS}" for index, name in enumerate(capacities)}
+    _heading(drawing, "Capacity in ACUs", [(its, name) for name, its in classes.items()])
+    lines = {name: highest_values(samples, buckets) for name, samples in capacities.items()}
+    marks = steps(max(each or 0 for line in lines.values() for each in line), 4)
+    y = _scale(drawing, 130, [(mark / marks[-1], f"{mark:g}") for mark in marks])
+    for name, line in lines.items():
+        heights = [None if each is None else y(each / marks[-1]) for each in line]
+        drawing.foreground.append(_line(drawing.axis, buckets, heights, classes[name]))
+
+
 def _latency(drawing: _Drawing, buckets: Sequence[Bucket]) -> None:
     _heading(drawing, "Latency", [("p50", "p50"), ("p99", "p99")])
     lines = {
@@ -177,7 +194,7 @@ def _lag(drawing: _Drawing, regions: Regions, figures: Figures) -> None:
     labels = [(each, (f"{number(each.commits)} lost", number(each.commits))) for each in lost]
     bands = _label_spans(drawing, labels, rows=3, css_class="stall")
     lines = {
-        classes[name]: highest_lags_s(samples, figures.buckets)
+        classes[name]: highest_values(samples, figures.buckets)
         for name, samples in regions.lags_s.items()
     }
     known = [max(each, _MIN_LAG_S) for line in lines.values() for each in line if each is not None]

@@ -15,5 +15,7 @@ def as_json(result: Result) -> str:
     del document["operations"]
     if result.regions is None:
         del document["regions"]
+    if not result.capacities_acu:
+        del document["capacities_acu"]
     document |= {"holds": result.holds, "figures": asdict(figures(result))}
     return json.dumps(document, indent=1)

@@ -111,18 +111,18 @@ def nearest_rank(ascending: Sequence[float], percent: int) -> float | None:
     return ascending[-(-len(ascending) * percent // 100) - 1] if ascending else None
 
 
-def highest_lags_s(
+def highest_values(
     samples: Iterable[tuple[float, float | None]], buckets: Sequence[Bucket]
 ) -> list[float | None]:
-    """For each bucket, the highest of the lags that held in it. A sample holds until the next."""
+    """For each bucket, the highest of the values that held in it. A sample holds until the next."""
     starts = [each.began_s for each in buckets]
     found: list[float | None] = [None] * len(buckets)
-    for (at_s, lag_s), (until_s, _) in pairwise(samples):
-        if lag_s is not None:
+    for (at_s, value), (until_s, _) in pairwise(samples):
+        if value is not None:
             for index in range(
                 max(bisect_right(starts, at_s) - 1, 0), bisect_left(starts, until_s)
             ):
-                found[index] = max(found[index] or 0.0, lag_s)
+                found[index] = max(found[index] or 0.0, value)
     return found
 
 

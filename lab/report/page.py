@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from lab.report.charts import MAX_FAULTS, draw
-from lab.report.figures import Bucket, Figures, figures, highest_lags_s, stall_during
+from lab.report.figures import Bucket, Figures, figures, highest_values, stall_during
 from lab.report.formatting import format_duration, format_time, number, truncate
 from lab.report.markup import Markup, concat, element
 from lab.result import Fault, Regions, Result, Span, Verdict, VerdictStatus
@@ -41,7 +41,7 @@ def render(result: Result) -> str:
         _role_changes(result, result.regions) if result.regions else "",
         _faults(result.faults),
         _errors(found.errors),
-        _table(found, result.faults[:MAX_FAULTS], result.regions) if found.buckets else "",
+        _table(found, result) if found.buckets else "",
         _roles("Region", result.regions.roles) if result.regions else "",
         _roles("Instance", result.roles) if result.roles else "",
     )
@@ -230,21 +230,28 @@ def _table_section(
     return element("section", element("h2", title), _html_table(names, written), rest)
 
 
-def _table(found: Figures, faults: Sequence[Fault], regions: Regions | None) -> Markup:
+def _table(found: Figures, result: Result) -> Markup:
     """The charts' data as a table, for screen readers and for the tooltip script."""
     names = ("Time", *(f"{name}, per second" for name in found.workloads))
-    samples = regions.lags_s if regions else {}
-    lags = [highest_lags_s(each, found.buckets) for each in samples.values()]
+    faults = result.faults[:MAX_FAULTS]
+    samples = result.regions.lags_s if result.regions else {}
+    acus = [highest_values(each, found.buckets) for each in result.capacities_acu.values()]
+    lags = [highest_values(each, found.buckets) for each in samples.values()]
     rows = (
-        (*_row(bucket, found.workloads, faults), *(_latency(line[index]) for line in lags))
+        (
+            *_row(bucket, found.workloads, faults),
+            *(_latency(line[index]) for line in lags),
+            *("–" if line[index] is None else f"{line[index]:g}" for line in acus),
+        )
         for index, bucket in enumerate(found.buckets)
     )
-    lag_names = (f"Lag of {name}" for name in samples)
+    others = [f"Lag of {name}" for name in samples]
+    others += [f"ACUs of {name}" for name in result.capacities_acu]
     return element(
         "details",
         element("summary", "The charts as a table"),
         _html_table(
-            (*map(_text, names), "p50", "p99", "Failed", "Unknown", "Faults", *lag_names),
+            (*map(_text, names), "p50", "p99", "Failed", "Unknown", "Faults", *others),
             _rows(rows),
         ),
         id="figures",

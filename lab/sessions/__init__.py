@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from typing import TypeVar
 
@@ -14,7 +14,7 @@ from lab.sessions.mysql import MysqlSession
 from lab.sessions.postgres import PostgresSession
 from lab.sessions.session import Session, SqlError
 
-__all__ = ["Session", "SqlError", "connect", "engine_of", "retrying"]
+__all__ = ["Session", "SqlError", "connect", "engine_of", "once_applied", "retrying"]
 
 _RETRY_TIMEOUT_S = 60.0
 _POLL_S = 0.1
@@ -45,3 +45,16 @@ def retrying(dsn: str, read: Callable[[Session], _T], timeout_s: float = _RETRY_
             if timeout.is_over():
                 raise ProcessFailed(f"a query failed for {timeout_s:g} s: {error}") from error
             time.sleep(_POLL_S)
+
+
+def once_applied(
+    dsn: str, instances: Mapping[str, str], read: Callable[[Session], _T]
+) -> dict[str, _T]:
+    """Call `read` on each instance once it shows the commits of the writer `dsn`. ProcessFailed."""
+    mark = retrying(dsn, lambda session: session.committed())
+
+    def then_read(session: Session) -> _T:
+        session.require_applied(mark)
+        return read(session)
+
+    return {name: retrying(its, then_read) for name, its in instances.items()}

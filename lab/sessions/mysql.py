@@ -23,6 +23,9 @@ progress" or "got error during COMMIT", may follow that write, and recovery then
 _MIN_WAIT_S = 0.001
 _MAX_WAIT_S = 86_400.0
 _BINLOG_OFFSET_BITS = 32
+_TABLES = r"""
+    select table_schema, table_name from information_schema.tables
+    where table_name like 'lab\_%' or table_schema like 'lab\_%'"""
 
 
 @cache
@@ -120,6 +123,16 @@ class MysqlSession(Session):
         """See `Session`."""
         names = "select index_name from information_schema.statistics where table_schema = %s"
         return {name for (name,) in self.run(names, schema)}
+
+    def analyze(self, table: str) -> None:
+        """See `Session`."""
+        self.run(f"analyze table {self.quote(table)}")
+
+    def corruption(self) -> tuple[int, list[str]]:
+        """By CHECK TABLE."""
+        tables = [".".join(map(self.quote, each)) for each in self.run(_TABLES)]
+        rows = [row for table in tables for row in self.run(f"check table {table}")]
+        return len(tables), [f"{name}: {text}" for name, _, _, text in rows if text != "OK"]
 
 
 def _converted(error: pymysql.Error) -> SqlError:

@@ -13,6 +13,13 @@ from lab.sessions.session import CONNECT_TIMEOUT_S, Session, SqlError
 
 _POLL_S = 0.1
 _COMPLETION_UNKNOWN = "40003"  # PostgreSQL documentation, appendix A
+_CORRUPTED = ("XX001", "XX002")
+_RELATIONS = r"""
+    select c.oid, c.oid::regclass::text, relkind = 'i'
+    from pg_class c join pg_namespace n on n.oid = relnamespace
+    where relkind in ('r', 'i') and (relname like 'lab\_%' or nspname like 'lab\_%')"""
+_CHECK_HEAP = "select blkno, msg from verify_heapam(%s::oid) limit 10"
+_CHECK_INDEX = "select bt_index_check(%s::oid, heapallindexed => true)"
 _T = TypeVar("_T")
 
 
@@ -91,6 +98,28 @@ class PostgresSession(Session):
         """See `Session`."""
         rows = self.run("select indexname from pg_indexes where schemaname = %s", schema)
         return {name for (name,) in rows}
+
+    def analyze(self, table: str) -> None:
+        """See `Session`."""
+        self.run(f"analyze {self.quote(table)}")
+
+    def prepare_checks(self) -> None:
+        """See `Session`."""
+        self.run("create extension if not exists amcheck")
+
+    def corruption(self) -> tuple[int, list[str]]:
+        """By amcheck: every heap, and every index against its heap."""
+        relations, found = self.run(_RELATIONS), []
+        for oid, name, is_index in relations:
+            try:
+                rows = self.run(_CHECK_INDEX if is_index else _CHECK_HEAP, oid)
+            except SqlError as error:
+                if error.sqlstate not in _CORRUPTED:
+                    raise
+                found.append(f"{name}: {error}")
+            else:
+                found += [f"{name}: block {row[0]}: {row[1]}" for row in rows if not is_index]
+        return len(relations), found
 
 
 def _converted(error: psycopg.Error) -> SqlError:

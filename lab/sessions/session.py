@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 
 CONNECT_TIMEOUT_S = 30.0
 """The limit for a connection attempt, however long the session's statements may take."""
-_ROLLED_BACK = "40"
+ROLLED_BACK = "40"
 """SQLSTATE class of serialization failures and deadlocks."""
 
 
@@ -24,7 +24,7 @@ class SqlError(Exception):
     @property
     def rolled_back(self) -> bool:
         """Whether the server rolled the transaction back, and the session stays usable."""
-        return self.sqlstate.startswith(_ROLLED_BACK)
+        return self.sqlstate.startswith(ROLLED_BACK)
 
 
 class Session(ABC):
@@ -99,3 +99,14 @@ class Session(ABC):
     @abstractmethod
     def indexes(self, schema: str) -> set[str]:
         """The names of the indexes in a schema."""
+
+    @abstractmethod
+    def analyze(self, table: str) -> None:
+        """Update a table's statistics."""
+
+    def prepare_checks(self) -> None:  # noqa: B027 - not every engine needs it
+        """On a writer: install what `corruption` needs."""
+
+    @abstractmethod
+    def corruption(self) -> tuple[int, list[str]]:
+        """Check the workloads' tables. Returns how many relations, and what is wrong with them."""

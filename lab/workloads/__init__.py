@@ -12,6 +12,7 @@ from lab.workloads.elements import Elements
 from lab.workloads.ledger import Ledger
 from lab.workloads.pgbench import Pgbench
 from lab.workloads.register import Register
+from lab.workloads.scan import Scan
 from lab.workloads.script import Script
 from lab.workloads.workload import TransactionError, Workload
 
@@ -25,6 +26,7 @@ KINDS: Mapping[str, type[Workload]] = MappingProxyType(
         "ledger": Ledger,
         "register": Register,
         "set": Elements,
+        "scan": Scan,
         "script": Script,
         "pgbench": Pgbench,
     }

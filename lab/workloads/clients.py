@@ -8,16 +8,19 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import replace
-from functools import partial
+from math import inf
 from random import Random
 
 from boreal.errors import ProcessFailed
 from lab.history import Operation, Outcome
-from lab.sessions import Session, SqlError, connect, retrying
+from lab.rates import RateCurve
+from lab.sessions import Session, SqlError, connect, once_applied, retrying
 from lab.workloads.ledger import Ledger
 from lab.workloads.workload import Step, TransactionError, Workload
 
+TIMEOUT_S = 2.0
 _STOP_S = 60.0
+_RATE_POLL_S = 0.2
 _WATCH_RATE = 50
 _WATCH_TIMEOUT_S = 20.0
 """Longer than a freeze: a session that outlives its writer's epoch is the one to watch."""
@@ -32,8 +35,8 @@ class Clients:
         dsn: str | Callable[[], str],
         *,
         clients: int,
-        rate: float | None,
-        timeout_s: float = 2.0,
+        rate: float | RateCurve | None,
+        timeout_s: float = TIMEOUT_S,
         retry_s: float = 0.1,
         transaction: Callable[[Session, int, Random], tuple[Step, ...]] | None = None,
     ) -> None:
@@ -46,7 +49,9 @@ class Clients:
         self._workload = workload
         self._transaction = transaction or workload.transaction
         self._dsn: Callable[[], str] = (lambda: dsn) if isinstance(dsn, str) else dsn
-        self._interval_s = clients / rate if rate else 0.0
+        self._curve = rate if isinstance(rate, RateCurve) else None
+        self._count = clients
+        self._interval_s = clients / rate if rate and not isinstance(rate, RateCurve) else 0.0
         self._clock = workload.clock
         self._timeout_s = timeout_s
         self._retry_s = retry_s
@@ -125,11 +130,22 @@ class Clients:
                 session.rollback()
             else:
                 self._record(client, asked_s, Outcome.OK, steps, instance)
-            self._stopping.wait(asked_s + self._interval_s - self._clock())
+            self._pace(asked_s)
             if dsn != self._dsn():
                 break
             asked_s = self._clock()
         return client
+
+    def _pace(self, asked_s: float) -> None:
+        """Wait until a client's next operation is due."""
+        if self._curve is None:
+            self._stopping.wait(asked_s + self._interval_s - self._clock())
+            return
+        while True:
+            rate = self._curve.at(now_s := self._clock())
+            left_s = asked_s + self._count / rate - now_s if rate else inf
+            if left_s <= 0 or self._stopping.wait(min(left_s, _RATE_POLL_S)):
+                return
 
     def _record(
         self,
@@ -188,11 +204,5 @@ def final_reads(workload: Workload, dsn: str, instances: Mapping[str, str]) -> l
     ProcessFailed if one does not answer or catch up: its state says nothing about lost writes.
     """
     reads = [retrying(dsn, workload.read_state)]
-    mark = retrying(dsn, lambda session: session.committed())
-    read = partial(_read_once_applied, workload, mark)
-    return reads + [replace(retrying(its, read), instance=name) for name, its in instances.items()]
-
-
-def _read_once_applied(workload: Workload, mark: str, session: Session) -> Operation:
-    session.require_applied(mark)
-    return workload.read_state(session)
+    found = once_applied(dsn, instances, workload.read_state)
+    return reads + [replace(read, instance=name) for name, read in found.items()]

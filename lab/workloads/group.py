@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
 from typing import Self
 
 from boreal.errors import BadUsage, ProcessFailed
+from lab.checkers.scaling import NO_SESSION_DROPPED
 from lab.display import Display
-from lab.experiment import WorkloadSpec
+from lab.experiment import Experiment, WorkloadSpec
 from lab.history import Operation, Outcome
-from lab.sessions import SqlError, connect
+from lab.rates import RateCurve
+from lab.sessions import SqlError, connect, once_applied
 from lab.workloads import KINDS, Workload
-from lab.workloads.clients import Clients, Watchers, final_reads
+from lab.workloads.clients import TIMEOUT_S, Clients, Watchers, final_reads
 from lab.workloads.ledger import WATCH_OPTION, Ledger
 from lab.workloads.pgbench import Pgbench, PgbenchClients
+from lab.workloads.scan import EVERY_INSTANCE_OPTION
 
 _PREPARE_TIMEOUT_S = 600.0
+_SESSION_TIMEOUT_S = 30.0
+"""Where sessions are judged, a client must not end one because its answer is slow."""
 
 
 def workload(load: WorkloadSpec, seed: int) -> Workload:
@@ -33,7 +38,7 @@ class WorkloadGroup:
 
     def __init__(
         self,
-        loads: Sequence[WorkloadSpec],
+        experiment: Experiment,
         seed: int,
         dsn: Callable[[str], str],
         instances: Callable[[], Mapping[str, str]],
@@ -41,19 +46,31 @@ class WorkloadGroup:
     ) -> None:
         """`dsn` gives the endpoint for `WorkloadSpec.region` at present, and must be quick."""
         self._dsn, self._instances = dsn, instances
+        loads = experiment.loads
+        self._timeout_s = (
+            _SESSION_TIMEOUT_S if experiment.expects(NO_SESSION_DROPPED) else TIMEOUT_S
+        )
         self.workloads = [workload(load, seed) for load in loads]
         self.ledgers = [each for each in self.workloads if isinstance(each, Ledger)]
         self._clients: list[Clients | PgbenchClients] = []
         for each, load in zip(self.workloads, loads, strict=True):
             each.clock = clock
-            self._clients.append(
-                PgbenchClients(each, dsn(load.region), clients=load.clients, rate=load.rate)
-                if isinstance(each, Pgbench)
-                else Clients(each, partial(dsn, load.region), clients=load.clients, rate=load.rate)
-            )
+            self._clients += self._clients_of(each, load)
         self._running = ExitStack()
         self.history: list[Operation] = []
         """Complete after `stop`."""
+
+    def _clients_of(self, its: Workload, load: WorkloadSpec) -> Sequence[Clients | PgbenchClients]:
+        endpoint = partial(self._dsn, load.region)
+        if isinstance(its, Pgbench) and not isinstance(load.rate, RateCurve):
+            return [PgbenchClients(its, endpoint(), clients=load.clients, rate=load.rate)]
+        dsns: Iterable[str | Callable[[], str]] = (
+            self._instances().values() if its.options.get(EVERY_INSTANCE_OPTION) else (endpoint,)
+        )
+        return [
+            Clients(its, dsn, clients=load.clients, rate=load.rate, timeout_s=self._timeout_s)
+            for dsn in dsns
+        ]
 
     def prepare(self) -> None:
         """Create the tables. ProcessFailed."""
@@ -63,6 +80,8 @@ class WorkloadGroup:
                     each.prepare(session)
         except SqlError as error:
             raise ProcessFailed(f"cannot create the workloads' tables: {error}") from error
+        if any(each.options.get(EVERY_INSTANCE_OPTION) for each in self.workloads):
+            once_applied(self._dsn(""), self._instances(), lambda _: None)
 
     def __enter__(self) -> Self:
         watched = [each for each in self.ledgers if each.options[WATCH_OPTION]]
