@@ -1,0 +1,1 @@
+"""`python -m bench.serverless`: how capacity follows load, and the time to resume from a pause."""
