@@ -39,13 +39,13 @@ def _with_faults(faults: str, cluster: str = "{readers: 1}") -> Experiment:
 def test_builtin_experiments_are_valid_and_short(name: str) -> None:
     experiment = builtin_experiments.read(name)
     assert experiment.description
-    assert experiment.duration_s <= 60
+    assert experiment.duration_s <= (120 if experiment.capacity else 60)
 
 
 def test_the_manuals_examples_are_good() -> None:
     manual = (Path(__file__).parents[3] / "docs" / "lab.md").read_text()
     examples = re.findall(r"```yaml\n(.*?)```", manual, re.DOTALL)
-    assert [len(_parse(each).triggers) for each in examples] == [2, 4]
+    assert [len(_parse(each).triggers) for each in examples] == [2, 0, 4]
 
 
 def test_every_field_is_parsed() -> None:
