@@ -75,6 +75,7 @@ class InstanceContext:
     status: Callable[[], compute_pb2.ComputeStatus]
     report_now: Callable[[], None]
     check_token: Check
+    trim_wal_buffer: Callable[[], None]
     view: ClusterView
     """The latest. The instance updates it."""
     server: Server | None = None
@@ -148,6 +149,7 @@ class InstanceContext:
                 self.settings,
                 plugin.budget_file(config),
                 started_serverless=bool(overrides),
+                trim_wal_buffer=self.trim_wal_buffer,
             )
             self.server = Server(
                 mysqld=mysqld, pages=pages, lease=lease, statistics=statistics, resources=resources

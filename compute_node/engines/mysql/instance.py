@@ -49,6 +49,7 @@ from compute_node.metrics import (
 from compute_node.orders import Order, OrderKind, check_order
 from compute_node.sampling import Sampler
 from compute_node.scaling.resources import Resources
+from compute_node.shipping.durable_wal import BACKLOG_BYTES
 from compute_node.shipping.shipper import storage_addresses
 from compute_node.status import base_status, links_to_wire
 from compute_node.storage.recovery import recover
@@ -86,6 +87,7 @@ class MysqlInstance(Instance):
             status=lambda: self.status(links=False),
             report_now=spec.report_now,
             check_token=spec.check_token,
+            trim_wal_buffer=self._trim_wal_buffer,
             view=spec.view,
         )
         self._stop_requested = asyncio.Event()
@@ -253,6 +255,10 @@ class MysqlInstance(Instance):
     ) -> compute_pb2.ImportChannel:
         """The channel replicates the source's binlog."""
         return await self._import.control(self._require_server().mysqld, request)
+
+    def _trim_wal_buffer(self) -> None:
+        if self._writer:
+            self._writer.shipper.trim_buffer(BACKLOG_BYTES)
 
     def _require_server(self) -> Server:
         if self.context.server is None:

@@ -49,9 +49,8 @@ class Pool:
                 loaded_bytes=loaded,
             )
             self.state, size, self.working_set = decide(self.state, reading, bounds)
-            assert bounds.least_bytes <= size <= bounds.limit_bytes
-            if size < self.used:
-                self.state, self.used = State(), size
+            assert bounds.least_bytes <= size <= max(bounds.limit_bytes, self.size - 1024 * MIB)
+            self.used = min(self.used, size)
             if size != self.size:
                 self.size = size
                 sizes.append(size // MIB)
@@ -63,6 +62,12 @@ def test_it_grows_in_few_steps_and_shrinks_in_one():
     assert pool.serve(30, data_mib=2000, mib_per_s=1000) == [512, 1024]
     assert pool.serve(9, data_mib=1, mib_per_s=0) == []
     assert pool.serve(30, data_mib=1, mib_per_s=0) == [32]
+
+
+def test_a_large_pool_changes_by_a_gibibyte_at_a_time():
+    pool, large = Pool(), replace(BOUNDS, most_bytes=3072 * MIB)
+    assert pool.serve(30, data_mib=9000, mib_per_s=5000, bounds=large) == [512, 1536, 2560, 3072]
+    assert pool.serve(12, data_mib=1, mib_per_s=0, bounds=large) == [2048, 1024, 32]
 
 
 def test_a_pool_that_holds_the_data_is_not_resized():

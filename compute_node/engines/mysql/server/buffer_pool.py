@@ -80,7 +80,6 @@ class BufferPool:
         used = min(max(was_used_bytes, now.total_bytes - now.free_bytes), now.total_bytes)
         self._used_bytes = used
         if used < was_used_bytes:
-            self._state = pool_sizing.State()
             return None
         reading = pool_sizing.Reading(
             elapsed_s=now.at_s - before.at_s,

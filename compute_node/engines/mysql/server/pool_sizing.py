@@ -22,8 +22,8 @@ _PRESSURE_BYTES_PER_S: Final = 2 * _MIB
 """A miss reads a local file, so fewer than this cost less than a resize."""
 _FACTOR: Final = 4
 """The most growth at once, and the least fall of requests that is followed."""
-_MOST_GROWTH_BYTES: Final = 1024 * _MIB
-"""Queries wait while InnoDB initializes the new chunks."""
+_STEP_BYTES: Final = 1024 * _MIB
+"""Queries wait while InnoDB adds or frees chunks, so one resize changes no more than this."""
 
 
 def start_options(most_bytes: int) -> dict[str, str]:
@@ -83,6 +83,8 @@ class State:
     peak_bytes_per_s: float = 0.0
     quiet_s: float = 0.0
     quiet_bytes: int = 0
+    target_bytes: int = 0
+    """The end of a shrink that is due. It may take several resizes."""
 
 
 class Decision(NamedTuple):
@@ -94,14 +96,21 @@ class Decision(NamedTuple):
 
 
 def decide(state: State, reading: Reading, bounds: Bounds) -> Decision:
-    """The size that the pool should have. It is at most `bounds.limit_bytes`."""
+    """The pool's next size. It does not grow beyond `bounds.limit_bytes`, and shrinks to that."""
+    decision, size = _goal(state, reading, bounds), reading.size_bytes
+    step = bounds.unit_bytes * max(_STEP_BYTES // bounds.unit_bytes, 1)
+    return decision._replace(size_bytes=min(max(decision.size_bytes, size - step), size + step))
+
+
+def _goal(state: State, reading: Reading, bounds: Bounds) -> Decision:
     size, used = reading.size_bytes, reading.used_bytes
     rate = reading.requested_bytes / reading.elapsed_s
     # At most so many different pages can be requested within the period.
     reach_bytes = rate * bounds.quiet_s
-    busy = State(peak_bytes_per_s=max(state.peak_bytes_per_s, rate))
+    # A peak that a shrink has answered would make the pool shrink again after each growth.
+    busy = State(peak_bytes_per_s=rate if state.target_bytes else max(state.peak_bytes_per_s, rate))
     if _is_short(reading) and reach_bytes > size:
-        grown = min(size * _FACTOR, size + _MOST_GROWTH_BYTES, 2 * reach_bytes, bounds.most_bytes)
+        grown = min(size * _FACTOR, 2 * reach_bytes, bounds.most_bytes)
         return Decision(busy, min(bounds.rounded(grown), bounds.limit_bytes), max(int(grown), used))
     size = min(size, bounds.limit_bytes)
     if rate * _FACTOR > state.peak_bytes_per_s and reach_bytes * _FACTOR > used:
@@ -115,9 +124,9 @@ def decide(state: State, reading: Reading, bounds: Bounds) -> Decision:
         return Decision(state, size, used)
     rate = state.quiet_bytes / state.quiet_s
     fallen = rate / state.peak_bytes_per_s if rate < state.peak_bytes_per_s else 1
-    shrunk = bounds.rounded(min(used * fallen, 2 * rate * bounds.quiet_s))
-    if shrunk < used:
-        return Decision(state, min(shrunk, size), used)
+    target = state.target_bytes or bounds.rounded(min(used * fallen, 2 * rate * bounds.quiet_s))
+    if target < used:
+        return Decision(replace(state, target_bytes=target), min(target, size), used)
     return Decision(State(peak_bytes_per_s=rate), size, used)
 
 

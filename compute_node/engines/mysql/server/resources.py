@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import mmap
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
@@ -29,8 +29,10 @@ class MysqlResources(Resources):
         budget_file: Path,
         *,
         started_serverless: bool,
+        trim_wal_buffer: Callable[[], None],
     ) -> None:
         self._session = session
+        self._trim_wal_buffer = trim_wal_buffer
         self._settings = settings
         self._pool = BufferPool(mysqld, session)
         self._pool_follows_load = started_serverless
@@ -60,7 +62,7 @@ class MysqlResources(Resources):
             self._pool_follows_load = False
 
     async def memory_use(self, private_bytes: Mapping[int, int]) -> MemoryUse:
-        """Also resizes the buffer pool, and has malloc return its free memory now and then."""
+        """Also resizes the buffer pool, and returns other free memory now and then."""
         limits, most_bytes = self._limits, self._settings.pool_bytes
         use = await self._pool.follow_load(
             most_bytes=most_bytes,
@@ -69,6 +71,7 @@ class MysqlResources(Resources):
         )
         if time.monotonic() - self._released_at_s >= limits.working_set_s:
             self._released_at_s = time.monotonic()
+            self._trim_wal_buffer()
             await self._session.execute("DO aurora_release_memory()")
         if use:
             session_bytes = max(sum(private_bytes.values()) - use.cache_bytes, 0)

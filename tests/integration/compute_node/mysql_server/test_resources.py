@@ -24,7 +24,14 @@ from tests.support.waiting import until
 async def resources(server):
     settings, budget = UserSettings(server.config), plugin.budget_file(server.config)
     with server.own_session() as session:
-        resources = MysqlResources(server, session, settings, budget, started_serverless=False)
+        resources = MysqlResources(
+            server,
+            session,
+            settings,
+            budget,
+            started_serverless=False,
+            trim_wal_buffer=lambda: None,
+        )
         yield resources
         await resources.apply(Limits())
 
