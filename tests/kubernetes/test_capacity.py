@@ -9,6 +9,7 @@ import pytest
 from boreal.capacity import CapacityRange
 from boreal.client.capacity import range_of, set_range
 from boreal.errors import BadUsage, Unreachable
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from control_plane.runtime.kubernetes_objects import serverless_resources
 from control_plane.runtime.kubernetes_resize import INTERVAL_S, Resizer, next_resources
 from tests.kubernetes.api_server import APPS, CORE, RESOURCES
@@ -106,3 +107,41 @@ def test_a_resource_changes_its_range_without_a_restart(k8s):
     until(lambda: range_of(k8s.entries()["flex"].spec) is None, "the range to be removed")
     k8s.api.request("DELETE", f"{RESOURCES}/flex")
     k8s.wait_gone("flex")
+
+
+@pytest.mark.apiserver
+def test_a_pod_that_cannot_be_resized_is_replaced_for_a_new_maximum(k8s):
+    def is_refused():
+        try:
+            path = f"{CORE}/pods/db-1/resize?dryRun=All"
+            k8s.api.request("PATCH", path, {"metadata": {}})
+        except AssertionError:
+            return True
+        return False
+
+    def memory_limit():
+        found = k8s.api.objects(f"{CORE}/pods").get("rigid-db-1-0")
+        return found and found["spec"]["containers"][0]["resources"]["limits"]["memory"]
+
+    version, policy = "admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicy"
+    rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"]}
+    rules = {"resourceRules": [rule | {"resources": ["pods/resize"]}]}
+    refusal = {"matchConstraints": rules, "validations": [{"expression": "false"}]}
+    k8s.api.apply(version, policy, "rigid", spec=refusal)
+    binding = {"policyName": "rigid", "validationActions": ["Deny"]}
+    k8s.api.apply(version, f"{policy}Binding", "rigid", spec=binding)
+    try:
+        until(is_refused, "the policy to apply")
+        new = ClusterSpec(name="rigid", origin={"source": "main"}, instances=[{"tier": 1}])
+        set_range(new, SMALL)
+        k8s.catalog(lambda catalog: catalog.create(new))
+        k8s.wait_serving("rigid", "rigid-db-1")
+        k8s.wait_told("rigid", "0.5:4")
+        pods = k8s.pods("rigid-db-")
+        k8s.update("rigid", lambda spec: set_range(spec, LARGE))
+        until(lambda: memory_limit() == "16Gi", "a pod with the new limits")
+        assert k8s.pods("rigid-db-") != pods
+    finally:
+        k8s.kubectl("delete", f"{policy}Binding/rigid", f"{policy}/rigid")
+        k8s.catalog(lambda catalog: catalog.delete("rigid"))
+    k8s.wait_gone("rigid")
