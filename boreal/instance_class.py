@@ -11,6 +11,7 @@ from boreal.instance_size import Size
 _NAME: Final = re.compile(r"db\.([a-z0-9]+)\.(medium|large|([1-9]\d?)?xlarge)", re.ASCII)
 _AURORAS_FAMILY: Final = re.compile(r"([rtx])\d[a-z]*", re.ASCII)
 _MIB_PER_SHARE: Final = {"t": 4096, "r": 8192, "x": 16_384}
+_R6G: Final = ("db.r6g.large", *(f"db.r6g.{n}xlarge" for n in ("", 2, 4, 8, 12, 16)))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,3 +39,18 @@ def parse_class(name: str) -> InstanceClass | None:
     family, step, times = found.groups()
     shares = {"medium": 1, "large": 2}.get(step) or 4 * int(times or 1)
     return InstanceClass(family=family, shares=shares)
+
+
+def size_of_class(name: str) -> Size | None:
+    """None if Aurora has no such provisioned class."""
+    parsed = parse_class(name)
+    return parsed.size if parsed else None
+
+
+def covering_class(size: Size) -> str:
+    """The smallest db.r6g class with at least that size, or else the largest."""
+    for name in _R6G:
+        own = size_of_class(name)
+        if own and own.cpus >= size.cpus and own.memory_mib >= size.memory_mib:
+            return name
+    return _R6G[-1]

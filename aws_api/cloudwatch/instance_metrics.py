@@ -142,7 +142,7 @@ def is_serverless(instance: Instance) -> bool:
 def equivalent_acu(cpus: float, memory_bytes: int) -> float:
     """The least capacity that would hold this use.
 
-    It stands in for the capacity of an instance that has neither a class nor a range, such as
+    It stands in for the capacity of an instance that has neither a size nor a range, such as
     those of plain `boreal up`: RDS describes it as db.serverless, but it does not scale.
     """
     needed = max(cpus / ACU_CPUS, memory_bytes / (ACU_MIB << 20), STEP_ACU)

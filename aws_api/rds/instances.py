@@ -186,7 +186,7 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
 
     def change(spec: InstanceSpec) -> None:
         set_options(spec, given | _monitoring(context, instance.cluster, spec, parameters))
-        if "DBInstanceClass" in given:
+        if resizes or given.get("DBInstanceClass") == SERVERLESS:
             sizes.set_class(spec, new_class, instance.cluster.options)
         if resizes:
             _restart(context, spec, "modifying")

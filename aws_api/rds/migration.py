@@ -27,7 +27,6 @@ from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import (
     DELETING,
     SERVERLESS,
-    class_of,
     fields_of,
     key_of,
     options_of,
@@ -261,7 +260,8 @@ def _adopt_capacity(spec: ClusterSpec) -> None:
         sizes.store_range(spec, scaling)
     maximum = instance_size(validation.capacity_range(scaling).max_acu)
     for each in spec.instances:
-        each.serverless |= class_of(each) == SERVERLESS and each.size == maximum
+        stored = options_of(each).get("DBInstanceClass", SERVERLESS)
+        each.serverless |= stored == SERVERLESS and each.size == maximum
     sizes.complete_range(spec)
 
 

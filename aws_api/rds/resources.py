@@ -22,6 +22,8 @@ from aws_api.wire.errors import AwsError
 from boreal.capacity import MAX_ACU
 from boreal.client.capacity import PAUSE_AFTER_S
 from boreal.client.catalog import is_serving
+from boreal.instance_class import covering_class, size_of_class
+from boreal.instance_size import Size
 from boreal.names import FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import (
     BackupState,
@@ -73,8 +75,13 @@ def set_options(spec: Spec, options: Mapping[str, Any]) -> None:
 
 
 def class_of(spec: InstanceSpec) -> str:
-    """Its DBInstanceClass. Any instance that was not given one is described as db.serverless."""
-    return SERVERLESS if spec.serverless else options_of(spec).get("DBInstanceClass", SERVERLESS)
+    """Its DBInstanceClass. One without a size is described as db.serverless, too."""
+    if spec.serverless:
+        return SERVERLESS
+    stored = str(options_of(spec).get("DBInstanceClass", SERVERLESS))
+    size = Size(cpus=spec.size.cpus, memory_mib=spec.size.memory_mib)
+    resized_elsewhere = spec.HasField("size") and size != size_of_class(stored)
+    return covering_class(size) if resized_elsewhere else stored
 
 
 def scaling_of(spec: ClusterSpec) -> dict[str, Any]:

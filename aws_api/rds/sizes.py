@@ -12,15 +12,15 @@ from aws_api.rds.resources import SERVERLESS, class_of, scaling_of, set_options
 from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
 from aws_api.wire.errors import AwsError
 from boreal.client.capacity import PAUSE_AFTER_S
-from boreal.instance_class import parse_class
+from boreal.instance_class import size_of_class
 from boreal.names import FIRST
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec
 
 
 def of_class(name: str) -> InstanceSize | None:
     """The size of a provisioned class; None if Aurora has no such class."""
-    parsed = parse_class(name)
-    return InstanceSize(**asdict(parsed.size)) if parsed and parsed.size else None
+    size = size_of_class(name)
+    return InstanceSize(**asdict(size)) if size else None
 
 
 def set_class(spec: InstanceSpec, name: str, cluster_options: Mapping[str, Any]) -> None:

@@ -42,6 +42,9 @@ def test_a_mixed_cluster_changes_classes_both_ways(rds):
     assert spec.instances[0].size.memory_mib == 4096
     spec.instances[0].serverless = True  # another front end
     assert {each["DBInstanceClass"] for each in rds.instances().values()} == {"db.serverless"}
+    spec.instances[1].serverless, spec.instances[1].size.cpus = False, 3
+    rds("ModifyDBCluster", **APP, **{SCALING: RANGE})
+    assert rds.instances()["two"]["DBInstanceClass"] == "db.r6g.xlarge"
 
 
 def test_another_front_ends_range_is_described_and_keeps_its_pause(rds):
