@@ -84,6 +84,13 @@ def test_it_asks_for_more_than_its_share_but_keeps_to_it():
     assert pool.serve(1, data_mib=2000, mib_per_s=1000, bounds=least) == [128]
 
 
+def test_an_idle_pool_that_cannot_shrink_has_no_working_set():
+    pool = Pool(used=128 * MIB)
+    coarse = replace(BOUNDS, unit_bytes=128 * MIB, least_bytes=128 * MIB)
+    assert pool.serve(30, data_mib=1, mib_per_s=0, bounds=coarse) == []
+    assert pool.working_set == 0
+
+
 def test_a_steady_load_ends_all_resizing():
     for data_mib, mib_per_s in product((40, 150, 700, 5000), (1, 4, 15, 60, 250, 1000)):
         pool = Pool()

@@ -74,13 +74,15 @@ class BufferPool:
         )
         now = await self._read_status()
         before, self._before = self._before, now
-        if before is None or now.is_resizing:
+        if now.is_resizing:
             return None
         was_used_bytes = self._used_bytes
         used = min(max(was_used_bytes, now.total_bytes - now.free_bytes), now.total_bytes)
         self._used_bytes = used
         if used < was_used_bytes:
             return None
+        if before is None:  # the capacity follows a warm pool before the pool follows the capacity
+            return MemoryUse(cache_bytes=used, working_set_bytes=used)
         reading = pool_sizing.Reading(
             elapsed_s=now.at_s - before.at_s,
             size_bytes=bounds.rounded(now.total_bytes - bounds.unit_bytes / 2),
@@ -99,7 +101,7 @@ class BufferPool:
 
     async def fix_size(self, size_bytes: int) -> None:
         """Begin a resize to a provisioned size. Raises NotNow if that has to wait."""
-        self._state, self._before = pool_sizing.State(), None
+        self._state, self._before, self._used_bytes = pool_sizing.State(), None, 0
         _, instances = await self._read_layout()
         size_bytes = max(size_bytes, _LEAST_OF_SEVERAL_BYTES if instances > 1 else 0)
         now = await self._read_status()

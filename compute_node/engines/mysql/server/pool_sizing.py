@@ -98,6 +98,10 @@ class Decision(NamedTuple):
 def decide(state: State, reading: Reading, bounds: Bounds) -> Decision:
     """The pool's next size. It does not grow beyond `bounds.limit_bytes`, and shrinks to that."""
     decision, size = _goal(state, reading, bounds), reading.size_bytes
+    if size <= bounds.rounded(0) and not _is_short(reading):
+        # It cannot shrink, so the pages that it has must not hold up an idle instance's capacity.
+        reach_bytes = int(reading.requested_bytes / reading.elapsed_s * bounds.quiet_s)
+        decision = decision._replace(working_set_bytes=min(reading.used_bytes, reach_bytes))
     step = bounds.unit_bytes * max(_STEP_BYTES // bounds.unit_bytes, 1)
     return decision._replace(size_bytes=min(max(decision.size_bytes, size - step), size + step))
 
