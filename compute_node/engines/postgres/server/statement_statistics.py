@@ -37,7 +37,10 @@ def create_functions_sql() -> str:
     outputs = ", ".join(f"out {column}" for column in _COLUMNS)
     library = "language c strict as 'pg_stat_statements'"
     return (
-        f"do $$ begin create or replace function {ENTRIES}(showtext bool, {outputs})"
+        # The handler is not enough for a new database: exit_on_error makes the error fatal.
+        "do $$ begin if not exists (select from pg_catalog.pg_available_extensions"
+        " where name = 'pg_stat_statements') then return; end if;"
+        f" create or replace function {ENTRIES}(showtext bool, {outputs})"
         f" returns setof record {library}, 'pg_stat_statements_1_10';"
         f" create or replace function {INFO}(out dealloc int8, out stats_reset timestamptz)"
         f" {library}, 'pg_stat_statements_info';"
