@@ -25,6 +25,7 @@ from boreal_cli.verbs import (
     regions,
     settings,
     sql,
+    upgrades,
 )
 from boreal_cli.verbs.top import top
 
@@ -49,6 +50,9 @@ _ELSEWHERE = (
     "global",
     "wait",
     "settings",
+    "engines",
+    "upgrade",
+    "maintenance",
     "health",
     "cost",
     "console",
@@ -114,6 +118,9 @@ for _verb in (
     imports.import_,
     regions.global_,
     settings.settings,
+    upgrades.engines,
+    upgrades.upgrade,
+    upgrades.maintenance,
     aws.aws_env,
     aws.aws_keys,
     cost.cost,

@@ -24,6 +24,7 @@ from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn
 from boreal_cli.backups.windows import state_json
+from boreal_cli.upgrades import view as upgrades
 
 Json = dict[str, Any]
 
@@ -62,7 +63,7 @@ class Gathered:
     metrics: Mapping[str, str]
     """Where processes on this machine serve theirs, by name; see ClusterConfig.metrics_ports."""
     entry: CatalogEntry | None = None
-    """For its backup, restore and membership; None if the fleet has none, or does not answer."""
+    """None if the control plane has no catalog, or does not answer."""
     region: str = ""
     """Known if `entry` is that of a member of a global cluster."""
 
@@ -90,7 +91,7 @@ async def gather_by(place: Place, remote: ControlClient) -> Gathered:
 async def _with_entry(found: Gathered, remote: ControlClient) -> Gathered:
     if found.cluster is None:
         return found
-    entry = await entry_if_replicated(found.place, remote)
+    entry = await _entry(found.place, remote)
     is_member = entry is not None and entry.state.HasField("membership")
     links = await if_reachable(remote.regions.links()) if is_member else None
     return replace(found, entry=entry, region=links.region if links else "")
@@ -100,6 +101,10 @@ async def entry_if_replicated(place: Place, remote: ControlClient) -> CatalogEnt
     """The cluster's entry, unless the fleet is known to have no replicator."""
     if isinstance(place, ClusterConfig) and not place.replicators:
         return None
+    return await _entry(place, remote)
+
+
+async def _entry(place: Place, remote: ControlClient) -> CatalogEntry | None:
     try:
         return await if_reachable(remote.catalog.find(place.name))
     except UnknownCall:  # a control plane from before the catalog
@@ -174,6 +179,7 @@ def to_json(found: Gathered) -> Json:
         "backup": state_json(found.entry),
         "restore": _restore(found.entry),
         "global": _membership(found),
+        "maintenance": upgrades.to_json(found.entry) if found.entry else None,
         "volume": {
             "id": _volume_id(found) or None,
             "ready": status.volume_ready if known else None,

@@ -11,6 +11,7 @@ from boreal_cli.backups.windows import days
 from boreal_cli.printable import printable
 from boreal_cli.status import Json
 from boreal_cli.table import Cell, Column, Line, line, table
+from boreal_cli.upgrades.view import notice
 
 _PROCESS_STYLES = {"running": "green", "paused": "yellow", "dead": "bold red"}
 _PROCESS = (Column("name"), Column("process"), Column("pid", spare=2))
@@ -213,6 +214,8 @@ def engines(report: Json, width: int) -> list[Line]:
         for row in report["compute"]
         if row["missing_extensions"]
     ]
+    if report["maintenance"] and (text := notice(report["maintenance"])):
+        messages.append((text, "yellow"))
     return wrapped(messages, width)
 
 

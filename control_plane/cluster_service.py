@@ -394,6 +394,11 @@ class ClusterService:
         """The failover priority that the instance reported."""
         return self._compute[name].status.tier if name in self._compute else DEFAULT_TIER
 
+    def engine_versions(self) -> dict[str, str]:
+        """What each instance that is alive has reported as its server's version."""
+        alive = (name for name in self._compute if self.is_alive(InstanceName(name)))
+        return {name: self._compute[name].status.engine.version for name in alive}
+
     def maybe_alive(self) -> list[InstanceName]:
         """The instances that do not count as lost."""
         instances = self.state.current.instances

@@ -95,6 +95,8 @@ class InstanceEntry:
     metrics_port: int
     restarts: int = 0
     """`InstanceSpec.restarts` as of its last start."""
+    build: str = ""
+    """The `EngineBuild.source` that it runs; empty: the fleet's installation."""
 
     @property
     def ports(self) -> tuple[int, ...]:

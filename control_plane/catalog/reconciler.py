@@ -23,6 +23,8 @@ from control_plane.catalog.capacity import complete_capacity
 from control_plane.catalog.plan import Observed, plan
 from control_plane.catalog.status import is_created, observed
 from control_plane.catalog.store import Catalog, Entry, now_ms
+from control_plane.catalog.upgrades.choice import follow_fleet
+from control_plane.catalog.upgrades.driver import UpgradeDriver
 from control_plane.catalog.validation import is_branch
 from control_plane.cluster.event_recorder import EventRecorder, format_time
 from control_plane.cluster.events import EventKind
@@ -50,6 +52,7 @@ class Reconciler:
         self._runtime = runtime
         self._entry = entry
         self._service = entry.service
+        self._upgrades = UpgradeDriver(runtime, entry)
         self._progress: tuple[Observed, int] | None = None
         self._progress_at = 0.0
         self._archiving: LoadAwareTimeout | None = None
@@ -96,7 +99,7 @@ class Reconciler:
             accepted = deepcopy(entry.spec)
             accepted.pending = False
             entry.save(accepted)
-        if spec.deleting or not settled:
+        if spec.deleting or not settled or self._upgrades.is_busy:
             return _UNSETTLED_S
         return _RUNNING_S if spec.instances and spec.power == ClusterSpec.RUNNING else _IDLE_S
 
@@ -131,6 +134,7 @@ class Reconciler:
                 break
         if not spec.snapshot and not spec.deleting:
             self._follow_members(spec)
+            follow_fleet(spec, self._runtime.builds.default(spec.engine))
             complete_capacity(spec)
         if spec != before or not spec.generation:
             entry.save(spec)
@@ -166,6 +170,7 @@ class Reconciler:
             resumed = deepcopy(spec)
             resumed.power = ClusterSpec.RUNNING
             entry.save(resumed)
+        await self._upgrades.advance()
         if entry.spec is not spec:
             return False
         if (seen, spec.generation) != self._progress:

@@ -20,6 +20,7 @@ from control_plane.catalog import validation
 from control_plane.catalog.reconciler import Reconciler
 from control_plane.catalog.status import describe, observed
 from control_plane.catalog.store import Catalog, Entry, new_uid, now_ms
+from control_plane.catalog.upgrades import choice, driver
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.membership import Stage
 from control_plane.cluster.replica import check_promoted
@@ -100,7 +101,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         )
         if entry.dropped:
             raise entry.refusal or BadUsage(f"the cluster {spec.name} was deleted meanwhile")
-        return describe(entry)
+        return self._describe(entry)
 
     async def Update(self, request: ClusterSpec, context: _Context) -> CatalogEntry:
         """Replace a spec, if the client has seen the current one."""
@@ -120,7 +121,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             entry.service.changed.notify()  # clients use this to ask for a pass now
         else:
             entry.save(spec)
-        return describe(entry)
+        return self._describe(entry)
 
     async def Delete(
         self, request: catalog_pb2.DeleteEntryRequest, context: _Context | None = None
@@ -140,8 +141,35 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
     ) -> AsyncIterator[CatalogEntry]:
         """Keep a cluster running until the call is cancelled."""
         async with self.held(request.name) as entry:
-            yield describe(entry)
+            yield self._describe(entry)
             await asyncio.Event().wait()
+
+    async def Upgrade(self, request: catalog_pb2.UpgradeRequest, context: _Context) -> CatalogEntry:
+        """Schedule or cancel a minor version upgrade."""
+        await self._first_pass()
+        entry = self.catalog.get(request.name)
+        driver.handle(request, entry, self._runtime)
+        return self._describe(entry)
+
+    async def ChangeBuilds(
+        self, request: catalog_pb2.ChangeBuildsRequest, context: _Context
+    ) -> CatalogListing:
+        """Add an engine build, or remove one that no cluster uses."""
+        await self._first_pass()
+        builds = self._runtime.builds
+        builds.check_changeable()
+        if bool(request.add) == bool(request.remove):
+            raise BadUsage("name one build, to add or to remove")
+        if request.add:
+            await builds.add(request.add)
+        else:
+            build = choice.find(builds.known, request.remove)
+            if users := [each.spec.name for each in self.catalog if choice.uses(each.spec, build)]:
+                raise BadUsage(f"{request.remove} is the build of {', '.join(users)}")
+            builds.remove(build)
+        for entry in self.catalog:
+            entry.service.changed.notify()
+        return self.listing("")
 
     @asynccontextmanager
     async def held(self, name: str) -> AsyncIterator[Entry]:
@@ -180,15 +208,19 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         """All entries, or the named one if it exists."""
         entries = [self.catalog.find(name)] if name else self.catalog
         return CatalogListing(
-            entries=[describe(each) for each in entries if each],
+            entries=[self._describe(each) for each in entries if each],
             runtime=self._runtime.name,
             region=self._regions.region,
             linked_regions=self._regions.linked,
+            builds=self._runtime.builds.known,
         )
 
     async def await_dropped(self, entry: Entry) -> None:
         """Return once an entry that was marked for deletion is gone."""
         await self._until(lambda: entry.dropped, _DELETE_S, "the cluster is still being deleted")
+
+    def _describe(self, entry: Entry) -> CatalogEntry:
+        return describe(entry, self._runtime.builds.known)
 
     def _admit_new(self, request: ClusterSpec) -> ClusterSpec:
         validation.check_new(request, [each.spec for each in self.catalog])
@@ -206,8 +238,11 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         if source:
             spec.origin.source, spec.origin.source_uid = source.name, source.uid
             spec.encrypted = False
+            choice.inherit_build(spec, source)
             if spec.snapshot and source.HasField("capacity"):  # for the clusters restored from it
                 spec.capacity.CopyFrom(source.capacity)
+        if not spec.snapshot:
+            choice.follow_fleet(spec, self._runtime.builds.default(spec.engine))
         if spec.snapshot and not spec.backup_retention_days:
             has_archive = bool(self.catalog.first.state.current.archive_url)
             inherited = source.backup_retention_days if source else 0

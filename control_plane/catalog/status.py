@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from boreal.engines.versions import version_of
 from boreal.rpc.generated.catalog_pb2 import (
     CatalogEntry,
     ClusterSpec,
     ClusterState,
+    EngineBuild,
     InstanceState,
     Membership,
     Placement,
@@ -13,7 +17,8 @@ from boreal.rpc.generated.catalog_pb2 import (
 )
 from boreal.types import InstanceName
 from control_plane.catalog.plan import Observed
-from control_plane.catalog.store import Entry
+from control_plane.catalog.store import Entry, now_ms
+from control_plane.catalog.upgrades.choice import pending
 from control_plane.catalog.validation import is_branch
 from control_plane.cluster.membership import Stage
 from control_plane.cluster.view import ReplicaStage
@@ -57,16 +62,23 @@ def is_created(entry: Entry) -> bool:
     return entry.placement is not None and not (branching or joining)
 
 
-def describe(entry: Entry) -> CatalogEntry:
-    """Its spec and its state."""
+def running_versions(entry: Entry) -> dict[str, str]:
+    """The engine version of each instance that is alive."""
+    reported = entry.service.engine_versions()
+    return {name: version_of(version) for name, version in reported.items() if version}
+
+
+def describe(entry: Entry, builds: Sequence[EngineBuild]) -> CatalogEntry:
+    """Its spec and its state. `builds` are the fleet's."""
     durable, seen = entry.service.state.current, observed(entry)
-    members = durable.instances
+    members, versions = durable.instances, running_versions(entry)
     instances = [
         InstanceState(
             name=name,
             alive=name in members and entry.service.is_alive(name),
             serving=name in seen.serving,
             agent_address=members[name].address if name in members else "",
+            engine_version=versions.get(name, ""),
         )
         for name in (InstanceName(each.name) for each in entry.spec.instances)
     ]
@@ -84,6 +96,9 @@ def describe(entry: Entry) -> CatalogEntry:
         restore=_restore(entry),
         membership=_membership(entry),
         encrypted=entry.spec.encrypted or entry.service.must_encrypt,
+        engine_version=versions.get(seen.writer)
+        or next(iter(versions.values()), entry.spec.build.version),
+        pending_upgrade=pending(entry.spec, builds, now_ms()),
     )
     return CatalogEntry(spec=entry.spec, state=state)
 

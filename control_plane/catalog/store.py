@@ -30,6 +30,7 @@ from boreal.types import VolumeId
 from control_plane.catalog.validation import replica_kind
 from control_plane.cluster.coordinator import OtherClusters
 from control_plane.cluster.event_recorder import EventRecorder
+from control_plane.cluster.events import Event
 from control_plane.cluster.membership import Membership, Stage
 from control_plane.cluster.state import ControlState
 from control_plane.cluster.view import Replica, ReplicaKind, ReplicaStage
@@ -89,11 +90,11 @@ class Entry:
             and (promoted or durable.membership.is_secondary)
         )
 
-    def save(self, spec: ClusterSpec) -> None:
-        """Make `spec` the durable spec, as the next generation."""
+    def save(self, spec: ClusterSpec, *events: Event) -> None:
+        """Make `spec` the durable spec, as the next generation, and store the events with it."""
         spec = deepcopy(spec)
         spec.generation = self.spec.generation + 1
-        self.service.state.save_spec(_encode(spec))
+        self.service.state.save_spec(_encode(spec), *events)
         self.spec = spec
         self.service.changed.notify()
 

@@ -11,6 +11,7 @@ from boreal.archive.url import check_url
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
 from boreal.instance_size import Size
+from boreal.maintenance import Window
 from boreal.names import (
     CUSTOM_ENDPOINTS,
     LAST_TIER,
@@ -22,6 +23,7 @@ from boreal.names import (
 )
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 from control_plane.catalog.capacity import complete_capacity
+from control_plane.catalog.upgrades.choice import keep_records
 from control_plane.cluster.replica import check_promoted
 from control_plane.cluster.view import Replica, ReplicaKind
 
@@ -180,6 +182,8 @@ def completed(
     _complete_instances(spec, before, instance_names, now_ms)
     complete_capacity(spec)
     _complete_endpoints(spec, custom_hosts)
+    Window.parse(spec.maintenance_window)
+    keep_records(spec, before)
     return spec
 
 

@@ -154,10 +154,12 @@ class ControlState:
         row = self._connection.execute("SELECT json FROM spec").fetchone()
         return str(row[0]) if row else ""
 
-    def save_spec(self, json: str) -> None:
-        """Replace the cluster's entry in the catalog."""
+    def save_spec(self, json: str, *recorded: Event) -> None:
+        """Replace the cluster's entry in the catalog, and store events with it."""
         with self._transaction() as db:
             db.execute("INSERT OR REPLACE INTO spec VALUES (1, ?)", (json,))
+            if recorded:
+                events.append(db, recorded)
 
     def region(self) -> str:
         """The fleet's RegionRecord, which only the first cluster's store has; empty: none yet."""

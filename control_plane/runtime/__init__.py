@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from boreal.errors import BadUsage
 from boreal.names import INSTANCE_NAMES
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Placement
+from control_plane.runtime.builds import Builds
 
 
 class Runtime:
@@ -22,6 +23,7 @@ class Runtime:
     """
 
     name = ""
+    builds = Builds()
 
     def instance_names(self, cluster: str) -> Sequence[str]:  # noqa: ARG002
         """The names that the cluster's instances can have; a new one gets the first free name."""

@@ -33,6 +33,7 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, Instance
 from boreal.rpc.via import detoured
 from boreal.waiting import wait_until
 from control_plane.runtime import Runtime
+from control_plane.runtime.local_builds import LocalBuilds
 from control_plane.runtime.supervisor import Supervisor
 
 _ROTATE_S: Final = 5.0
@@ -52,6 +53,7 @@ class LocalRuntime(Runtime):
         """To be called before the process has a thread, because it forks the fork server."""
         fork_server.begin(fleet)
         self._fleet = fleet
+        self.builds = self._builds = LocalBuilds(fleet)
         self._supervisor = Supervisor()
         self._supervisor.watch(fleet, _SERVICES)
         # A stop can block for half a minute, and must not delay other clusters.
@@ -86,6 +88,7 @@ class LocalRuntime(Runtime):
         config = self._load(spec)
         if config is None:
             return
+        await self._builds.refresh(config)
         listed = {each.name: each for each in spec.instances}
         for entry in config.compute:
             instance = listed.get(entry.name)
@@ -178,7 +181,8 @@ class LocalRuntime(Runtime):
             if instance.external or instance.deleting:
                 continue
             try:
-                config = _allocate(instance, config)
+                build = self._builds.option_for(spec.engine, instance.build or spec.build.source)
+                config = _with_build(_allocate(instance, config), instance.name, build)
                 if run is not None and instance.name in run:
                     config = self._start(instance, config)
             except (BorealError, OSError) as error:
@@ -262,6 +266,15 @@ def _without_pending_capacity(config: ClusterConfig) -> ClusterConfig:
             return current
         config = replace(current, pending_capacity="")
         config.save()
+    return config
+
+
+def _with_build(config: ClusterConfig, name: str, build: str) -> ClusterConfig:
+    """Record the build of the instance's next start, where `boreal restart` finds it too."""
+    if config.instance(name).build != build:
+        with cluster.editing(config.data_dir) as current:
+            config = cluster.with_changed(current, name, build=build)
+            config.save()
     return config
 
 

@@ -15,13 +15,16 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from boreal.accounts import Account
+from boreal.engines import MYSQL
 from boreal.engines.downloads import cached_download
+from boreal.engines.versions import check_major, is_version
 from boreal.errors import BadUsage
 
 SERIES = "8.4"
 """The only release series whose redo format and plugin interface Boreal knows."""
 BUNDLED = "bundled"
-"""The name of the bundled installation. Others are named by their directory."""
+"""The name of the bundled installation. Others are named by their directory, or by conda-forge's
+version."""
 MYSQL_VARIABLE = "BOREAL_MYSQL"
 """The environment variable that stands for `--mysql`."""
 MYSQL_HELP = (
@@ -29,7 +32,7 @@ MYSQL_HELP = (
     "Boreal downloads."
 )
 
-_BUNDLED_VERSION = "8.4.2"
+BUNDLED_VERSION = "8.4.2"
 """Pinned. The libraries that it depends on come with their latest fixes."""
 _UNUSED = (
     "bin/myisam*",
@@ -74,21 +77,30 @@ class Installation:
 def resolve(asked: str | None) -> str:
     """Choose an installation: the requested one, else the bundled one. Never downloads.
 
-    Returns its directory or `BUNDLED`. BadUsage if the directory holds no MySQL 8.4.
+    Returns its name. BadUsage if the directory holds no MySQL 8.4.
     """
+    if asked and is_version(asked) and not Path(asked).is_dir():
+        return asked
     return BUNDLED if asked in {None, "", BUNDLED} else str(locate(Path(str(asked))).home)
 
 
 def obtain(mysql: str | None, account: Account | None = None) -> Installation:
     """The installation that `resolve` named, downloaded if necessary. See `locate`."""
-    if mysql and mysql != BUNDLED:
-        return locate(Path(mysql), account)
-    home = _bundled_home()
+    name = mysql if mysql and mysql != BUNDLED else BUNDLED_VERSION
+    if not is_version(name):
+        return locate(Path(name), account)
+    check_major(MYSQL, name, exact=True)
+    home = _bundled_home() if name == BUNDLED_VERSION else cached_download(f"mysql-{name}")
     if not home.exists():
-        download(home)
-    elif _first(home, _SERVERS) is None:
+        download(home, name)
+    elif not has_server(home):
         raise BadUsage(f"the MySQL in {home} is damaged. Delete that directory and try again")
     return locate(home, account)
+
+
+def has_server(home: Path) -> bool:
+    """Whether the directory has a mysqld."""
+    return _first(home, _SERVERS) is not None
 
 
 class OutOfReach(BadUsage):
@@ -160,12 +172,12 @@ def _version_of(program: Path, account: Account | None) -> str:
     return str(found[-1])  # the program's path comes first, and may hold anything
 
 
-def download(home: Path) -> None:
+def download(home: Path, version: str = BUNDLED_VERSION) -> None:
     """Install conda-forge's build into `home`, unless that exists."""
     from boreal import conda  # slow to import, and needed once
 
     conda.install(
-        [f"mysql-{part} {_BUNDLED_VERSION}.*" for part in ("server", "client")],
+        [f"mysql-{part} {version}.*" for part in ("server", "client")],
         home,
         remedy=f"Or give `boreal up` another MySQL {SERIES} with --mysql DIR",
         unused=_UNUSED,
@@ -185,9 +197,9 @@ def client_program(name: str, mysql: str | None = None) -> Path:
 
 
 def _bundled_home() -> Path:
-    if _first(_PREINSTALLED, _SERVERS):
+    if has_server(_PREINSTALLED):
         return _PREINSTALLED
-    return cached_download(f"mysql-{_BUNDLED_VERSION}")
+    return cached_download(f"mysql-{BUNDLED_VERSION}")
 
 
 if __name__ == "__main__":

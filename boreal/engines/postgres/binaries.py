@@ -33,6 +33,7 @@ from boreal.errors import BadUsage, ProcessFailed
 
 TOOL_TIMEOUT_S = 600.0
 """A PostgreSQL program that runs this long is hung, even on an overloaded machine."""
+_LIBRARY_SYMBOLS = {"ICU": b"ucol_open", "LZ4": b"LZ4_decompress", "libxml": b"xmlInitParser"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,6 +58,13 @@ class PostgresBinaries:
         places = ("lib/postgresql", "lib")
         plain = name not in {"", ".", ".."} and "/" not in name
         return plain and any((self.home / place / f"{name}.so").is_file() for place in places)
+
+    def libraries(self) -> set[str] | None:
+        """The optional libraries of the server that stored data can need; None if unknown."""
+        program = self.tool("postgres").read_bytes()
+        if program.startswith(b"#!"):
+            return None
+        return {name for name, symbol in _LIBRARY_SYMBOLS.items() if symbol in program}
 
     def environment(self, extra: Mapping[str, str] | None = None) -> dict[str, str]:
         """A clean environment for its programs: nothing of the caller's PG* settings or locale."""

@@ -64,7 +64,7 @@ class CatalogListing(_message.Message):
 
     @_builtins.property
     def builds(self) -> _containers.RepeatedCompositeFieldContainer[Global___EngineBuild]:
-        """what clusters can be upgraded to; the default one first"""
+        """what clusters can be upgraded to; the default ones first"""
 
     def __init__(
         self,
@@ -383,7 +383,7 @@ class ClusterSpec(_message.Message):
     auto_minor_upgrade: _builtins.bool
     """a pending upgrade is applied in that window"""
     fleet_installation: _builtins.str
-    """Likewise: what `boreal up --postgres` was last seen to say. A change replaces `build`."""
+    """Likewise: the last known `boreal up --postgres` or `--mysql`. A change replaces `build`."""
     @_builtins.property
     def final_snapshot(self) -> Global___ClusterSpec: ...
     @_builtins.property
@@ -411,7 +411,7 @@ class ClusterSpec(_message.Message):
     @_builtins.property
     def build(self) -> Global___EngineBuild:
         """Set by the control plane, which ignores what a client sends. The build that it runs; during an
-        upgrade, the former one. Unset where the container image decides, and for MySQL.
+        upgrade, the former one. Unset where the container image decides.
         """
 
     @_builtins.property
@@ -494,7 +494,7 @@ Global___EngineBuild: _TypeAlias = EngineBuild  # noqa: Y015
 
 @_typing.final
 class Upgrade(_message.Message):
-    """A minor version upgrade (control_plane/upgrades)."""
+    """A minor version upgrade (control_plane/catalog/upgrades)."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -1,0 +1,54 @@
+"""Inspects and compares the engine builds on this machine, for both engines."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from boreal.engines import MYSQL, POSTGRES
+from boreal.engines.mysql import binaries as mysql_binaries
+from boreal.engines.mysql import installation as mysql
+from boreal.engines.postgres import binaries as postgres_binaries
+from boreal.engines.postgres import installation as postgres
+from boreal.engines.versions import is_version, version_of
+from boreal.errors import BadUsage
+from boreal.rpc.generated.catalog_pb2 import EngineBuild
+
+BUNDLED = postgres.BUNDLED
+BUNDLED_VERSIONS = {POSTGRES: postgres.BUNDLED_VERSION, MYSQL: mysql.BUNDLED_VERSION}
+
+
+def engine_of(source: str) -> str:
+    """The engine of the build at an `EngineBuild.source`. BadUsage if that is none."""
+    if is_version(source):  # MySQL's have three parts
+        return MYSQL if source.count(".") > 1 else POSTGRES
+    if not Path(source).is_absolute():
+        raise BadUsage(f"{source[:200]!r} is neither a version nor an absolute directory")
+    is_mysql = mysql.has_server(Path(source)) and not Path(source, "bin", "postgres").exists()
+    return MYSQL if is_mysql else POSTGRES
+
+
+def inspect(engine: str, source: str, engine_dir: Path) -> EngineBuild:
+    """The build at `source`, downloaded if necessary. BadUsage unless Boreal can run it."""
+    found = mysql.obtain(source) if engine == MYSQL else postgres.obtain(source, engine_dir)
+    return EngineBuild(engine=engine, version=version_of(found.version), source=source)
+
+
+def check(target: EngineBuild, former: EngineBuild, engine_dir: Path) -> None:
+    """Raise BadUsage unless `target` can replace `former`, and `former` can be rolled back to.
+
+    It also prepares the files that instances run, which would otherwise delay the first one.
+    """
+    version = inspect(target.engine, target.source, engine_dir).version
+    if version != target.version:
+        raise BadUsage(f"{target.source} has {version} now; `boreal engines add` it again")
+    if target.engine == MYSQL:
+        for build in (target, former):
+            mysql_binaries.find_binaries(engine_dir, build.source)
+        return
+    new, old = (postgres_binaries.find_binaries(engine_dir, b.source) for b in (target, former))
+    lost = {*old.extensions} - {*new.extensions}
+    had, has = old.libraries(), new.libraries()
+    if had is not None and has is not None:
+        lost |= had - has
+    if lost:
+        raise BadUsage(f"the new build lacks what the former one has: {', '.join(sorted(lost))}")

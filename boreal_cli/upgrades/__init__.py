@@ -1,0 +1,1 @@
+"""`boreal engines`, `boreal upgrade` and `boreal maintenance`."""

@@ -1,0 +1,74 @@
+"""`boreal engines`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Sequence
+from typing import Any
+
+from boreal.client.control import Place, connect, of_control_plane
+from boreal.engines.versions import is_version
+from boreal.local import builds
+from boreal.local.cluster import ClusterConfig
+from boreal.rpc.generated.catalog_pb2 import CatalogListing
+from boreal_cli.printable import printable
+from boreal_cli.table import Column, Line, table
+
+_COLUMNS = (Column("engine"), Column("version"), Column("from"), Column("clusters", wraps=True))
+
+
+def source_of(typed: str) -> str:
+    """The `EngineBuild.source` for a version or a directory as a user typed it."""
+    return typed if not typed or is_version(typed) else os.path.abspath(typed)  # noqa: PTH100
+
+
+async def change(place: Place, action: str | None, typed: str) -> CatalogListing:
+    """Add or remove a build, unless `action` is None; return the listing."""
+    source = source_of(typed)
+    async with connect(place) as control:
+        listing = await of_control_plane(control.catalog.listing(), place)
+        if action == "remove":
+            return await control.catalog.change_builds(remove=source)
+        if action is None:
+            return listing
+        if isinstance(place, ClusterConfig):
+            # Here the user sees the progress of a download; in the control plane's log, not.
+            engine = builds.engine_of(source)
+            await asyncio.to_thread(builds.inspect, engine, source, place.engine_dir)
+        return await control.catalog.change_builds(add=source)
+
+
+def to_json(listing: CatalogListing) -> list[dict[str, Any]]:
+    """The stable form for programs."""
+    defaults = {each.engine: each for each in reversed(listing.builds)}
+    specs = [each.spec for each in listing.entries]
+    # A cluster keeps its build when the fleet's default changes with a newer Boreal.
+    rows = [*listing.builds]
+    for spec in specs:
+        if spec.build.version and spec.build not in rows:
+            rows.append(spec.build)
+    return [
+        {
+            "engine": build.engine,
+            "version": build.version,
+            "source": build.source,
+            "default": build == defaults.get(build.engine),
+            "clusters": [spec.name for spec in specs if spec.build == build],
+        }
+        for build in rows
+    ]
+
+
+def to_lines(found: Sequence[dict[str, Any]], width: int) -> list[Line]:
+    """A table for people."""
+    rows = [
+        (
+            each["engine"],
+            each["version"] + (" (default)" if each["default"] else ""),
+            "conda-forge" if is_version(each["source"]) else printable(each["source"]),
+            ", ".join(each["clusters"]),
+        )
+        for each in found
+    ]
+    return table(_COLUMNS, rows, width)

@@ -1,0 +1,75 @@
+"""`boreal upgrade` and `boreal maintenance`: ask the control plane, and follow it."""
+
+from __future__ import annotations
+
+import time
+from contextlib import AbstractContextManager, suppress
+
+from boreal.client.catalog import CatalogClient
+from boreal.client.control import Place, connect, of_control_plane
+from boreal.client.upgrades import BUSY, title
+from boreal.errors import Failed, UnknownOutcome
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, Upgrade, UpgradeRequest
+from boreal_cli.interrupt import on_interrupt
+from boreal_cli.printable import printable
+from boreal_cli.reporter import Reporter
+
+_WAITS = 5
+"""For one step: the control plane's timeout can be longer than that of a wait."""
+
+
+def explaining_interrupts() -> AbstractContextManager[object]:
+    """Ctrl-C ends only the command."""
+    return on_interrupt(
+        lambda: (
+            "interrupted. An upgrade that has begun goes on: `boreal maintenance` shows it, and "
+            "`boreal upgrade --cancel` rolls it back"
+        )
+    )
+
+
+async def upgrade(place: Place, request: UpgradeRequest, reporter: Reporter) -> CatalogEntry:
+    """Send the request, and report each step until the control plane has no more to take."""
+    request.name = place.name
+    async with connect(place) as control:
+        entry = await of_control_plane(control.catalog.upgrade(request), place)
+        while entry.spec.upgrade.stage in BUSY:
+            began, step = time.monotonic(), entry.spec.upgrade.step
+            entry = await _next_step(control.catalog, entry)
+            reporter.phase(printable(step), time.monotonic() - began)
+    return entry
+
+
+async def _next_step(catalog: CatalogClient, entry: CatalogEntry) -> CatalogEntry:
+    def has_moved(now: CatalogEntry) -> bool:
+        return now.spec.upgrade != entry.spec.upgrade
+
+    for _ in range(_WAITS - 1):
+        with suppress(UnknownOutcome):
+            return await catalog.wait(entry.spec, has_moved, "the upgrade")
+    return await catalog.wait(entry.spec, has_moved, f"the upgrade ({entry.spec.upgrade.step})")
+
+
+def check_succeeded(entry: CatalogEntry) -> None:
+    """Raise Failed, with the reason, if the upgrade was refused or rolled back."""
+    last = entry.spec.upgrade
+    if last.stage == Upgrade.FAILED:
+        raise Failed(
+            f"the upgrade to {title(last.target)} failed, and {entry.spec.name} runs "
+            f"{title(last.former)} as before: {last.error}"
+        )
+
+
+async def maintenance(place: Place, window: str | None, auto_upgrade: bool | None) -> CatalogEntry:
+    """Change what is not None; return the cluster's entry."""
+
+    def change(spec: ClusterSpec) -> None:
+        if window is not None:
+            spec.maintenance_window = window.lower()
+        if auto_upgrade is not None:
+            spec.auto_minor_upgrade = auto_upgrade
+
+    async with connect(place) as control:
+        if window is None and auto_upgrade is None:
+            return await of_control_plane(control.catalog.get(place.name), place)
+        return await of_control_plane(control.catalog.update(place.name, change), place)

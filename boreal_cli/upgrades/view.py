@@ -1,0 +1,66 @@
+"""A cluster's version, maintenance window and upgrades, for programs and for people."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Any
+
+from boreal.maintenance import DEFAULT_WINDOW
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, Upgrade
+from boreal_cli.printable import printable
+
+Json = dict[str, Any]
+
+
+def to_json(entry: CatalogEntry) -> Json:
+    """The stable form for programs."""
+    spec, state = entry.spec, entry.state
+    pending, last = state.pending_upgrade, spec.upgrade
+    return {
+        "version": state.engine_version or None,
+        "source": spec.build.source or None,
+        "window": spec.maintenance_window or DEFAULT_WINDOW,
+        "auto_upgrade": spec.auto_minor_upgrade,
+        "pending": {
+            "version": pending.build.version,
+            "source": pending.build.source,
+            "window_unix_ms": pending.window_unix_ms,
+        }
+        if state.HasField("pending_upgrade")
+        else None,
+        "upgrade": {
+            "stage": Upgrade.Stage.Name(last.stage).lower(),
+            "from": last.former.version,
+            "to": last.target.version,
+            "step": last.step or None,
+            "error": last.error or None,
+            "automatic": last.automatic,
+        }
+        if last.stage
+        else None,
+    }
+
+
+def notice(found: Json) -> str:
+    """One sentence about an upgrade that is pending or under way; empty if there is none."""
+    pending, last = found["pending"], found["upgrade"] or {}
+    if last.get("step") and last["stage"] != "scheduled":
+        return printable(f"upgrade to {last['to']}: {last['step']}")
+    if not pending:
+        return ""
+    if not (found["auto_upgrade"] or last.get("stage") == "scheduled"):
+        return f"{pending['version']} is pending; `boreal upgrade` applies it"
+    start = datetime.fromtimestamp(pending["window_unix_ms"] / 1000, UTC)
+    return f"{pending['version']} will be applied in the window of {start:%a %Y-%m-%d %H:%M} UTC"
+
+
+def summary(found: Json, *, window: bool = False) -> str:
+    """A few lines. With `window` they include the settings and the last failure."""
+    rows = [("version", found["version"] or "unknown"), ("pending", notice(found) or "nothing")]
+    if window:
+        state = "on" if found["auto_upgrade"] else "off"
+        rows.append(("window", f"{found['window']} UTC; automatic upgrades are {state}"))
+        last = found["upgrade"]
+        if last and last["stage"] == "failed":
+            rows.append(("failed", printable(f"{last['to']}: {last['error']}")))
+    return "\n".join(f"  {label:<9}{text}" for label, text in rows)

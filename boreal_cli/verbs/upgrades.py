@@ -1,0 +1,127 @@
+"""The verbs about minor versions: the fleet's engine builds, upgrades, the maintenance window."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import click
+
+from boreal.client.durations import Timeout
+from boreal.errors import BadUsage
+from boreal_cli.common import cluster_option, data_dir_option, not_empty, place_of
+from boreal_cli.table import room, show
+
+_json_option = click.option("--json", "as_json", is_flag=True, help="For programs.")
+
+
+@click.command()
+@data_dir_option
+@click.argument("action", required=False, type=click.Choice(["add", "remove"]))
+@click.argument("build", required=False)
+@_json_option
+def engines(data_dir: Path, action: str | None, build: str | None, as_json: bool) -> None:
+    """List the builds of PostgreSQL and MySQL that clusters can run; add or remove one.
+
+    BUILD is a version, such as 16.13 or 8.4.2, which is downloaded from conda-forge; or the
+    directory that has a server's bin. Removing a build leaves its files where they are.
+    """
+    import asyncio
+
+    from boreal_cli.upgrades import builds
+
+    if action and not build:
+        raise BadUsage(f"name the build to {action}: a version, or a directory")
+    found = builds.to_json(asyncio.run(builds.change(place_of(data_dir), action, build or "")))
+    if as_json:
+        click.echo(json.dumps(found, indent=2))
+    elif found:
+        show(builds.to_lines(found, room()))
+    else:
+        click.echo("none: the instances run the server of their container image")
+
+
+@click.command()
+@cluster_option
+@click.option(
+    "--to",
+    default="",
+    metavar="BUILD",
+    callback=not_empty,
+    help="A version or a directory that `boreal engines` lists.  [default: the pending one]",
+)
+@click.option("--next-window", is_flag=True, help="Do it in the next maintenance window.")
+@click.option("--cancel", is_flag=True, help="Withdraw it, or roll back one that is under way.")
+@click.option("--allow-downgrade", is_flag=True, help="--to may be an older minor version.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=Timeout(),
+    help="Roll back if one step, such as an instance's start, takes longer.  [default: 5min, and "
+    "longer on a busy machine]",
+)
+@_json_option
+def upgrade(
+    *,
+    data_dir: Path,
+    to: str,
+    next_window: bool,
+    cancel: bool,
+    allow_downgrade: bool,
+    timeout_s: float | None,
+    as_json: bool,
+) -> None:
+    """Move a cluster to another minor version: the readers, a planned failover, the former writer.
+
+    A build that does not start is rolled back, and the exit code is then 1.
+    """
+    import asyncio
+    import math
+
+    from boreal.rpc.generated.catalog_pb2 import UpgradeRequest
+    from boreal_cli.summary import Terminal
+    from boreal_cli.upgrades import builds, run, view
+
+    if cancel and (to or next_window or allow_downgrade or timeout_s):
+        raise BadUsage("--cancel takes no options of an upgrade")
+    when = UpgradeRequest.NEXT_WINDOW if next_window else UpgradeRequest.IMMEDIATE
+    request = UpgradeRequest(
+        when=UpgradeRequest.CANCEL if cancel else when,
+        to=builds.source_of(to),
+        allow_downgrade=allow_downgrade,
+        timeout_s=min(math.ceil(timeout_s or 0), 2**32 - 1),
+    )
+    with run.explaining_interrupts():
+        entry = asyncio.run(run.upgrade(place_of(data_dir), request, Terminal(err=as_json)))
+    if as_json:
+        click.echo(json.dumps(view.to_json(entry), indent=2))
+    if not cancel:
+        run.check_succeeded(entry)
+    if not as_json:
+        click.echo(view.summary(view.to_json(entry)))
+
+
+@click.command()
+@cluster_option
+@click.option(
+    "--window",
+    metavar="RANGE",
+    callback=not_empty,
+    help="The weekly maintenance window in UTC, such as sun:04:00-sun:04:30.",
+)
+@click.option(
+    "--auto-upgrade/--no-auto-upgrade",
+    default=None,
+    help="Whether a newer minor version is applied in that window.",
+)
+@_json_option
+def maintenance(
+    data_dir: Path, window: str | None, auto_upgrade: bool | None, as_json: bool
+) -> None:
+    """Show a cluster's version and pending upgrade; change its maintenance window."""
+    import asyncio
+
+    from boreal_cli.upgrades import run, view
+
+    found = view.to_json(asyncio.run(run.maintenance(place_of(data_dir), window, auto_upgrade)))
+    click.echo(json.dumps(found, indent=2) if as_json else view.summary(found, window=True))

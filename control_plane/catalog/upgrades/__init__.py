@@ -1,0 +1,6 @@
+"""Minor version upgrades.
+
+`choice` decides which build a cluster runs and which one it may get, `transitions` is the state
+machine, and `driver` connects it to a cluster's reconciler. All of the state is in the cluster's
+spec, so every step is one atomic write.
+"""

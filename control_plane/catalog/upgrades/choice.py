@@ -1,0 +1,137 @@
+"""Which engine build a cluster runs, and which one it can be upgraded to. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from boreal.client.upgrades import UNDER_WAY, title
+from boreal.engines.versions import check_major, release_of
+from boreal.errors import BadUsage
+from boreal.maintenance import Window
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, PendingUpgrade, Upgrade
+from control_plane.runtime.builds import Default
+
+
+def keep_records(spec: ClusterSpec, before: ClusterSpec) -> None:
+    """Replace what only the control plane sets by that of `before`, in place."""
+    for name in ("build", "upgrade", "failed_builds"):
+        spec.ClearField(name)
+    spec.MergeFrom(
+        ClusterSpec(
+            build=before.build if before.HasField("build") else None,
+            upgrade=before.upgrade if before.HasField("upgrade") else None,
+            failed_builds=before.failed_builds,
+        )
+    )
+    spec.fleet_installation = before.fleet_installation
+    builds = {each.name: each.build for each in before.instances}
+    for each in spec.instances:
+        each.build = builds.get(each.name, "")
+
+
+def inherit_build(spec: ClusterSpec, source: ClusterSpec) -> None:
+    """Give a clone or a snapshot the build of its source, in place."""
+    if source.HasField("build"):
+        spec.build.CopyFrom(source.build)
+        spec.fleet_installation = source.fleet_installation
+        spec.failed_builds.extend(source.failed_builds)
+
+
+def follow_fleet(spec: ClusterSpec, default: Default | None) -> None:
+    """Give the fleet's default build to a new cluster, and to all after `boreal up --postgres`.
+
+    A newer Boreal changes the default build but not its name, so the cluster keeps its build.
+    """
+    if default is None or (spec.fleet_installation == default.installation and spec.build.version):
+        return
+    spec.fleet_installation = default.installation
+    spec.build.CopyFrom(default.build)
+    for each in spec.instances:
+        each.build = ""
+        each.deleting |= each.name == spec.upgrade.temporary_reader
+    spec.ClearField("upgrade")
+
+
+def uses(spec: ClusterSpec, build: EngineBuild) -> bool:
+    """Whether the cluster runs the build, or is about to."""
+    awaited = spec.upgrade.stage in {Upgrade.SCHEDULED, *UNDER_WAY}
+    return build.source in {spec.build.source, spec.upgrade.target.source if awaited else ""}
+
+
+def newest(spec: ClusterSpec, builds: Sequence[EngineBuild]) -> EngineBuild | None:
+    """The newest build that is newer than the cluster's and has not failed there."""
+    if not spec.build.version or spec.snapshot:
+        return None
+    newer = (
+        each
+        for each in builds
+        if each.engine == spec.engine
+        and release_of(each.version) > release_of(spec.build.version)
+        and each not in spec.failed_builds
+    )
+    return max(newer, key=lambda each: release_of(each.version), default=None)
+
+
+def pending(spec: ClusterSpec, builds: Sequence[EngineBuild], now_ms: int) -> PendingUpgrade | None:
+    """The upgrade that is scheduled, under way or possible."""
+    stage = spec.upgrade.stage
+    requested = stage in {Upgrade.SCHEDULED, *UNDER_WAY} - {Upgrade.ROLLING_BACK}
+    build = spec.upgrade.target if requested else newest(spec, builds)
+    if build is None:
+        return None
+    return PendingUpgrade(
+        build=build,
+        window_unix_ms=Window.parse(spec.maintenance_window).start_ms(now_ms),
+        automatic=spec.auto_minor_upgrade,
+    )
+
+
+def find(builds: Sequence[EngineBuild], name: str) -> EngineBuild:
+    """The build of that source, or else the only one of that version. BadUsage."""
+    found = [each for each in builds if each.source == name] or [
+        each for each in builds if each.version == name
+    ]
+    if len(found) > 1:
+        sources = ", ".join(each.source for each in found)
+        raise BadUsage(f"several builds have version {name}; name one of them: {sources}")
+    if not found:
+        raise BadUsage(
+            f"this fleet has no build {name[:200]!r}; it has {', '.join(map(title, builds))}. "
+            "`boreal engines add` adds one"
+        )
+    return found[0]
+
+
+def check_possible(spec: ClusterSpec, to: str) -> None:
+    """Raise BadUsage if the cluster cannot be upgraded to `to`, whatever builds the fleet has."""
+    if spec.snapshot:
+        raise BadUsage(f"{spec.name} is a snapshot: restore it, and upgrade that cluster")
+    if spec.deleting:
+        raise BadUsage(f"the cluster {spec.name} is being deleted")
+    check_major(spec.engine, to)
+
+
+def target_of(
+    spec: ClusterSpec, builds: Sequence[EngineBuild], to: str, *, allow_downgrade: bool
+) -> EngineBuild:
+    """The build that a request means. BadUsage unless the cluster can get it."""
+    if not spec.build.version:
+        raise BadUsage(f"{spec.build.source} does not run; `boreal up --{spec.engine}` replaces it")
+    builds = [each for each in builds if each.engine == spec.engine]
+    scheduled = spec.upgrade.target if spec.upgrade.stage == Upgrade.SCHEDULED else None
+    target = find(builds, to) if to else scheduled or newest(spec, builds)
+    if target is None:
+        failed = ", ".join(map(title, spec.failed_builds))
+        remedy = f"Name a build that failed before to try it again: {failed}" if failed else ""
+        raise BadUsage(
+            f"{spec.name} runs {title(spec.build)}, and no newer build is pending. "
+            f"{remedy or '`boreal engines add` adds one'}"
+        )
+    if target == spec.build:
+        raise BadUsage(f"{spec.name} runs {title(target)} already")
+    if release_of(target.version) < release_of(spec.build.version) and not allow_downgrade:
+        raise BadUsage(
+            f"{target.version} is older than {spec.build.version}, which {spec.name} runs; "
+            "`boreal upgrade --allow-downgrade` goes back to it"
+        )
+    return target

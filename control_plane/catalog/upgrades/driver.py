@@ -1,0 +1,165 @@
+"""Runs the state machine of one cluster's upgrade, as a part of its reconciler's pass."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from copy import deepcopy
+from typing import Final
+
+from boreal.client.upgrades import BUSY, UNDER_WAY
+from boreal.errors import BadUsage, NotNow
+from boreal.load_aware_timeout import LoadAwareTimeout
+from boreal.names import MAX_INSTANCES
+from boreal.observability import logs
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Upgrade, UpgradeRequest
+from boreal.types import InstanceName
+from control_plane.catalog.plan import Observed
+from control_plane.catalog.status import observed, running_versions
+from control_plane.catalog.store import Entry, now_ms
+from control_plane.catalog.upgrades import choice, transitions
+from control_plane.catalog.upgrades.transitions import DEFAULT_TIMEOUT_S, Situation, Step
+from control_plane.cluster.events import Event, EventKind
+from control_plane.cluster.view import ReplicaStage
+from control_plane.runtime import Runtime
+
+_TOLERATED_INCARNATIONS: Final = 5
+"""Of an instance that does not serve. A restart that succeeds shows up to three."""
+
+_log = logs.Log()
+
+
+class UpgradeDriver:
+    """Keeps only timers and counters; after a crash they begin again."""
+
+    def __init__(self, runtime: Runtime, entry: Entry) -> None:
+        self._runtime = runtime
+        self._entry = entry
+        self._timed: Upgrade | None = None
+        self._timeout = LoadAwareTimeout(DEFAULT_TIMEOUT_S)
+        self._incarnations: defaultdict[tuple[str, int], set[str]] = defaultdict(set)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether `advance` should be called again soon."""
+        return self._entry.spec.upgrade.stage in BUSY
+
+    async def advance(self) -> None:
+        """Take the steps that are due."""
+        entry = self._entry
+        if not entry.spec.HasField("build") or entry.placement is None:
+            return
+        spec, problem = entry.spec, None
+        if spec.upgrade.stage == Upgrade.CHECKING:
+            problem = await self._runtime.builds.problem(spec.upgrade.target, spec.upgrade.former)
+            if entry.spec.upgrade != spec.upgrade:
+                return
+        # Just after the control plane's start, instances that serve have not reported yet.
+        while entry.service.coordinator.output.informed and not entry.spec.deleting:
+            step = transitions.advance(entry.spec, self._situation(problem))
+            if step is None or not self._take(step) or step.switch_to:
+                break
+            problem = None
+        self._note_replaced_files()
+
+    def _take(self, step: Step) -> bool:
+        if step.switch_to:
+            try:
+                self._entry.service.begin_switchover(InstanceName(step.switch_to))
+            except (NotNow, BadUsage) as error:  # tried again, until the step is overdue
+                _log.info("the upgrade's failover has to wait", why=error.message)
+                return False
+        _store(self._entry, step)
+        self._timed = None
+        return True
+
+    def _situation(self, problem: str | None) -> Situation:
+        spec, seen = self._entry.spec, observed(self._entry)
+        if spec.upgrade != self._timed:
+            self._timed = spec.upgrade
+            self._timeout = LoadAwareTimeout(spec.upgrade.timeout_s or DEFAULT_TIMEOUT_S)
+        taken = {each.name for each in spec.instances}
+        free = (name for name in self._runtime.instance_names(spec.name) if name not in taken)
+        return Situation(
+            seen=seen,
+            now_ms=now_ms(),
+            builds=self._runtime.builds.known,
+            obstacle=_obstacle(spec, seen),
+            problem=problem,
+            failing=self._failing(spec, seen),
+            overdue=self.is_busy and self._timeout.is_over(),
+            free_name=next(free, "") if len(taken) < MAX_INSTANCES else "",
+        )
+
+    def _failing(self, spec: ClusterSpec, seen: Observed) -> frozenset[str]:
+        if not self.is_busy:
+            self._incarnations.clear()
+            return frozenset()
+        reports = {each.status.instance: each.status for each in self._entry.service.instances()}
+        failing = set()
+        for each in spec.instances:
+            runs = self._incarnations[each.name, each.restarts]
+            if each.name in seen.serving:
+                runs.clear()
+            elif each.name in reports:
+                runs.add(reports[each.name].incarnation)
+            if len(runs) > _TOLERATED_INCARNATIONS:
+                failing.add(each.name)
+        return frozenset(failing)
+
+    def _note_replaced_files(self) -> None:
+        """A package manager replaced the build in its directory, and all instances restarted."""
+        spec = self._entry.spec
+        for build in self._runtime.builds.known:
+            if (
+                (build.engine, build.source) == (spec.engine, spec.build.source)
+                and build != spec.build
+                and spec.upgrade.stage not in UNDER_WAY
+                and set(running_versions(self._entry).values()) == {build.version}
+            ):
+                spec = deepcopy(spec)
+                spec.build.CopyFrom(build)
+                self._entry.save(spec)
+
+
+def handle(request: UpgradeRequest, entry: Entry, runtime: Runtime) -> None:
+    """Store what Catalog.Upgrade asks for. BadUsage, NotNow."""
+    spec = entry.spec
+    if request.uid not in {"", spec.uid}:
+        raise BadUsage(f"the cluster {spec.name} was deleted, and another one has its name")
+    if request.when not in UpgradeRequest.When.values():
+        raise BadUsage(f"{request.when} is no time for an upgrade")
+    if request.when == UpgradeRequest.CANCEL:
+        _store(entry, transitions.cancel(spec))
+        return
+    choice.check_possible(spec, request.to)
+    runtime.builds.check_changeable()
+    if obstacle := _obstacle(spec, observed(entry)):
+        raise BadUsage(f"{spec.name} cannot be upgraded: {obstacle}")
+    target = choice.target_of(
+        spec, runtime.builds.known, request.to, allow_downgrade=request.allow_downgrade
+    )
+    at_once = request.when == UpgradeRequest.IMMEDIATE
+    step = transitions.request(spec, target, now_ms(), at_once=at_once, timeout_s=request.timeout_s)
+    _store(entry, step)
+
+
+def _obstacle(spec: ClusterSpec, seen: Observed) -> str:
+    if external := [each.name for each in spec.instances if each.external]:
+        return f"the control plane did not start {', '.join(external)}, and cannot restart it"
+    filling = seen.replica not in {None, ReplicaStage.PROMOTED} and not seen.secondary
+    without_writer = spec.instances and not (seen.writer or seen.secondary)
+    if spec.pending or filling or (without_writer and spec.power == ClusterSpec.RUNNING):
+        return "it is still being created, restored or imported"
+    return ""
+
+
+def _store(entry: Entry, step: Step) -> None:
+    upgrade, events = step.spec.upgrade, []
+    if step.event:
+        (kind, message), now = step.event, now_ms()
+        took_ms = 0 if kind is EventKind.UPGRADE_STARTED else max(0, now - upgrade.started_unix_ms)
+        nobody = InstanceName("")
+        events = [Event(unix_ms=now, kind=kind, instance=nobody, message=message, took_ms=took_ms)]
+    entry.save(step.spec, *events)
+    stage = Upgrade.Stage.Name(upgrade.stage)
+    _log.info("upgrade", cluster=step.spec.name, stage=stage, step=upgrade.step or upgrade.error)

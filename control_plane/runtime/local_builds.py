@@ -1,0 +1,125 @@
+"""The engine builds of a local fleet: those of `boreal up`, and those that users added."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Sequence
+from pathlib import Path
+from subprocess import SubprocessError
+from typing import Final
+
+from google.protobuf import json_format
+
+from boreal.engines import MYSQL, POSTGRES
+from boreal.errors import BadUsage, BorealError
+from boreal.files import write_atomic
+from boreal.local import builds
+from boreal.local.cluster import ENGINE, ClusterConfig
+from boreal.observability import logs
+from boreal.rpc.generated.catalog_pb2 import EngineBuild
+from control_plane.runtime.builds import Builds, Default
+
+_MOST_ADDED: Final = 50
+
+_log = logs.Log()
+
+
+class LocalBuilds(Builds):
+    """Keeps the added builds in `engine/builds.json`."""
+
+    def __init__(self, fleet: Path) -> None:
+        self._engine_dir = fleet / ENGINE
+        self._file = self._engine_dir / "builds.json"
+        self._added = _read(self._file)
+        self._defaults: dict[str, Default] = {}
+        self._inspected: dict[str, tuple[str, int]] = {}
+
+    @property
+    def known(self) -> Sequence[EngineBuild]:
+        """See `Builds`."""
+        defaults = (each.build for each in self._defaults.values() if each.build.version)
+        return [*defaults, *(each for each in self._added if not self._is_default(each))]
+
+    def default(self, engine: str) -> Default | None:
+        """See `Builds`."""
+        return self._defaults.get(engine)
+
+    async def refresh(self, config: ClusterConfig) -> None:
+        """Follow `boreal up`, and a package manager that replaces the files of a directory."""
+        for engine, chosen in ((POSTGRES, config.postgres), (MYSQL, config.mysql)):
+            state = chosen, _changed_ns(chosen)
+            if self._inspected.get(engine) != state:
+                build = await self._default_build(engine, chosen)
+                self._defaults[engine] = Default(installation=chosen, build=build)
+                self._inspected[engine] = state
+
+    def option_for(self, engine: str, source: str) -> str:
+        """The value of `InstanceEntry.build` for an `EngineBuild.source`."""
+        return "" if self._is_default(EngineBuild(engine=engine, source=source)) else source
+
+    def check_changeable(self) -> None:
+        """They are."""
+
+    async def add(self, source: str) -> None:
+        """See `Builds`."""
+        engine = builds.engine_of(source)
+        build = await asyncio.to_thread(builds.inspect, engine, source, self._engine_dir)
+        others = [each for each in self._added if each.source != source]
+        if len(others) >= _MOST_ADDED:
+            raise BadUsage(f"a fleet has at most {_MOST_ADDED} added builds; remove some")
+        self._save([*others, build])
+
+    def remove(self, build: EngineBuild) -> None:
+        """See `Builds`."""
+        if self._is_default(build):
+            raise BadUsage(
+                f"{build.source} is the default build; `boreal up --{build.engine}` changes that"
+            )
+        self._save([each for each in self._added if each != build])
+
+    async def problem(self, target: EngineBuild, former: EngineBuild) -> str:
+        """See `Builds`."""
+        try:
+            await asyncio.to_thread(builds.check, target, former, self._engine_dir)
+        except (BorealError, OSError, SubprocessError) as error:
+            return str(error)
+        return ""
+
+    async def _default_build(self, engine: str, chosen: str) -> EngineBuild:
+        if chosen == builds.BUNDLED:  # it may not have been downloaded
+            version = builds.BUNDLED_VERSIONS[engine]
+            return EngineBuild(engine=engine, version=version, source=version)
+        try:
+            return await asyncio.to_thread(builds.inspect, engine, chosen, self._engine_dir)
+        except BadUsage:  # instances say why when they start
+            return EngineBuild(engine=engine, source=chosen)
+
+    def _is_default(self, build: EngineBuild) -> bool:
+        default = self._defaults.get(build.engine)
+        return default is not None and default.build.source == build.source
+
+    def _save(self, added: list[EngineBuild]) -> None:
+        self._engine_dir.mkdir(exist_ok=True)
+        text = json.dumps([json_format.MessageToDict(each) for each in added], indent=2)
+        write_atomic(self._file, text + "\n")
+        self._added = added
+
+
+def _changed_ns(chosen: str) -> int:
+    """A package manager renames new programs into `bin`."""
+    try:
+        return 0 if chosen == builds.BUNDLED else Path(chosen, "bin").stat().st_ctime_ns
+    except OSError:
+        return 0
+
+
+def _read(file: Path) -> list[EngineBuild]:
+    """Clusters record their builds themselves, so a damaged list must not keep them down."""
+    try:
+        return [json_format.ParseDict(each, EngineBuild()) for each in json.loads(file.read_text())]
+    except FileNotFoundError:
+        return []
+    except (OSError, ValueError, TypeError, json_format.ParseError) as error:
+        _log.error("the added builds are unknown; add them again", file=str(file), why=str(error))
+        return []
