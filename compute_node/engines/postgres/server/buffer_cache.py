@@ -80,7 +80,9 @@ class BufferCache:
                         await self._poll(session, limit)
                         await asyncio.sleep(self._poll_s)
             except psycopg.Error as error:
-                if logged != str(error):
+                # A lost connection is a stop, or else the health check reports it.
+                lost = error.sqlstate is None or isinstance(error, psycopg.errors.AdminShutdown)
+                if not lost and logged != str(error):
                     _log.warning("cannot release shared buffers", why=str(error))
                 logged = str(error)
 
