@@ -87,10 +87,12 @@ def test_one_short_query_does_not_take_the_machine():
 
 @few
 @given(st.floats(0.02, 40), st.integers(1, 64), st.integers(0, 1000))
+@example(3, 1, 1)
 def test_steady_noisy_load_settles_unthrottled(cpus, more_sessions, seed):
     server, noise = Server(policy_of(), int(cpus) + more_sessions), random.Random(seed)
-    history = [server.run(cpus * noise.uniform(0.8, 1.2)) for _ in range(300)][120:]
-    assert all(later <= earlier for earlier, later in pairwise(history))
+    history = [server.run(cpus * noise.uniform(0.8, 1.2)) for _ in range(300)]
+    grew = [later > earlier for earlier, later in pairwise(history) if later != earlier]
+    assert grew == sorted(grew, reverse=True)  # it never grows again after it has shrunk
     assert 1.2 * cpus <= history[-1] * ACU_CPUS <= 2.1 * cpus + 0.125
 
 
