@@ -100,6 +100,13 @@ class UpOptions:
     round_trip_ms: int | None = None
     """The simulated distance to that fleet, and to the other members."""
 
+    def __post_init__(self) -> None:
+        if self.secondary_of and self.capacity and not self.capacity.min_acu:
+            raise BadUsage(
+                "a member of a global cluster cannot pause, so its MIN cannot be 0; say "
+                f"--capacity {STEP_ACU}:{self.capacity.max_acu:g}"
+            )
+
 
 def former(data_dir: Path) -> ClusterConfig | None:
     """The saved configuration; None if there is no cluster yet."""
@@ -169,13 +176,9 @@ def _check_region(config: ClusterConfig, options: UpOptions) -> None:
 
 
 def _with_capacity(config: ClusterConfig, wanted: CapacityRange | None) -> ClusterConfig:
-    if wanted is None:
+    # Only the control plane knows whether the cluster of a linked region may pause.
+    if wanted is None or (config.links and not wanted.min_acu):
         return config
-    if config.secondary and not wanted.min_acu:
-        raise BadUsage(
-            "a member of a global cluster cannot pause, so its MIN cannot be 0; say --capacity "
-            f"{STEP_ACU}:{wanted.max_acu:g}"
-        )
     return replace(config, pending_capacity=str(wanted))
 
 

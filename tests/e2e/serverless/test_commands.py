@@ -14,7 +14,7 @@ from boreal.capacity import size_of
 from boreal.client.capacity import range_of
 from boreal.instance_size import read_size
 from boreal.rpc.generated.catalog_pb2 import ClusterState
-from tests.e2e.local import local_cluster
+from tests.e2e.local import LocalCluster, local_cluster
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.serverless
@@ -83,3 +83,18 @@ def test_the_first_cluster_pauses_at_0_and_keeps_its_range_while_down():
         spec = main.entry().spec
         assert (str(range_of(spec)), spec.pause_after_s) == ("1:8", 0)
         assert [read_size(main.directory / name) for name in main.instances] == [size_of(8)] * 2
+
+
+def test_a_secondary_that_would_pause_is_refused_before_anything_changes(fleet, tmp_path):
+    options = ("--region=us-east-2", f"--secondary-of={fleet.directory}", "--capacity=0:2")
+    assert "MIN cannot be 0" in LocalCluster(tmp_path).boreal("up", *options, check=False)
+    assert not fleet.entry().state.HasField("membership")
+
+
+@pytest.mark.long
+def test_an_import_takes_a_range(fleet, create, tmp_path):
+    dump = tmp_path / "dump.sql"
+    dump.write_text(fleet.boreal("pg_dump", "--schema-only"))
+    spec = create("moved", f"--from={dump}", "--capacity=0:2", "--yes", verb="import").entry().spec
+    assert (str(range_of(spec)), spec.pause_after_s) == ("0:2", 300)
+    assert spec.instances[0].serverless
