@@ -232,6 +232,11 @@ class Experiment:
         """The setting boreal.scale_down_delay."""
         return parse_scale_down(self.settings.get(SCALE_DOWN_SETTING, str(DEFAULT_SCALE_DOWN_S)))
 
+    @property
+    def curves(self) -> dict[str, RateCurve]:
+        """The rates that change over time, by workload."""
+        return {each.name: each.rate for each in self.loads if isinstance(each.rate, RateCurve)}
+
     def expects(self, name: str) -> bool:
         """Whether the file lists this expectation."""
         return any(each.name == name for each in self.expectations)

@@ -90,6 +90,7 @@ def run(
         roles=_instance_roles(samples, duration_s),
         verdicts=verdicts.judge(experiment.expectations, loads.history, found),
         regions=_regions(samples, injector.changes, losses, duration_s),
+        varying=tuple(experiment.curves),
     )
 
 

@@ -108,6 +108,8 @@ class Result:
     regions: Regions | None = None
     capacities_acu: dict[str, Samples] = field(default_factory=dict)
     """Of each serverless instance, while it serves."""
+    varying: tuple[str, ...] = ()
+    """The workloads whose rate changes over time."""
 
     @property
     def holds(self) -> VerdictStatus:

@@ -93,11 +93,12 @@ def run(
         whole = recovery_verdict(experiment, lacking, display)
         with display.waiting("reading the final state ..."):
             loads.stop()
+            # What follows is the lab's own load.
+            acus = by_instance([(at_s, its) for at_s, (_, its) in list(changes)], clock())
             loads.read_final_state(display, on_instances=whole.holds is VerdictStatus.PASSED)
         operations = loads.history
         duration_s = clock()
         cluster_verdicts = {WHOLE_AGAIN: whole, **verdicts.faults_verdict(faults)}
-        acus = by_instance([(at_s, its) for at_s, (_, its) in changes], duration_s)
         cluster_verdicts |= verdicts.scaling_verdicts(experiment, operations, faults, acus)
         cluster_verdicts |= data_verdicts(experiment, deployment, display)
     return Result(
@@ -111,6 +112,7 @@ def run(
         faults=tuple(sorted(faults, key=lambda fault: fault.began_s)),
         roles=spans([(at_s, its) for at_s, (its, _) in changes], duration_s),
         capacities_acu=acus,
+        varying=tuple(experiment.curves),
         verdicts=verdicts.judge(experiment.expectations, operations, cluster_verdicts),
     )
 

@@ -9,7 +9,7 @@ from lab.checkers import EXPECTATIONS, scaling
 from lab.checkers.expectation import Findings
 from lab.experiment import PAGES_AGREE, TABLES_ARE_INTACT, WHOLE_AGAIN, ExpectationSpec, Experiment
 from lab.history import Operation
-from lab.rates import RateCurve, between
+from lab.rates import between
 from lab.result import Fault, Samples, Verdict, VerdictStatus
 
 FAULTS_HIT = "faults-hit"
@@ -69,8 +69,7 @@ def scaling_verdicts(
 def plateaus(experiment: Experiment, faults: Sequence[Fault]) -> list[scaling.Interval]:
     """The intervals without a fault or a change of rate in which capacity has time to oscillate."""
     until_s = experiment.duration_s
-    curves = [each.rate for each in experiment.loads if isinstance(each.rate, RateCurve)]
-    changes = [each for curve in curves for each in curve.changes(until_s)]
+    changes = [each for curve in experiment.curves.values() for each in curve.changes(until_s)]
     least_s = scaling.PLATEAU_DELAYS * experiment.scale_down_s
     steady = between([*changes, *scaling.disturbed(faults)], until_s)
     return [(began_s, ended_s) for began_s, ended_s in steady if ended_s - began_s >= least_s]

@@ -15,11 +15,20 @@ from bench.mysql import sysbench
 from bench.serverless import fleet, resume, shrink, step, waves
 from boreal.capacity import CapacityRange
 from boreal.engines import MYSQL
-from boreal_cli.capacity_options import Range
+from boreal.errors import BadUsage
 
 _Command = TypeVar("_Command", bound=Callable[..., None])
 _MEGABYTES = click.IntRange(1, 10_000)
-_capacity_option = click.option("--capacity", type=Range(), default="0.5:16")
+
+
+def _range(text: str) -> CapacityRange:
+    try:
+        return CapacityRange.parse(text)
+    except BadUsage as error:
+        raise click.BadParameter(error.message) from error
+
+
+_capacity_option = click.option("--capacity", type=_range, metavar="MIN:MAX", default="0.5:16")
 
 
 def _fleet_options(command: _Command) -> _Command:
@@ -75,7 +84,9 @@ def shrink_(
 
 
 @main.command("resume")
-@click.option("--capacity", "ranges", type=Range(), multiple=True, default=("0:16", "0:2"))
+@click.option(
+    "--capacity", "ranges", type=_range, metavar="MIN:MAX", multiple=True, default=("0:16", "0:2")
+)
 @click.option("--megabytes", default=10, type=_MEGABYTES, help="Of the table that is queried.")
 @click.option("--rounds", default=8, type=click.IntRange(1))
 @_fleet_options

@@ -45,7 +45,8 @@ def measure(
     loads = {side: _filled(fleet, each, clients, writes=writes) for side, each in sides.items()}
     for each in sides.values():
         fleet.first.settle(each.config.name)
-    found, chance = [], random.Random(1)
+    found: list[dict[str, Any]] = []
+    chance = random.Random(1)
     for _ in range(rounds):
         sides["on"].await_minimum(capacity)
         one: dict[str, float] = {}

@@ -12,7 +12,7 @@ from lab.result import Result
 def as_json(result: Result) -> str:
     """The result without its operations, plus the aggregated `figures`."""
     document = asdict(replace(result, operations=()))
-    del document["operations"]
+    del document["operations"], document["varying"]
     if result.regions is None:
         del document["regions"]
     if not result.capacities_acu:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from statistics import median
 from typing import Final
 
@@ -84,7 +84,7 @@ def figures(result: Result) -> Figures:
             for group, between in zip(groups, pairwise(edges), strict=True)
         ),
         total=_bucket(operations, names, 0, extent_s),
-        stalls=_stalls(operations),
+        stalls=_stalls(operations, result.varying),
         errors=tuple(errors.most_common(_MAX_ERRORS)),
     )
 
@@ -135,12 +135,15 @@ def stall_during(operations: Iterable[Operation], began_s: float, ended_s: float
     return max((b - a for a, b in gaps if a <= ended_s and b >= began_s), default=None)
 
 
-def _stalls(operations: Iterable[Operation]) -> tuple[Span, ...]:
+def _stalls(operations: Iterable[Operation], varying: Collection[str]) -> tuple[Span, ...]:
     """Per workload: one may continue while another stalls."""
     by_workload = defaultdict(list)
     for each in operations:
         by_workload[each.workload].append(each)
-    found = [span for name, own in by_workload.items() for span in _stalls_of(name, own)]
+    found: list[Span] = []
+    for name, own in by_workload.items():
+        gaps = _stalls_of(name, own)
+        found += _with_waiting_clients(gaps, own) if name in varying else gaps
     return tuple(sorted(found, key=lambda span: span.began_s))
 
 
@@ -154,3 +157,13 @@ def _stalls_of(workload: str, operations: Sequence[Operation]) -> Iterable[Span]
     for before, after in pairwise([first_s, *answered_s, last_s]):
         if after - before >= least_s:
             yield Span(title=workload, began_s=before, ended_s=after)
+
+
+def _with_waiting_clients(gaps: Iterable[Span], operations: Sequence[Operation]) -> Iterable[Span]:
+    """Leaves out the gaps in which a low rate left the clients idle."""
+    by_end = sorted(operations, key=lambda each: each.ended_s)
+    ends_s = [each.ended_s for each in by_end]
+    waiting_since_s = [*accumulate((each.asked_s for each in reversed(by_end)), min)][::-1]
+    for gap in gaps:
+        if gap.ended_s - waiting_since_s[bisect_right(ends_s, gap.began_s)] >= _MIN_STALL_S:
+            yield gap

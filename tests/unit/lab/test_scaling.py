@@ -15,9 +15,11 @@ from lab import runner, verdicts
 from lab.checkers import EXPECTATIONS, scaling
 from lab.experiment import parse
 from lab.rates import RateCurve
+from lab.report.figures import figures
 from lab.result import Fault, VerdictStatus
 from lab.roles import by_instance
 from tests.support.lab.histories import FAILED, operation
+from tests.support.lab.report_example import example
 
 PASSED, BROKEN, VOID = VerdictStatus.PASSED, VerdictStatus.FAILED, VerdictStatus.VOID
 WORKING = [operation(("scan", 0, 5, 5), asked_s=at_s) for at_s in range(100)]
@@ -114,6 +116,16 @@ def test_samples_are_split_by_instance():
     found = by_instance([(0, {"db-1": 1}), (1, {"db-1": 1, "db-2": 2}), (2, {"db-2": 2})], 3)
     assert found["db-1"] == ((0, 1), (2, None), (3, None))
     assert found["db-2"] == ((0, None), (1, 2), (3, None))
+
+
+def test_idle_clients_are_not_stalled():
+    def stalls(last):
+        return figures(
+            replace(example(clients=1), operations=(*WORKING, last), varying=("w",))
+        ).stalls
+
+    assert not stalls(operation(asked_s=150))
+    assert stalls(operation(asked_s=100, ended_s=150))
 
 
 def test_a_scan_that_misses_a_row():
