@@ -103,7 +103,7 @@ def resume_(
 @click.option("--minutes", default=60, type=click.IntRange(waves.MIN_MINUTES, 60))
 @click.option(
     "--rate",
-    default=40,
+    default=60,
     type=click.IntRange(2, 1000),
     help="Each instance's scans of 1 MB a second, for one minute in three.",
 )

@@ -139,7 +139,8 @@ def _stalls(operations: Iterable[Operation], varying: Collection[str]) -> tuple[
     """Per workload: one may continue while another stalls."""
     by_workload = defaultdict(list)
     for each in operations:
-        by_workload[each.workload].append(each)
+        if not each.marker:  # the final reads come one after the other
+            by_workload[each.workload].append(each)
     found: list[Span] = []
     for name, own in by_workload.items():
         gaps = _stalls_of(name, own)
