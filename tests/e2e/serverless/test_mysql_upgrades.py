@@ -1,0 +1,36 @@
+"""Goal: a minor upgrade of MySQL under load loses nothing, and neither does the way back.
+
+Method: a fleet of its own moves between two of conda-forge's builds, under the lab's ledger. Each
+way has a reader and a writer of different versions, and a start that rebuilds the `sys` schema.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from boreal.engines.mysql.installation import BUNDLED_VERSION, obtain
+from lab.workloads.ledger_run import LedgerRun
+from tests.e2e.local import local_cluster
+from tests.e2e.mysql.cluster import MysqlCluster
+
+pytestmark = [pytest.mark.serverless, pytest.mark.long]
+
+_OLD = "8.4.0"
+
+
+def test_there_and_back():
+    options = ("--engine=mysql", "--readers=1", f"--mysql={obtain(_OLD).home}")
+    with local_cluster(*options, kind=MysqlCluster) as shop:
+        shop.boreal("engines", "add", BUNDLED_VERSION)
+        for version in (BUNDLED_VERSION, _OLD):
+            with LedgerRun(shop.dsn, clients=2, rate=50, timeout_s=5) as ledger:
+                ledger.progress()
+                shop.boreal("upgrade", f"--to={version}", "--allow-downgrade", timeout_s=600)
+                ledger.progress(5)
+            print(f"writes stalled for {ledger.longest_stall_s():.2f} s")
+            assert ledger.violations() == []
+            shop.await_replay()
+            for dsn in map(shop.dsn_of, shop.instances):
+                assert shop.query("select version()", dsn) == [(version,)]
+                assert shop.gtids(dsn) == shop.gtids()
+        shop.boreal("verify")
