@@ -12,6 +12,7 @@ from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
 from boreal.names import ENGINE_TITLES, FIRST, check_name
+from boreal.rpc.generated.catalog_pb2 import EngineBuild
 from boreal_console.commands import Action, Command, Field, ManualCommand, boreal
 from boreal_console.fleet import Fleet
 
@@ -83,14 +84,14 @@ def failover(fleet: Fleet, cluster: str, target: str = "") -> Action:
     )
 
 
-def upgrade(fleet: Fleet, cluster: str, version: str) -> Action:
+def upgrade(fleet: Fleet, cluster: str, build: EngineBuild) -> Action:
     """A minor version upgrade, without waiting for the maintenance window."""
     return Action(
         label="Upgrade now",
-        title=f"Upgrade {cluster} to {version}",
+        title=f"Upgrade {cluster} to {build.version}",
         effect="Restarts the readers on the new version, and then fails over. No commit is lost, "
         "but all sessions end once.",
-        command=lambda _: boreal(fleet.setup, "upgrade", "--to", version, cluster=cluster),
+        command=lambda _: boreal(fleet.setup, "upgrade", "--to", build.source, cluster=cluster),
         destructive=True,
     )
 

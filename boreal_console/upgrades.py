@@ -39,5 +39,5 @@ def notices(fleet: Fleet, entry: CatalogEntry) -> list[Node]:
         return [notice(f"{text} {upgrade.error or upgrade.step}".strip(), WARNING)]
     if upgrade.stage == Upgrade.FAILED:
         text += f" The last attempt, to {upgrade.target.version}, failed: {upgrade.error}"
-    version = entry.state.pending_upgrade.build.version
-    return [notice(text, IDLE, offer(actions.upgrade(fleet, entry.spec.name, version)))]
+    build = entry.state.pending_upgrade.build
+    return [notice(text, IDLE, offer(actions.upgrade(fleet, entry.spec.name, build)))]

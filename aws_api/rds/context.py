@@ -23,13 +23,13 @@ from aws_api.rds.resources import (
     Inventory,
     from_backup,
     from_entry,
-    is_upgrading,
 )
 from aws_api.records import BackupDeletion, Private, Records
 from aws_api.regions.account import Account
 from aws_api.regions.peers import Peers
 from aws_api.wire.errors import AwsError
 from boreal.client.control import ControlClient
+from boreal.client.upgrades import BUSY
 from boreal.errors import BorealError, UnknownOutcome, Unreachable
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import FIRST, MASTER_USER
@@ -234,7 +234,7 @@ class RdsContext:
         if running := self.operations.get(cluster.key):
             return running[0]
         status = cluster.status
-        return UPGRADING if status == AVAILABLE and is_upgrading(cluster.spec) else status
+        return UPGRADING if status == AVAILABLE and cluster.spec.upgrade.stage in BUSY else status
 
     def check_status(self, cluster: Cluster, *allowed: str) -> None:
         """Raise AwsError unless the cluster has one of these."""

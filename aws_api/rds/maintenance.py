@@ -12,6 +12,9 @@ from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
 from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Inventory
 from aws_api.wire.errors import AwsError
+from boreal.client.upgrades import UNDER_WAY
+from boreal.engines.versions import check_major, release_of, version_of
+from boreal.errors import BadUsage
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, Upgrade, UpgradeRequest
 
 _ACTION: Final = "db-upgrade"
@@ -20,8 +23,7 @@ _OPT_INS: Final = {
     "next-maintenance": UpgradeRequest.NEXT_WINDOW,
     "undo-opt-in": UpgradeRequest.CANCEL,
 }
-_BEGUN: Final = (Upgrade.CHECKING, Upgrade.APPLYING, Upgrade.AT_NEXT_START, Upgrade.ROLLING_BACK)
-_MINOR_VERSION: Final = re.compile(r"(\d{1,9})\.(\d{1,9})", re.ASCII)
+_MINOR_VERSION: Final = re.compile(r"\d{1,4}\.\d{1,4}", re.ASCII)
 
 
 async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
@@ -52,7 +54,7 @@ async def apply(context: RdsContext, parameters: Parameters) -> Result:
             f"{context.arn('cluster', cluster.name)}.",
         )
     entry, stage = CatalogEntry(spec=cluster.spec, state=cluster.state), cluster.spec.upgrade.stage
-    if stage in _BEGUN:
+    if stage in UNDER_WAY:
         if when != UpgradeRequest.IMMEDIATE:
             message = f"The upgrade of {cluster.name} has begun, and its opt-in cannot be changed."
             raise AwsError("InvalidDBClusterStateFault", message)
@@ -100,7 +102,7 @@ def _action(engine: Engine, entry: CatalogEntry) -> Result:
         shown |= {"AutoAppliedAfterDate": window, "CurrentApplyDate": window}
     if upgrade.stage == Upgrade.SCHEDULED:
         shown |= {"OptInStatus": "next-maintenance", "CurrentApplyDate": window}
-    elif upgrade.stage in _BEGUN:
+    elif upgrade.stage in UNDER_WAY:
         shown["CurrentApplyDate"] = describe.at(
             (upgrade.started_unix_ms or upgrade.requested_unix_ms) / 1000
         )
@@ -116,8 +118,7 @@ def newer_builds(inventory: Inventory, engine: Engine, version: str = "") -> lis
 
 def _order(version: str) -> tuple[int, ...]:
     """Empty, and so the lowest, unless it is a minor version such as 16.14."""
-    found = _MINOR_VERSION.fullmatch(version)
-    return tuple(map(int, found.groups())) if found else ()
+    return release_of(version) if _MINOR_VERSION.fullmatch(version) else ()
 
 
 def requested_upgrade(
@@ -142,18 +143,16 @@ def requested_upgrade(
     raise AwsError(
         "InvalidParameterCombination",
         f"Cannot upgrade {engine.name} from {running} to {asked}: the fleet has no such build. "
-        f"Its newer ones are: {', '.join(available) or 'none'}. See `boreal upgrade --help`.",
+        f"Its newer ones are: {', '.join(available) or 'none'}. `boreal engines add` adds one.",
     )
 
 
 def _check_major(cluster: Cluster, asked: str) -> None:
-    engine, major = cluster.engine, re.match(r"\d{1,9}", asked, re.ASCII)
-    last = engine.families[-1].major
-    if major and int(major[0]) > int(last.partition(".")[0]):
-        raise AwsError(
-            "InvalidParameterCombination",
-            f"Cannot upgrade {engine.name} from {cluster.options['EngineVersion']} to {asked}, "
-            "also with AllowMajorVersionUpgrade. The storage nodes build pages from the log of "
-            f"{engine.product} {last}, and a major version changes its format. Copy the data to "
-            f"another server with {engine.dump_tool} or logical replication.",
-        )
+    """AllowMajorVersionUpgrade changes nothing about it."""
+    engine = cluster.engine
+    if release_of(asked)[:1] > release_of(engine.families[-1].major)[:1]:
+        try:
+            check_major(engine.catalog_name, version_of(asked))
+        except BadUsage as error:
+            message = f"Cannot upgrade {cluster.name}: {error.message}."
+            raise AwsError("InvalidParameterCombination", message) from None

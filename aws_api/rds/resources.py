@@ -22,6 +22,7 @@ from aws_api.wire.errors import AwsError
 from boreal.capacity import MAX_ACU
 from boreal.client.capacity import PAUSE_AFTER_S
 from boreal.client.catalog import is_serving
+from boreal.client.upgrades import BUSY
 from boreal.instance_class import covering_class, size_of_class
 from boreal.instance_size import Size
 from boreal.names import FIRST, MASTER_USER
@@ -33,7 +34,6 @@ from boreal.rpc.generated.catalog_pb2 import (
     ClusterState,
     CustomEndpoint,
     InstanceSpec,
-    Upgrade,
 )
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
@@ -94,11 +94,6 @@ def scaling_of(spec: ClusterSpec) -> dict[str, Any]:
     if spec.pause_after_s not in {0, scaling.get(PAUSE, PAUSE_AFTER_S)}:
         scaling[PAUSE] = spec.pause_after_s
     return scaling
-
-
-def is_upgrading(spec: ClusterSpec) -> bool:
-    """Whether a minor version upgrade is restarting its instances, or is about to."""
-    return spec.upgrade.stage in {Upgrade.CHECKING, Upgrade.APPLYING, Upgrade.ROLLING_BACK}
 
 
 def key_of(spec: ClusterSpec) -> str:
@@ -508,7 +503,7 @@ def _instance_status(
     if transition:
         status, since = transition
         return str(status) if not since or now - since < _FAILED_AFTER_S else "failed"
-    return UPGRADING if is_upgrading(entry.spec) else _observed_status(spec, entry)
+    return UPGRADING if entry.spec.upgrade.stage in BUSY else _observed_status(spec, entry)
 
 
 def _observed_status(spec: InstanceSpec, entry: CatalogEntry) -> str:

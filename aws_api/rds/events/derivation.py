@@ -184,7 +184,10 @@ def _event(seen: Observation, kind: _Kind, at: float) -> Event:
 
 def _logged_event(seen: Observation, entry: Logged, category: str) -> Event:
     number = _LOGGED_CODES.get(entry.kind, 0)
-    event = _event(seen, (category, number, entry.message), entry.unix_ms / 1000)
+    message = entry.message
+    if category == "maintenance":  # these messages rely on the kind, which an RDS event lacks
+        message = f"{Logged.Kind.Name(entry.kind).replace('_', ' ').capitalize()}: {message}"
+    event = _event(seen, (category, number, message), entry.unix_ms / 1000)
     return event if number else replace(event, code=f"BOREAL-EVENT-{entry.kind:04}")
 
 

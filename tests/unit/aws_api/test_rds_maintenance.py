@@ -69,7 +69,7 @@ def test_a_bad_opt_in_is_refused(rds, entry, bad, code):
 
 
 def test_only_a_newer_version_that_the_fleet_has_is_an_upgrade(rds, entry):
-    for version, reason in (("16.12", "no such build"), ("17.4", "changes its format")):
+    for version, reason in (("16.12", "no such build"), ("17.4", "format changes")):
         asked = {"EngineVersion": version, "AllowMajorVersionUpgrade": True}
         assert reason in rds.refusal("ModifyDBCluster", **APP, **asked).message
     for version in ("16", "16.8", "16.14"):
@@ -104,4 +104,5 @@ def test_events_have_the_ids_of_aws(rds, entry):
     events, progress = derive(progress, rds.context.watched, logs, 0)
     assert [each.code[-4:] for each in events] == ["0286", "0174", "0173", "0156"]
     assert {each.category for each in events} == {"maintenance"}
+    assert events[0].message.startswith("Upgrade started: ")
     assert not derive(progress, rds.context.watched, {}, 0)[0]
