@@ -39,8 +39,10 @@ async def add_readers(
         if not added and (refusal := await _add(context, cluster, activity)):
             return Step(Progress.FAILED, f"No reader was added: {refusal}.")
         return Step(Progress.IN_PROGRESS, f"Waiting for {names} to become available.")
-    staying, writer = [each for each in added if each.status != DELETING], cluster.state.writer
-    if failed := [x for x in staying if x.status == "failed" and x.spec.name != writer]:
+    staying = [each for each in added if each.status != DELETING]
+    # One that came up while this service was down is "failed" until RDS's reconciler has seen it.
+    in_use = {cluster.state.writer, *(x.name for x in cluster.state.instances if x.serving)}
+    if failed := [x for x in staying if x.status == "failed" and x.spec.name not in in_use]:
         for each in failed:
             await readers.remove(context, each)
         return None

@@ -278,3 +278,13 @@ def test_a_reader_that_is_refused_or_never_starts_is_tried_again_later(shop):
     assert shop.having("deleting") == ["db-3"]
     shop.settle()
     assert shop.statuses() == ["Failed", "Failed"]
+
+
+def test_a_reader_that_came_up_during_a_long_outage_of_the_service_stays(shop):
+    shop.register(2, 2)
+    shop.step()
+    shop.entry.state.instances.add(name="db-3", alive=True, serving=True)
+    shop.step(3600)
+    assert not shop.having("deleting")
+    shop.settle()
+    assert shop.statuses() == ["Successful"]
