@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from boreal.client.catalog import is_draining
 from boreal.client.control import (
     ControlClient,
     Place,
@@ -241,6 +242,7 @@ def _endpoints(found: Gathered) -> Json:
     taking = [name for name, status in found.instances.items() if status.takes_clients]
     writers = [name for name in taking if name == _writer_at_work(found)]
     readers = [name for name in taking if found.instances[name].state == compute_pb2.READER]
+    readers = [name for name in readers if not (found.entry and is_draining(found.entry, name))]
     writer_at, reader_at = None, None
     if isinstance(found.place, ClusterConfig):
         writer_at = f"{found.place.hosts.writer}:{found.place.postgres_port}"
@@ -346,6 +348,7 @@ def _instance(found: Gathered, member: InstancePlace, vdl: int) -> Json:
         MYSQL: None,
         **({_engine(found) or POSTGRES: _server(status.engine)} if status else {}),
         **(_instance_status(status, vdl) if status else _UNKNOWN_INSTANCE),
+        "draining": is_draining(found.entry, member.name) if found.entry else None,
         "missing_extensions": missing_extensions(found.instances).get(member.name, []),
     }
 

@@ -289,7 +289,7 @@ def _instance_state(row: Json) -> Cell:
     if row["cut_off"]:
         return Cell("cut off from storage", "bold red")
     if row["takes_clients"]:
-        return Cell("serves", "green")
+        return Cell("draining", "yellow") if row["draining"] else Cell("serves", "green")
     return Cell(row["state"], "yellow")
 
 

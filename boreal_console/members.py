@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
 
+from boreal.client.catalog import is_draining
 from boreal.client.control import state_name
 from boreal.local.process_record import ProcessState
 from boreal.names import ZONES
@@ -173,11 +174,12 @@ def _instance(
     serves = status.takes_clients and not status.cut_off
     writer = name == assigned and status.state in {compute_pb2.WRITER, compute_pb2.YIELDING}
     waiting = "catching up" if status.state == compute_pb2.READER else state_name(status)
+    serving = "draining" if is_draining(entry, name) else "serving"
     return Instance(
         name=name,
         tier=tier,
         condition=Condition.UP if serves else Condition.BUSY,
-        state="serving" if serves else "cut off" if status.cut_off else waiting,
+        state=serving if serves else "cut off" if status.cut_off else waiting,
         writer=writer,
         lsn=status.flush_lsn if writer else status.replay_lsn,
         lag_ms=status.replay_lag_us / 1000 if status.state == compute_pb2.READER else None,

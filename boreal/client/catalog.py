@@ -181,6 +181,12 @@ class CatalogClient:
             call.cancel()
 
 
+def is_draining(entry: CatalogEntry, instance: str) -> bool:
+    """Whether it is a reader that gets new connections only through its own endpoint."""
+    marked = any(each.name == instance and each.draining for each in entry.spec.instances)
+    return marked and instance != entry.state.writer
+
+
 def is_serving(entry: CatalogEntry, instance: str) -> bool:
     """Whether the instance takes clients."""
     return any(each.name == instance and each.serving for each in entry.state.instances)

@@ -58,7 +58,8 @@ def status(data_dir: Path, as_json: bool, watch: bool) -> None:
                  vdl, flush_lsn, received_lsn, replay_lsn, lag_bytes and
                  lag_ms (of readers, behind the VDL), bundle_end_lsn,
                  timeline, postgres_pid, postgres_port, shipped_bytes,
-                 rpo_blocked (commits wait for a secondary),
+                 rpo_blocked (commits wait for a secondary), draining (a reader
+                 that auto scaling is about to remove),
                  links (node, state, scl, ack_latency_us), and postgres or
                  mysql (version, origin). postgres_pid and postgres_port are
                  the server's, whatever the engine

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from dataclasses import replace
 from typing import Any
 
 import click
 import pytest
 
 from boreal.local import allocation, cluster
-from boreal.rpc.generated import control_pb2
+from boreal.rpc.generated import compute_pb2, control_pb2
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn
 from boreal_cli.status import gather, to_json
 from boreal_cli.status_view import to_lines
@@ -110,6 +112,22 @@ def test_a_loaded_cluster_keeps_its_names_on_80_columns(config: cluster.ClusterC
     assert {*config.names, "db-16"} <= first_words
     assert "WAL kept" not in "\n".join(lines)
     assert "WAL kept" in "\n".join(shown(to_lines(found, 200)))
+
+
+def test_a_draining_reader_is_shown_as_such(config: cluster.ClusterConfig) -> None:
+    names = ("db-1", "db-2", "db-3")
+    instances = {
+        name: compute_pb2.ComputeStatus(instance=name, state=compute_pb2.READER, takes_clients=True)
+        for name in names
+    }
+    instances["db-1"].state = compute_pb2.WRITER  # promoted while it drained
+    specs = [{"name": name, "draining": name != "db-2"} for name in names]
+    entry = CatalogEntry(spec={"instances": specs}, state={"writer": "db-1"})
+    gathered = asyncio.run(gather(allocation.with_readers(config, 2)))
+    found = to_json(replace(gathered, instances=instances, entry=entry))
+    assert [row["draining"] for row in found["compute"]] == [False, False, True]
+    assert found["endpoints"]["reader"]["instances"] == ["db-2"]
+    assert [x.split()[0] for x in shown(to_lines(found, 80)) if "draining" in x] == ["db-3"]
 
 
 async def test_watching_goes_on_until_it_is_stopped(config: cluster.ClusterConfig) -> None:
