@@ -75,7 +75,7 @@ def shrink_(
 ) -> None:
     """The time back to the minimum after a load, and the memory given back.
 
-    Nothing else on the machine may allocate or free shared memory meanwhile.
+    It needs root, to see how much shared memory the server has allocated.
     """
     with harness.command_errors(), fleet.temporary(engine, directory) as made:
         found = shrink.measure(made, capacity, **plan)

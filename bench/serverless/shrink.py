@@ -7,12 +7,10 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
-import psutil
-
 from bench.harness import log
 from bench.serverless.fleet import INSTANCE, TIMEOUT_S, Fleet, Measured
 from boreal.capacity import CapacityRange
-from boreal.errors import ProcessFailed
+from boreal.errors import BadUsage, ProcessFailed
 from lab.history import Outcome
 from lab.sessions import connect
 from lab.workloads.clients import Clients
@@ -28,17 +26,15 @@ def measure(
     fleet: Fleet, capacity: CapacityRange, *, megabytes: int, seconds: int
 ) -> dict[str, Any]:
     """Scan a table at full load, from a restarted instance. The scale-down delay is the default."""
-    others_bytes = psutil.virtual_memory().shared
     cluster = fleet.create("serverless", capacity)
     log(f"loading {megabytes} MB")
     scan = Scan(name="scan", options={"megabytes": megabytes, "rows": _ROWS}, seed=1)
     with closing(connect(cluster.dsn(), TIMEOUT_S)) as session:
         scan.prepare(session)
-    fleet.first.settle("serverless")
     cluster.boreal("restart", INSTANCE)
 
     def memory_mib(when: str) -> float:
-        found = (_unshared_bytes(cluster) + psutil.virtual_memory().shared - others_bytes) / 2**20
+        found = _resident_bytes(cluster) / 2**20
         log(f"{when}: {cluster.acu():g} ACUs, {found:,.0f} MiB")
         return found
 
@@ -71,17 +67,29 @@ def measure(
     }
 
 
-def _unshared_bytes(cluster: Measured) -> int:
-    """The PSS of the agent and the server, without shared memory.
+def _resident_bytes(cluster: Measured) -> int:
+    """The PSS of the agent and the server, but with all of their shared memory.
 
-    PSS misses the shared buffers that only ended backends had touched, although they stay
-    allocated. So shared memory is taken from the machine's total instead.
+    PSS misses the buffers that only ended backends had touched, although they stay allocated.
     """
-    total_kib = 0
+    pss_kib, segments = 0, {}
     for process in cluster.usages():
+        proc = Path(f"/proc/{process.pid}")
         with suppress(FileNotFoundError, ProcessLookupError):  # it has ended
-            lines = Path(f"/proc/{process.pid}/smaps_rollup").read_text().splitlines()
-            total_kib += sum(
-                int(line.split()[1]) for line in lines if line.startswith(("Pss_Anon", "Pss_File"))
-            )
-    return 1024 * total_kib
+            rollup = map(str.split, (proc / "smaps_rollup").read_text().splitlines())
+            pss_kib += sum(int(each[1]) for each in rollup if each[0] in {"Pss_Anon:", "Pss_File:"})
+            segments.update(_shared_segments(proc))
+    return 1024 * pss_kib + sum(segments.values())
+
+
+def _shared_segments(proc: Path) -> dict[tuple[int, int], int]:
+    """The allocated bytes of a process's shared memory, by device and inode."""
+    try:
+        links = [each for each in (proc / "map_files").iterdir() if _is_shared_memory(each)]
+        return {(it.st_dev, it.st_ino): 512 * it.st_blocks for it in map(Path.stat, links)}
+    except PermissionError:
+        raise BadUsage("only root can see how much shared memory is allocated; use sudo") from None
+
+
+def _is_shared_memory(link: Path) -> bool:
+    return str(link.readlink()).startswith(("/dev/zero", "/dev/shm/", "/SYSV"))
