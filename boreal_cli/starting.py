@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 from boreal.client.control import ControlClient, connect, if_reachable
+from boreal.client.upgrades import UNDER_WAY
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local import fork_server
@@ -21,6 +22,7 @@ from boreal.names import CONTROL, ENDPOINTS, ENGINE_TITLES, FIRST, HOST, REPLICA
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
+from boreal_cli.printable import printable
 from boreal_cli.probes import serves
 from boreal_cli.regions import following, joining, membership
 from boreal_cli.reporter import Reporter
@@ -183,10 +185,28 @@ class Start:
         entry = await remote.catalog.wait(
             entry.spec, lambda entry: leader(entry) or entry.state.error, "an instance to start"
         )
+        if leader(entry) and entry.spec.upgrade.stage in UNDER_WAY:
+            entry = await self._await_upgrade(remote, entry)
         self._config = load(self._config.data_dir)  # taken ports have been replaced
         if not leader(entry):
             raise ProcessFailed(f"the control plane cannot start an instance: {entry.state.error}")
         return leader(entry)
+
+    async def _await_upgrade(self, remote: ControlClient, entry: CatalogEntry) -> CatalogEntry:
+        """It restarts, adds and removes instances, which would look like a failed start."""
+
+        def has_ended(now: CatalogEntry) -> bool:
+            applied = now.state.observed_generation == now.spec.generation
+            return applied and now.spec.upgrade.stage not in UNDER_WAY
+
+        what = f"the upgrade to {entry.spec.upgrade.target.version}"
+        waiting = remote.catalog.wait(
+            entry.spec, has_ended, what, progress=lambda e: e.spec.upgrade
+        )
+        entry = await self._phase(waiting, f"{what} has ended")
+        if error := entry.spec.upgrade.error:
+            self._reporter.notice(printable(f"{what} failed, and the former build runs: {error}"))
+        return entry
 
     async def _phase(self, waiting: Awaitable[_T], text: str | Callable[[_T], str]) -> _T:
         began = time.monotonic()

@@ -80,6 +80,9 @@ class LocalBuilds(Builds):
 
     async def problem(self, target: EngineBuild, former: EngineBuild) -> str:
         """See `Builds`."""
+        if self._is_default(former):  # as its instances name it: `bundled` may need no download
+            installation = self._defaults[former.engine].installation
+            former = EngineBuild(engine=former.engine, version=former.version, source=installation)
         try:
             await asyncio.to_thread(builds.check, target, former, self._engine_dir)
         except (BorealError, OSError, SubprocessError) as error:

@@ -129,7 +129,7 @@ def obtain(postgres: str, engine_dir: Path) -> Installation:
     Where an earlier release had not downloaded conda-forge's build, `BUNDLED` meant the PyPI
     package's server. An `engine_dir` that shows this keeps it until the download exists.
     """
-    if postgres not in {BUNDLED, BUNDLED_VERSION}:
+    if postgres != BUNDLED:
         return _of_version(postgres) if is_version(postgres) else locate(Path(postgres))
     ran_from_package = any(engine_dir.glob(f"postgresql-*/lib/{_PACKAGE}.libs"))
     return from_pypi() if ran_from_package and not _has_server(_bundled_home()) else bundled()

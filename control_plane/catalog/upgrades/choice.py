@@ -52,6 +52,18 @@ def follow_fleet(spec: ClusterSpec, default: Default | None) -> None:
     spec.ClearField("upgrade")
 
 
+def note_replaced(spec: ClusterSpec, build: EngineBuild) -> None:
+    """Record that the cluster's directory has another version now, in place.
+
+    A scheduled upgrade that this has overtaken is withdrawn, or it would be a downgrade.
+    """
+    spec.build.CopyFrom(build)
+    if spec.upgrade.stage == Upgrade.SCHEDULED:
+        spec.upgrade.former.CopyFrom(build)
+        if release_of(spec.upgrade.target.version) <= release_of(build.version):
+            spec.ClearField("upgrade")
+
+
 def uses(spec: ClusterSpec, build: EngineBuild) -> bool:
     """Whether the cluster runs the build, or is about to."""
     awaited = spec.upgrade.stage in {Upgrade.SCHEDULED, *UNDER_WAY}

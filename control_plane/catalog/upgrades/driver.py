@@ -76,7 +76,7 @@ class UpgradeDriver:
         spec, seen = self._entry.spec, observed(self._entry)
         if spec.upgrade != self._timed:
             self._timed = spec.upgrade
-            self._timeout = LoadAwareTimeout(spec.upgrade.timeout_s or DEFAULT_TIMEOUT_S)
+            self._timeout = LoadAwareTimeout(transitions.step_timeout_s(spec.upgrade))
         taken = {each.name for each in spec.instances}
         free = (name for name in self._runtime.instance_names(spec.name) if name not in taken)
         return Situation(
@@ -117,7 +117,7 @@ class UpgradeDriver:
                 and set(running_versions(self._entry).values()) == {build.version}
             ):
                 spec = deepcopy(spec)
-                spec.build.CopyFrom(build)
+                choice.note_replaced(spec, build)
                 self._entry.save(spec)
 
 

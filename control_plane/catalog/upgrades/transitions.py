@@ -75,6 +75,12 @@ class Step:
     """A planned failover to this reader must have begun, or the step is not taken."""
 
 
+def step_timeout_s(upgrade: Upgrade) -> int:
+    """A short timeout does not hurry a rollback: one that is overdue restarts the writer too."""
+    timeout_s = upgrade.timeout_s or DEFAULT_TIMEOUT_S
+    return max(timeout_s, DEFAULT_TIMEOUT_S) if upgrade.stage == Upgrade.ROLLING_BACK else timeout_s
+
+
 def request(
     spec: ClusterSpec, target: EngineBuild, now_ms: int, *, at_once: bool, timeout_s: int = 0
 ) -> Step:
@@ -255,7 +261,7 @@ def _await_start(
         return _roll_back(spec, why, failing)
     if not now.overdue:
         return None
-    name, timeout_s = starting[0].name, spec.upgrade.timeout_s or DEFAULT_TIMEOUT_S
+    name, timeout_s = starting[0].name, step_timeout_s(spec.upgrade)
     return _give_up(spec, f"{name} did not take clients {on} within {timeout_s} s", starting)
 
 

@@ -201,3 +201,20 @@ def test_a_newer_boreal_makes_an_upgrade_pending_and_another_installation_replac
     with pytest.raises(BadUsage, match="older"):
         choice.target_of(spec, [OLD, NEW], "16.9", allow_downgrade=False)
     assert choice.target_of(spec, [OLD, NEW], "16.9", allow_downgrade=True) == OLD
+
+
+def test_a_short_timeout_does_not_hurry_the_rollback():
+    spec = transitions.request(cluster(), NEW, 0, at_once=True, timeout_s=1).spec
+    spec = advance(spec, Situation(seen=Observed(writer="db-1"), now_ms=0, problem="")).spec
+    assert transitions.step_timeout_s(spec.upgrade) == 1
+    rolling_back = transitions.cancel(spec).spec.upgrade
+    assert transitions.step_timeout_s(rolling_back) == transitions.DEFAULT_TIMEOUT_S
+
+
+@pytest.mark.parametrize(
+    ("version", "stage"), [("16.10", Upgrade.SCHEDULED), ("16.15", Upgrade.NONE)]
+)
+def test_a_package_update_withdraws_the_scheduled_upgrade_that_it_overtakes(version, stage):
+    spec = transitions.request(cluster(), NEW, 0, at_once=False).spec
+    choice.note_replaced(spec, EngineBuild(engine="postgres", version=version, source=OLD.source))
+    assert (spec.build.version, spec.upgrade.stage) == (version, stage)
