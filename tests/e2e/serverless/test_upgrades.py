@@ -147,3 +147,13 @@ def test_a_restart_keeps_the_build_and_up_with_another_postgres_replaces_it():
             fleet.up(f"--postgres={option}")
             settled(fleet)
             assert set(origins(fleet).values()) == {expected}
+
+
+@pytest.mark.long
+def test_up_outlasts_the_rollback_of_a_stopped_cluster(own_fleet, broken):
+    with created(own_fleet, "idle", verb="clone") as idle:
+        own_fleet.boreal("down", "--cluster=idle")
+        assert "next start" in idle.boreal("upgrade", f"--to={broken}")
+        own_fleet.boreal("up", "--cluster=idle")
+        assert idle.entry().spec.upgrade.stage == Upgrade.FAILED
+        assert origins(idle) == {"db-1": _OLD}
