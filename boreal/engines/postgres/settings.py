@@ -25,6 +25,8 @@ _MAX_CHARACTERS = 8192
 """Of one value."""
 FORCE_SSL = "rds.force_ssl"
 LOGICAL_REPLICATION = "rds.logical_replication"
+CONNECTION_LIMIT = "boreal.connection_limit"
+"""The agent's copy of a user's max_connections, which holds even if the server needs more slots."""
 LEAST: Mapping[str, int] = MappingProxyType(
     {
         "max_connections": 100,
@@ -87,6 +89,7 @@ _RESERVED: Mapping[str, str] = MappingProxyType(
         **dict.fromkeys(("allow_system_table_mods", "allow_in_place_tablespaces"), _CORRUPTION),
         "superuser_reserved_connections": _AGENT_SESSIONS,
         "reserved_connections": _AGENT_SESSIONS,
+        CONNECTION_LIMIT: "set max_connections instead",
         **dict.fromkeys(("db_user_namespace", "pre_auth_delay", "post_auth_delay"), _LOGINS),
         **dict.fromkeys(("include", "include_dir", "include_if_exists"), _DIRECTIVE),
         "rds.extensions": "drivers use it to detect Aurora",

@@ -6,12 +6,13 @@ writer and on a reader, while clients write, read, vacuum, truncate and drop.
 
 from __future__ import annotations
 
+import json
 import random
 import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 
@@ -198,3 +199,30 @@ def test_a_higher_maximum_awaits_a_restart_and_a_provisioned_reader_follows(clus
     cluster.query("create table followed ()")
     found = "select to_regclass('followed') is not null"
     until(lambda: cluster.query(found, cluster.dsn_of(first)) == [(True,)], "replay")
+
+
+def test_a_max_connections_below_the_default_limits_connections(cluster):
+    (reader,) = cluster.reader_names()
+
+    def awaiting(*change):
+        shown = json.loads(cluster.boreal("settings", "--json", *change))
+        (found,) = [each for each in shown if each["name"] == "max_connections"]
+        assert found["value"] == "100"
+        assert "problem" not in found
+        return found["awaiting_restart"]
+
+    assert reader in awaiting("max_connections=100")
+    cluster.boreal("restart", reader)
+    until(lambda: awaiting() == [cluster.writer_name()], "only the writer to await a restart")
+    assert int(cluster.query("show max_connections", cluster.dsn_of(reader))[0][0]) > 900
+    admitted = []
+    with ExitStack() as sessions, pytest.raises(psycopg.OperationalError, match="slots"):
+        admitted.extend(
+            sessions.enter_context(psycopg.connect(cluster.dsn_of(reader))) for _ in range(100)
+        )
+    assert 80 <= len(admitted) <= 90  # ten are reserved, and Boreal has some sessions
+    cluster.boreal("settings", "--reset=max_connections")
+    until(
+        lambda: reader in ask_control(cluster, lambda control: control.pending_restart()),
+        "the reset to await a restart",
+    )

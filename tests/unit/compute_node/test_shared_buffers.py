@@ -63,6 +63,16 @@ def test_serverless_defaults_follow_the_maximum(
     assert (defaults["shared_buffers"], defaults["max_connections"]) == (buffers, connections)
 
 
+@pytest.mark.parametrize(
+    ("locks", "connections"),
+    [("128", "3604"), ("1024", "625"), ("100000", "100"), ("0", "3604"), ("many", "3604")],
+)
+def test_many_locks_lower_the_default_of_max_connections(locks, connections):
+    chosen = {"max_locks_per_transaction": locks}
+    defaults = configuration.serverless_defaults(CapacityRange.parse("1:16"), chosen)
+    assert defaults["max_connections"] == connections
+
+
 @pytest.mark.parametrize(("warm", "kept"), [(0, 20), (30, 30), (90, 40)])
 def test_warm_pages_are_kept_up_to_the_share_of_the_maximum(warm, kept):
     limit = CacheLimit(share_bytes=20, floor_bytes=10, ceiling_bytes=40, working_set_s=1)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -13,7 +14,14 @@ import psutil
 
 from boreal.capacity import STEP_ACU, CapacityRange, size_of
 from boreal.engines.postgres.binaries import PostgresBinaries
-from boreal.engines.postgres.settings import PRELOADED, preloaded, refusal, render
+from boreal.engines.postgres.settings import (
+    CONNECTION_LIMIT,
+    LEAST,
+    PRELOADED,
+    preloaded,
+    refusal,
+    render,
+)
 from boreal.errors import BadUsage, CorruptData
 from boreal.instance_size import read_size
 from boreal.memory import memory_limit_bytes
@@ -33,6 +41,10 @@ _MIN_BUFFERS_MIB, _MAX_BUFFERS_MIB = 128, 8192
 _MIB = 1024 * 1024
 _CONNECTION_BYTES = 9_531_392
 _MAX_CONNECTIONS, _MAX_CONNECTIONS_AT_LEAST_CAPACITY = 5000, 2000
+_PER_CONNECTION = ("max_locks_per_transaction", "max_pred_locks_per_transaction")
+_NUMBER = re.compile(r"[0-9]{1,10}")
+_MAX_LOCKS = _MAX_CONNECTIONS * 128
+"""A lock table has an entry for each connection and lock, and is never returned to the kernel."""
 
 
 def shared_buffers_mib(memory_bytes: int) -> int:
@@ -44,11 +56,14 @@ def shared_buffers_mib(memory_bytes: int) -> int:
     return min(max(memory_mib // 16, _MIN_BUFFERS_MIB), _MAX_BUFFERS_MIB, memory_mib // 4)
 
 
-def serverless_defaults(capacity: CapacityRange | None) -> dict[str, str]:
+def serverless_defaults(
+    capacity: CapacityRange | None, chosen: Mapping[str, str] = MappingProxyType({})
+) -> dict[str, str]:
     """The defaults that follow a serverless instance's maximum. They change only at a start.
 
     Each buffer's descriptor takes memory and time at the start, used or not. So shared_buffers is
-    at most twice the default of an instance without a size. max_connections is Aurora's.
+    at most twice the default of an instance without a size. max_connections is Aurora's, unless
+    the lock tables that the user has `chosen` would become too large.
     """
     if capacity is None:
         return {}
@@ -58,7 +73,11 @@ def serverless_defaults(capacity: CapacityRange | None) -> dict[str, str]:
         2 * shared_buffers_mib(memory_bytes),
         memory_bytes // _MIB // 4,
     )
+    locks = [
+        int(text) for name in _PER_CONNECTION if _NUMBER.fullmatch(text := chosen.get(name, ""))
+    ]
     connections = min(
+        max(_MAX_LOCKS // max([1, *locks]), LEAST["max_connections"]),
         size_of(capacity.max_acu).memory_mib * _MIB // _CONNECTION_BYTES,
         _MAX_CONNECTIONS if capacity.min_acu > STEP_ACU else _MAX_CONNECTIONS_AT_LEAST_CAPACITY,
     )
@@ -213,6 +232,10 @@ def write_settings(
         least = max(here.get(name, 0), former.get(name, 0))
         if int(settings[name]) < least:  # `user_settings` made these plain integers
             settings[name] = str(least)
+    if limit := dict(config.settings).get(CONNECTION_LIMIT):
+        # Not reserved_connections: rds_superuser may use those.
+        unused = int(settings["max_connections"]) - int(limit)
+        settings["superuser_reserved_connections"] = str(RESERVED + unused)
     _write(config.pgdata / "postgresql.conf", render(settings), binaries)
 
 

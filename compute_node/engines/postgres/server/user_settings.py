@@ -15,13 +15,22 @@ from types import MappingProxyType
 from boreal.capacity import CapacityRange
 from boreal.engines.formulas import is_formula
 from boreal.engines.postgres.binaries import PostgresBinaries
-from boreal.engines.postgres.settings import FORCE_SSL, LEAST, admit, check, evaluated, render
-from boreal.engines.postgres.trial_start import Setting
+from boreal.engines.postgres.settings import (
+    CONNECTION_LIMIT,
+    FORCE_SSL,
+    LEAST,
+    admit,
+    check,
+    evaluated,
+    render,
+)
+from boreal.engines.postgres.trial_start import Setting, trial_start
 from boreal.errors import BadUsage, NotNow, ProcessFailed
 from boreal.instance_size import size_or_machine
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from compute_node.config import ComputeConfig, Settings
+from compute_node.engines.postgres.server.admin_session import RESERVED
 from compute_node.engines.postgres.server.configuration import (
     needed,
     serverless_defaults,
@@ -33,9 +42,15 @@ _log = logs.Log()
 
 _WAIT_S = 0.1
 _COMPARED = (*LEAST, "max_prepared_transactions")
+_CONNECTIONS = "max_connections"
 _CURRENT_VALUES = """
-    select lower(name), setting, current_setting(name), context = 'postmaster', short_desc
-    from pg_catalog.pg_settings where lower(name) = any(%s::text[])
+    select lower(name), coalesce(allowed, setting), coalesce(allowed, current_setting(name)),
+        context = 'postmaster', short_desc
+    from pg_catalog.pg_settings left join (
+        select 'max_connections' as name, (current_setting('max_connections')::int + %s
+            - current_setting('superuser_reserved_connections')::int)::text as allowed
+    ) as connections using (name)
+    where lower(name) = any(%s::text[])
 """
 
 
@@ -49,6 +64,13 @@ class Validation:
     """The reason for each rejected setting."""
     found: Mapping[str, Setting] = field(default_factory=dict)
     """All settings of a PostgreSQL that starts with the accepted ones; empty if not known."""
+    limits_connections: bool = False
+    """Whether the accepted max_connections holds even where a standby needs more."""
+
+    def over(self, defaults: Mapping[str, str]) -> dict[str, str]:
+        """The settings for `write_settings`."""
+        limit = {CONNECTION_LIMIT: self.accepted[_CONNECTIONS]} if self.limits_connections else {}
+        return {**defaults, **self.accepted, **limit}
 
 
 def validate(
@@ -81,7 +103,11 @@ def validate(
                 batches += [names[len(names) // 2 :], names[: len(names) // 2]]
             else:
                 problems |= dict.fromkeys(names, error.message)
-    return replace(validation, problems=problems)
+    # On a provisioned instance, a formula gives way to the value of a larger writer.
+    limits = _CONNECTIONS in validation.accepted and (
+        _CONNECTIONS in defaults or not is_formula(wanted[_CONNECTIONS])
+    )
+    return replace(validation, problems=problems, limits_connections=limits)
 
 
 def _try(
@@ -100,7 +126,11 @@ def _try(
         raise BadUsage(f"{FORCE_SSL} needs TLS, and {config.name} runs without it")
     # The agent compares these with pg_control, so it needs them as plain numbers.
     parsed = {name: found[name].value for name in _COMPARED if name in wanted}
-    return Validation(accepted=evaluated(binaries, wanted, size) | parsed, found=found)
+    accepted = evaluated(binaries, wanted, size) | parsed
+    slots = needed(config.pgdata).get(_CONNECTIONS, 0)
+    if slots > int(found[_CONNECTIONS].value):  # the server keeps them, with their shared memory
+        trial_start(binaries, file_of(accepted | {_CONNECTIONS: str(slots)}))
+    return Validation(accepted=accepted, found=found)
 
 
 class UserSettings:
@@ -120,7 +150,7 @@ class UserSettings:
     @property
     def accepted(self) -> Settings:
         """The settings to write to postgresql.conf."""
-        return tuple({**self._defaults, **self._validation.accepted}.items())
+        return tuple(self._validation.over(self._defaults).items())
 
     async def take(self, chosen: Mapping[str, str], capacity: CapacityRange | None = None) -> None:
         """Validate the cluster's settings. Invalid ones are omitted and logged as errors.
@@ -137,7 +167,7 @@ class UserSettings:
             await asyncio.wait({self._taking}, timeout=None if self._chosen is None else _WAIT_S)
 
     async def _take(self, chosen: Mapping[str, str], capacity: CapacityRange | None) -> None:
-        defaults = serverless_defaults(capacity)
+        defaults = serverless_defaults(capacity, {**dict(self._config.settings), **chosen})
         self._validation, self._chosen = await self._validate(chosen, defaults), dict(chosen)
         self._capacity, self._defaults = capacity, defaults
         for name, why in self._validation.problems.items():
@@ -157,7 +187,8 @@ class UserSettings:
                 **{n: v for n, v in wanted.items() if n == FORCE_SSL},
             }
             others = [name for name, value in wanted.items() if kept.get(name) != value]
-            return Validation(accepted=kept, problems=dict.fromkeys(others, error.message))
+            problems = dict.fromkeys(others, error.message)
+            return replace(self._validation, accepted=kept, problems=problems, found={})
 
     async def describe(
         self, postgres: Postgres | None, proposed: Mapping[str, str], names: Collection[str]
@@ -186,7 +217,8 @@ class UserSettings:
         states = {name: compute_pb2.SettingState(name=name) for name in problems}
         if asked := [*chosen, *after]:
             async with postgres.connect() as connection:
-                rows = await (await connection.execute(_CURRENT_VALUES, (asked,))).fetchall()
+                cursor = await connection.execute(_CURRENT_VALUES, (RESERVED, asked))
+                rows = await cursor.fetchall()
             for row, now, shown, static, description in rows:
                 name = str(row)
                 states[name] = compute_pb2.SettingState(
@@ -204,26 +236,34 @@ class UserSettings:
         self, postgres: Postgres, validation: Validation, least: Mapping[str, int]
     ) -> dict[str, str]:
         """The value after a restart of each setting that has changed since PostgreSQL started."""
-        settings = {**self._defaults, **validation.accepted}
+        settings = validation.over(self._defaults)
         changed = {name for name, _ in set(postgres.started_with) ^ settings.items()}
         if not changed:
             return {}
+        if CONNECTION_LIMIT in changed:
+            changed.add(_CONNECTIONS)
         found = validation.found
         if not found:
             with suppress(ProcessFailed):
                 arguments = (self._config, self._binaries, validation.accepted, self._defaults)
                 found = (await asyncio.to_thread(validate, *arguments)).found
         after = {name: found[name].value for name in changed & found.keys()}
-        return after | {n: str(max(int(after[n]), least[n])) for n in after.keys() & least}
+        raised = (after.keys() & least) - (
+            {_CONNECTIONS} if CONNECTION_LIMIT in settings else set()
+        )
+        return after | {name: str(max(int(after[name]), least[name])) for name in raised}
 
 
 def _lowered(
     chosen: Mapping[str, str], validation: Validation, least: Mapping[str, int]
 ) -> dict[str, str]:
-    """Errors for settings below a standby's minimum. Formulas are exempt: instance sizes differ."""
+    """Errors for settings below a standby's minimum.
+
+    Formulas are exempt, for instance sizes differ. So is max_connections (CONNECTION_LIMIT).
+    """
     return {
         name: f"{name} cannot be lowered to {validation.accepted[name]}: readers replay the "
         f"WAL of a writer that had {least[name]}. It can only be raised"
-        for name in chosen.keys() & validation.accepted.keys() & least.keys()
+        for name in (chosen.keys() & validation.accepted.keys() & least.keys()) - {_CONNECTIONS}
         if int(validation.accepted[name]) < least[name] and not is_formula(chosen[name])
     }
