@@ -126,25 +126,16 @@ def requested_upgrade(
 ) -> UpgradeRequest | None:
     """What the EngineVersion of ModifyDBCluster asks of the control plane. Raises AwsError.
 
-    None for a version that is not above the running one: it is only reported.
+    None unless it is a newer build of the fleet. Any other is only reported, as at creation.
     """
     engine, asked = cluster.engine, parameters.get("EngineVersion", "")
     running = cluster.state.engine_version or engine.default_version
     _check_major(cluster, asked)
-    if _order(asked) <= _order(running) or asked == engine.family_of(asked).major:
+    if asked not in newer_builds(inventory, engine, running):
         return None
-    available = newer_builds(inventory, engine, running)
-    if asked in available:
-        at_once = parameters.get("ApplyImmediately")
-        when = UpgradeRequest.IMMEDIATE if at_once else UpgradeRequest.NEXT_WINDOW
-        return UpgradeRequest(name=cluster.spec.name, uid=cluster.spec.uid, when=when, to=asked)
-    if asked == cluster.options["EngineVersion"]:
-        return None
-    raise AwsError(
-        "InvalidParameterCombination",
-        f"Cannot upgrade {engine.name} from {running} to {asked}: the fleet has no such build. "
-        f"Its newer ones are: {', '.join(available) or 'none'}. `boreal engines add` adds one.",
-    )
+    at_once = parameters.get("ApplyImmediately")
+    when = UpgradeRequest.IMMEDIATE if at_once else UpgradeRequest.NEXT_WINDOW
+    return UpgradeRequest(name=cluster.spec.name, uid=cluster.spec.uid, when=when, to=asked)
 
 
 def _check_major(cluster: Cluster, asked: str) -> None:
