@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from copy import deepcopy
+from dataclasses import replace
 from typing import Final
 
 from boreal.client.upgrades import BUSY, UNDER_WAY
@@ -74,6 +75,10 @@ class UpgradeDriver:
 
     def _situation(self, problem: str | None) -> Situation:
         spec, seen = self._entry.spec, observed(self._entry)
+        routes = self._entry.service.coordinator.output.routes
+        if not (seen.secondary or any(route.writer for route in routes)):
+            # A new writer keeps its reader's route for a moment, and has not shown that it writes.
+            seen = replace(seen, serving=seen.serving - {seen.writer})
         if spec.upgrade != self._timed:
             self._timed = spec.upgrade
             self._timeout = LoadAwareTimeout(transitions.step_timeout_s(spec.upgrade))
