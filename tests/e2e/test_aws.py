@@ -199,22 +199,30 @@ def test_max_capacity_bounds_processor_time_and_memory(cluster, rds, dsn, ask):
                 each.serverless = False
                 each.size.CopyFrom(InstanceSize(cpus=2, memory_mib=256))
 
+    def make_serverless(spec):
+        for each in spec.instances:
+            each.serverless = True
+
+    def is_throttled():
+        with psycopg.connect(dsn(), autocommit=True) as session:
+            backend = psutil.Process(session.info.backend_pid)
+            session.execute("set statement_timeout = '2s'")
+            began, used_s = time.monotonic(), sum(backend.cpu_times()[:2])
+            with pytest.raises(psycopg.errors.QueryCanceled):
+                session.execute("do $$ begin loop end loop; end $$")
+            # A busy machine only lowers it. The throttle allows 0.1 s more at each capacity.
+            return sum(backend.cpu_times()[:2]) - used_s < 0.25 * (time.monotonic() - began) + 0.4
+
     log = {"DBInstanceIdentifier": member(rds, writer=True), "LogFileName": "error/postgresql.log"}
     ((writer,),) = ask("show cluster_name")
     scale(1, Size(cpus=0.25, memory_mib=2048))
-    with psycopg.connect(dsn(), autocommit=True) as session:
-        backend = psutil.Process(session.info.backend_pid)
-        session.execute("set statement_timeout = '2s'")
-        began, used_s = time.monotonic(), sum(backend.cpu_times()[:2])
-        with pytest.raises(psycopg.errors.QueryCanceled):
-            session.execute("do $$ begin loop end loop; end $$")
-        # A busy machine only lowers it.
-        assert sum(backend.cpu_times()[:2]) - used_s < 0.35 * (time.monotonic() - began)
+    until(is_throttled, "the CPU limit")  # the range comes by a heartbeat, maybe after the size
     catalog(cluster, lambda client: client.update("prod-app", shrink))
     await_size(Size(cpus=2.0, memory_mib=256))
     with pytest.raises(psycopg.errors.AdminShutdown):
         ask("do $$ declare t text = repeat(md5(''), 7000000); begin perform pg_sleep(60); end $$")
     assert ask("show cluster_name") == [(writer,)]
+    catalog(cluster, lambda client: client.update("prod-app", make_serverless))
     scale(16, Size(cpus=4.0, memory_mib=32_768))
 
 

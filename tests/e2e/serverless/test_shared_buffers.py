@@ -211,7 +211,8 @@ def test_a_max_connections_below_the_default_limits_connections(cluster):
         assert "problem" not in found
         return found["awaiting_restart"]
 
-    assert reader in awaiting("max_connections=100")
+    awaiting("max_connections=100")
+    until(lambda: reader in awaiting(), "the reader to await a restart")
     cluster.boreal("restart", reader)
     until(lambda: awaiting() == [cluster.writer_name()], "only the writer to await a restart")
     assert int(cluster.query("show max_connections", cluster.dsn_of(reader))[0][0]) > 900
