@@ -473,10 +473,16 @@ def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedClu
 
         until(reached, f"prod-app to be {status}")
 
+    def capacities() -> list[float | None]:
+        shown = json.loads(cluster.boreal("capacity", "--cluster=prod-app", "--json"))
+        return [each["capacity_acu"] for each in shown["instances"]]
+
     assert size()["memory_mib"] == 32 * 1024
+    until(lambda: all(capacities()), "both agents to report a capacity")
     rds.modify_db_instance(**reader, DBInstanceClass="db.t3.medium", ApplyImmediately=True)
     await_status("available")
     until(lambda: size()["memory_mib"] == 4096, "the new size")
+    until(lambda: capacities()[1] is None, "the reader to stop scaling")
     before = cluster.inspect("prod-app-db-2")["Id"]
     rds.reboot_db_instance(**reader)
     await_status("available")
