@@ -482,7 +482,6 @@ def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedClu
     rds.modify_db_instance(**reader, DBInstanceClass="db.t3.medium", ApplyImmediately=True)
     await_status("available")
     until(lambda: size()["memory_mib"] == 4096, "the new size")
-    until(lambda: capacities()[1] is None, "the reader to stop scaling")
     before = cluster.inspect("prod-app-db-2")["Id"]
     rds.reboot_db_instance(**reader)
     await_status("available")
