@@ -34,6 +34,7 @@ from boreal.errors import (
 from boreal.types import BlockNumber, Lsn, PageKey, RelationFork
 from storage_node.disk import raising_disk_full, sync_directory
 from storage_node.index.entries import fork_key, fork_of_key, page_key
+from storage_node.index.stored_run import StoredRun
 
 _PAGE_HEAD = struct.Struct("<IHH")
 """CRC, hole offset, hole length."""
@@ -210,6 +211,18 @@ class PageStore:
                 f"{page} could not be materialized on the node it was copied from", lsn=0
             )
         return unpack_page(key, stored, f"the imported page {page}")
+
+    def fill(
+        self, run: StoredRun, fork: RelationFork, blocks: Sequence[int], places: Iterable[int]
+    ) -> None:
+        """Put the imported page `blocks[at]` into the run, for each `at` in `places`.
+
+        A page past the imported size, left out or damaged is skipped: `page` tells which.
+        """
+        for at in places:
+            with suppress(CorruptData, NotMaterializable):
+                if (page := self.page(PageKey(fork, BlockNumber(blocks[at])))) is not None:
+                    run.put(at, page)
 
     def close(self) -> None:
         """Close the files."""

@@ -114,6 +114,19 @@ class IndexView:
         """The newest image of the page `key` at or below `lsn`."""
         return last_image(self._images, key, lsn, self._cipher)
 
+    def images(self, fork: bytes, blocks: Sequence[int], lsn: int) -> StoredRun:
+        """The newest image at or below `lsn` of each of these ascending blocks of a fork's key.
+
+        Later records and truncations are not considered. A block that has an LSN but is not
+        present has a refusal or a damaged image: `image` tells which.
+        """
+        run = StoredRun(len(blocks), self._index.page_format.page_bytes)
+        for at, block in enumerate(blocks):
+            if (image := self.image(fork + block.to_bytes(4, "big"), lsn)) is not None:
+                run.lsns[at] = image.lsn
+                run.put(at, image.intact())
+        return run
+
     def stored_page(self, fork: ForkAt, block: int, lsn: int) -> bytes | None:
         """Fast path: the page, if its newest image is still current at `lsn`. None: use redo."""
         if block >= fork.blocks:

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
 from itertools import islice, takewhile
 from typing import Any, NamedTuple
@@ -124,6 +124,17 @@ def image_row(
     """The key and value of an image."""
     key = page_key + _LSN.pack(lsn)
     return key, pack_page(key, content, page_format.free_space(content))
+
+
+def image_rows(
+    page_keys: Iterable[bytes], lsns: Iterable[int], pages: bytes, page_format: PageFormat
+) -> list[tuple[bytes, bytes]]:
+    """`image_row` for the pages of one buffer, in its order."""
+    size = page_format.page_bytes
+    return [
+        image_row(key, lsn, pages[at : at + size], page_format)
+        for key, lsn, at in zip(page_keys, lsns, range(0, len(pages), size), strict=True)
+    ]
 
 
 def refusal_row(page_key: bytes, lsn: int, reason: Refusal, about: int) -> tuple[bytes, bytes]:

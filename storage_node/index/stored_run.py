@@ -15,12 +15,14 @@ from boreal import libraries
 class StoredRun:
     """Consecutive pages in one buffer, zeros for missing ones, and a presence flag each."""
 
-    __slots__ = ("_page_bytes", "pages", "present")
+    __slots__ = ("_page_bytes", "lsns", "pages", "present")
 
     def __init__(self, blocks: int, page_bytes: int) -> None:
         self._page_bytes = page_bytes
         self.pages = bytearray(blocks * self._page_bytes)
         self.present = bytearray(blocks)
+        self.lsns = array("Q", bytes(8 * blocks))
+        """The LSN of each block's image, 0 if it has none. Only `IndexView.images` sets it."""
 
     def take(self, rows: Sequence[tuple[bytes, bytes]], *, first: int, since: int) -> None:
         """Fill in these images, at most one per block, skipping those older than `since`.
