@@ -22,6 +22,7 @@
  *	throttle				the CPU limit
  *	cache_reuse				write accounting, so that the files can be reused after a restart
  *	invalidation			the counters that invalidate prefetched pages
+ *	last_written			the LSNs of skipped WAL records, shared with the extension
  *	interrupts				cancellation of waits
  *	openssl					libssl, loaded at run time
  *	pg_symbols				PostgreSQL's own symbols

@@ -1,0 +1,46 @@
+/*
+ * The last-written LSNs of the blocks whose WAL records a standby skipped instead of replaying.
+ * docs/internals/readers.md has the safety argument.
+ *
+ * The shim allocates the table in the postmaster, so all of its processes share it, and exports its
+ * address as `boreal_last_written`: NULL without an agent. The extension includes this header, and
+ * in the startup process is the only writer. The table starts as zeros, and its values only grow.
+ */
+#pragma once
+#include <stdint.h>
+
+enum { LAST_WRITTEN_SLOTS = 1 << 17 }; /* 1 MiB */
+
+struct last_written
+{
+	uint64_t skipped_end; /* the end of the last skipped record: no miss reads below it */
+	uint64_t slots[LAST_WRITTEN_SLOTS]; /* blocks share slots, which only makes an LSN too high */
+};
+
+/* Consecutive blocks have consecutive slots, so a scan reads few cache lines. */
+static inline uint32_t
+last_written_slot(uint32_t database, uint32_t relation, uint32_t fork, uint32_t block)
+{
+	const uint64_t name = ((uint64_t) database << 32 | relation) * 4 + fork;
+
+	return ((uint32_t) (name * UINT64_C(0x9E3779B97F4A7C15) >> 40) + block) % LAST_WRITTEN_SLOTS;
+}
+
+/* Notes a block of the skipped record that ends at `end`. Hold its buffer mapping lock. */
+static inline void
+last_written_set(struct last_written *table, uint32_t database, uint32_t relation, uint32_t fork,
+				 uint32_t block, uint64_t end)
+{
+	__atomic_store_n(&table->slots[last_written_slot(database, relation, fork, block)], end,
+					 __ATOMIC_RELEASE);
+}
+
+/*
+ * Call after last_written_set() for all blocks of the record, before releasing their locks. From
+ * the first of these calls on a query may see the record, so resolve its conflicts before.
+ */
+static inline void
+last_written_publish(struct last_written *table, uint64_t end)
+{
+	__atomic_store_n(&table->skipped_end, end, __ATOMIC_RELEASE);
+}
