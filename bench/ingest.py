@@ -189,7 +189,7 @@ async def _index(volume: _Volume, records: int) -> None:
 def _materialize(volume: _Volume, most_seconds: float) -> None:
     """Every page that changed, as garbage collection would make it; as many as the time allows."""
     materializer = Materializer(
-        imported_page=volume.store.page,
+        initial=volume.store,
         record_at=volume.log.record,
         page_bytes=_ENGINE.pages.page_bytes,
         redo=_ENGINE.redo,

@@ -24,6 +24,7 @@ from storage_node.index.map_clears import MapClears
 from storage_node.index.page_images import PageImage
 from storage_node.index.relation_metadata import PageOrigin
 from storage_node.index.stored_run import StoredRun
+from storage_node.pages.initial_pages import InitialPages
 
 CACHED_PAGES = 1024
 """8 MiB per volume with 8 KiB pages."""
@@ -95,7 +96,7 @@ class Materializer:
     def __init__(
         self,
         *,
-        imported_page: Callable[[PageKey], bytes | None],
+        initial: InitialPages,
         record_at: Callable[[Lsn, Lsn], Record],
         page_bytes: int,
         redo: Redo,
@@ -103,7 +104,7 @@ class Materializer:
         cached_pages: int = CACHED_PAGES,
     ) -> None:
         """`redo_run` is a faster equivalent of `redo` for the records that it supports."""
-        self.imported_page = imported_page
+        self.initial = initial
         self._record_at = record_at
         self._page_bytes = page_bytes
         self._redo = redo
@@ -314,7 +315,7 @@ class Materializer:
         if origin.source is not None:
             copied = self.page(view, origin.source, Lsn(origin.since - 1))
         else:
-            copied = self.imported_page(page) if origin.imported else None
+            copied = self.initial.page(page) if origin.imported else None
         # No history: PostgreSQL does not WAL-log extending a fork with empty pages.
         return copied if copied is not None else bytes(self._page_bytes), origin.since
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -31,6 +31,7 @@ from storage_node.log.encrypted_reader import open_log
 from storage_node.log.state_file import read_state
 from storage_node.pages.compaction import Compaction
 from storage_node.pages.garbage_collection import GarbageCollector
+from storage_node.pages.initial_pages import InitialPages
 from storage_node.pages.materialize import Materializer
 from storage_node.pages.reader_points import ReaderPoints, is_reader_point
 from storage_node.shared_state import SharedState
@@ -131,7 +132,7 @@ class PageVolume:
         """A branch's parent; None if the initial pages are in `store`."""
         self._starting: asyncio.Task[None] | None = None
         if self.store.imported is not None:
-            self._begin(self.store.imported, self.store.page)
+            self._begin(self.store.imported, self.store)
         elif self.base is not None:
             parent = parent_of(self.base.volume)
             self._starting = tasks.create_task(self._begin_with(parent, self.base.lsn))
@@ -169,7 +170,7 @@ class PageVolume:
         finally:
             # Also after cancellation: a durable import counts.
             if self.store.imported is not None and self._materialization is None:
-                self._begin(self.store.imported, self.store.page)
+                self._begin(self.store.imported, self.store)
 
     def check_same_import(self, lsn: Lsn) -> None:
         """Raise VolumeMismatch unless the complete import is one as of `lsn`."""
@@ -182,7 +183,7 @@ class PageVolume:
 
     def detach_parent(self) -> None:
         """Read the initial pages from `store` instead of the parent from now on."""
-        self._made().materializer.imported_page = self.store.page
+        self._made().materializer.initial = self.store
 
     def wake(self) -> None:
         """The WAL has grown, or may have."""
@@ -339,19 +340,13 @@ class PageVolume:
                 self.shared.failure = f"its parent volume is not ready: {error.message}"
                 await asyncio.sleep(_PARENT_AGAIN_S)
         self.shared.failure = ""
+        self._begin(Imported(lsn=lsn, forks=tuple(forks.items())), _ParentPages(parent, lsn))
 
-        def page(key: PageKey) -> bytes | None:
-            return parent.page(*key, lsn)
-
-        self._begin(Imported(lsn=lsn, forks=tuple(forks.items())), page)
-
-    def _begin(self, imported: Imported, page: Callable[[PageKey], bytes | None]) -> None:
-        self._materialization = self._make(imported, page)
+    def _begin(self, imported: Imported, initial: InitialPages) -> None:
+        self._materialization = self._make(imported, initial)
         self._imported.set()
 
-    def _make(
-        self, imported: Imported, page: Callable[[PageKey], bytes | None]
-    ) -> _Materialization:
+    def _make(self, imported: Imported, initial: InitialPages) -> _Materialization:
         log, shared, engine = self._log, self.shared, self._engine
         index = PageIndex.open(
             self._layout.pages / "index",
@@ -363,7 +358,7 @@ class PageVolume:
             cipher=self._cipher,
         )
         materializer = Materializer(
-            imported_page=page,
+            initial=initial,
             record_at=log.record,
             page_bytes=self.page_bytes,
             redo=engine.redo,
@@ -420,6 +415,24 @@ class PageVolume:
                 start_lsn=index.lowest,
             )
         return made
+
+
+@dataclass(frozen=True, slots=True)
+class _ParentPages:
+    """A branch's `InitialPages`: its parent's pages at `lsn`."""
+
+    parent: PageVolume
+    lsn: Lsn
+
+    def page(self, page: PageKey) -> bytes | None:
+        return self.parent.page(*page, self.lsn)
+
+    def fill(
+        self, run: StoredRun, fork: RelationFork, blocks: Sequence[int], places: Iterable[int]
+    ) -> None:
+        for at in places:
+            with suppress(BorealError):
+                run.put(at, self.parent.page(fork, blocks[at], self.lsn))
 
 
 def _report_failure(layout: VolumeLayout, failure: str) -> None:

@@ -17,7 +17,7 @@ from boreal.engines.postgres.wal import WalRecord
 from boreal.errors import BorealError
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
 from storage_node.index.entries import page_key
-from storage_node.index.imported_pages import Imported
+from storage_node.index.imported_pages import Imported, PageStore
 from storage_node.index.index_view import IndexView
 from storage_node.index.page_images import Refusal, image_row, refusal_row
 from storage_node.index.page_index import PageIndex
@@ -82,7 +82,10 @@ async def test_many_at_a_time_are_what_each_is_alone(tmp_path: Path, seed: int) 
         index.freeze()
         await index.seal()
     made = Materializer(
-        imported_page=lambda _: None, record_at=_no_log, page_bytes=PAGE_BYTES, redo=ENGINE.redo
+        initial=PageStore(tmp_path, ENGINE.pages),
+        record_at=_no_log,
+        page_bytes=PAGE_BYTES,
+        redo=ENGINE.redo,
     )
     found = 0
     with index.view() as view:

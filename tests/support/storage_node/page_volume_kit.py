@@ -139,7 +139,7 @@ class Indexed:
             redo=records,
         )
         self.materializer = Materializer(
-            imported_page=store.page,
+            initial=store,
             record_at=segment.reader.record,
             page_bytes=PAGE_BYTES,
             redo=records,

@@ -1,0 +1,24 @@
+"""A volume's initial pages: its imported ones, or for a branch its parent's at the branch point."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Protocol
+
+from boreal.types import PageKey, RelationFork
+from storage_node.index.stored_run import StoredRun
+
+
+class InitialPages(Protocol):
+    """The pages to which a volume's first WAL records apply. They never change."""
+
+    def page(self, page: PageKey) -> bytes | None:
+        """One page; None if it does not exist. CorruptData, NotMaterializable."""
+
+    def fill(
+        self, run: StoredRun, fork: RelationFork, blocks: Sequence[int], places: Iterable[int]
+    ) -> None:
+        """Put the page `blocks[at]` into the run, for each `at` in `places`. Both are ascending.
+
+        It may skip any page, such as a damaged one: `page` has the answer then.
+        """
