@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 import uuid
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,6 +12,7 @@ from boreal.engines.mysql import items, redo_file
 from boreal.engines.mysql.volume_state import VolumeState
 from boreal.types import VolumeId
 from compute_node.engines.mysql.server.session import Session
+from compute_node.removal import remove_tree
 
 _UUID_NAMESPACE = uuid.UUID("b04ea100-7e0b-4c1d-9a57-3f6d1c0a5e84")
 
@@ -52,7 +52,7 @@ def writer_uuid(volume: VolumeId) -> uuid.UUID:
 
 def make_empty(path: Path, account: Account) -> None:
     """Make `path` an empty directory that only `account` can enter."""
-    shutil.rmtree(path, ignore_errors=True)
+    remove_tree(path)
     path.mkdir(mode=0o700, parents=True)
     account.own(path)
 

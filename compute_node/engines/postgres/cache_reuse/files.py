@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shutil
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
@@ -25,6 +24,7 @@ from compute_node.engines.postgres.cache_reuse.changes import Changes
 from compute_node.engines.postgres.cache_reuse.record import Span, claim
 from compute_node.engines.postgres.pages.cache import punch_hole
 from compute_node.engines.postgres.server.pgdata import RelationFile, relation_files, relation_path
+from compute_node.removal import remove_tree
 
 MAX_LOG_BYTES = 256 * 1024 * 1024
 _TIMEOUT_S = 5.0
@@ -71,7 +71,7 @@ class ReusableFiles:
 
     def discard(self) -> None:
         """Delete the files that were not reused."""
-        shutil.rmtree(self._aside, ignore_errors=True)
+        remove_tree(self._aside)
 
 
 async def _changes(log: LogSource, start: Lsn, end: Lsn) -> Changes:

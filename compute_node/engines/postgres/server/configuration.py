@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cache
@@ -35,6 +34,7 @@ from compute_node.engines.postgres.server.admin_session import RESERVED
 from compute_node.engines.postgres.server.catalog import IAM_USERS
 from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB
 from compute_node.engines.postgres.server.unlogged import PLACE_COMMAND
+from compute_node.removal import remove_tree
 from compute_node.scaling.resources import cache_share_bytes
 
 _MIN_BUFFERS_MIB, _MAX_BUFFERS_MIB = 128, 8192
@@ -293,7 +293,7 @@ def prepare_directories(config: ComputeConfig, binaries: PostgresBinaries) -> No
     """
     sockets = _socket_dirs(config)
     for path in (config.pgdata, *sockets):
-        shutil.rmtree(path, ignore_errors=True)
+        remove_tree(path)
     for path in (config.pgdata, *sockets, config.walsender_dir):
         path.mkdir(parents=True, exist_ok=True)
         path.chmod(0o700)
