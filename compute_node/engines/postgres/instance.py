@@ -394,12 +394,9 @@ class PostgresInstance(Instance):
         shared_cache = SharedPrefetchCache(
             config.page_socket, self._binaries.account, pages.invalidations
         )
-        planner = PrefetchPlanner(
-            config.pgdata, pages.ahead, shared_cache, redo=manifest.redo, end=manifest.end
-        )
+        planner = PrefetchPlanner(config.pgdata, pages.ahead, shared_cache)
         stack.push_async_callback(planner.close)
         pages.watcher = planner
-        walsender.observer = planner
         lease = Lease(config.page_socket, self._binaries.account)
         stack.callback(lease.close)
         buffers = BufferCache(self.postgres, self._trim_wal_buffer)

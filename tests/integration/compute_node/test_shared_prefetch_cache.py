@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from boreal.accounts import Account
-from boreal.types import PAGE_BYTES, BlockNumber, Fork, PageKey, RelationFork
+from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
 from compute_node.engines.postgres.pages.invalidations import CACHE_SLOTS, InvalidationCounter
 from compute_node.engines.postgres.pages.shared_prefetch_cache import SharedPrefetchCache
 from tests.support.compute_node.shim_driver import Driver, agent, page_of
@@ -50,7 +50,7 @@ def publish(
                 key = PageKey(RelationFork(1663, database, relation, fork), BlockNumber(block))
                 wanted = relation == 100 and fork is Fork.MAIN
                 pages[key] = (None if block == 7 else cached(block)) if wanted else b"x" * 8192
-    cache.write(database, invalidations.count(), pages)
+    cache.write(database, invalidations.count(), Lsn(1000), pages)
     cache.publish(database)
 
 

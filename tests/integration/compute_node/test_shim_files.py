@@ -12,7 +12,7 @@ import struct
 
 import pytest
 
-from boreal.types import PAGE_BYTES
+from boreal.types import PAGE_BYTES, Lsn
 from compute_node.engines.postgres.shim.protocol import Outcome, ShimRequest, answer, answer_pages
 from tests.support.compute_node.shim_driver import MAGIC, Driver, agent, give_page, page_of
 
@@ -132,12 +132,12 @@ async def test_without_an_agent_nothing_is_truncated_and_nothing_is_read(driver:
         b"",
         answer(Outcome.FAILED),
         answer(Outcome.DONE),
-        struct.pack("=IHHQ", MAGIC, 77, 1, 0),
-        struct.pack("=IHHQ", 0xBAD, Outcome.PAGES, 1, 0),
-        struct.pack("=IHHQ", MAGIC, Outcome.PAGES, 0, 0),
-        struct.pack("=IHHQ", MAGIC, Outcome.PAGES, 2, 0),
-        struct.pack("=IHHQ", MAGIC, Outcome.PAGES, 1, 2) + page_of(0),
-        answer_pages([None]) + b"more",
+        struct.pack("=IHHQQ", MAGIC, 77, 1, 0, 0),
+        struct.pack("=IHHQQ", 0xBAD, Outcome.PAGES, 1, 0, 0),
+        struct.pack("=IHHQQ", MAGIC, Outcome.PAGES, 0, 0, 0),
+        struct.pack("=IHHQQ", MAGIC, Outcome.PAGES, 2, 0, 0),
+        struct.pack("=IHHQQ", MAGIC, Outcome.PAGES, 1, 2, 0) + page_of(0),
+        answer_pages([None], Lsn(0)) + b"more",
     ],
     ids=["hangs up", "failed", "done", "unknown", "magic", "no page", "two pages", "bit", "long"],
 )
@@ -156,7 +156,7 @@ async def test_a_legitimate_zero_page_is_answered_but_not_written(driver: Driver
     path = driver.relation("base/5/100", 1)
 
     async def reply(_request: ShimRequest) -> bytes:
-        return answer_pages([None])
+        return answer_pages([None], Lsn(0))
 
     async with agent(driver.socket_path, reply):
         page = await driver.run("fd = opened('base/5/100'); result = pread(fd, 8192, 0)")

@@ -143,7 +143,9 @@ async def test_a_window_may_come_short_and_with_zeros(
     async def reply(request: ShimRequest) -> bytes:
         first = request.key.block
         blocks = range(first, first + (request.window + 1) // 2)
-        return answer_pages([page_of(block) if block % 3 else None for block in blocks])
+        return answer_pages(
+            [page_of(block) if block % 3 else None for block in blocks], request.lsn
+        )
 
     async with agent(driver.socket_path, reply):
         pages = await driver.run(
@@ -180,7 +182,9 @@ async def test_prefetched_pages_are_invalid_after_an_invalidation(
         if loss == "eviction" and request.key.relation.relation == 200:
             with counted.evicting():
                 pass
-        return answer_pages([None] * request.window) if lost else await give_page(request)
+        return (
+            answer_pages([None] * request.window, request.lsn) if lost else await give_page(request)
+        )
 
     async with agent(driver.socket_path, reply) as requests:
         pages = await driver.run(

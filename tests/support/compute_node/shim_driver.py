@@ -28,7 +28,11 @@ from tests.support.waiting import TIMEOUT_S
 _FAKE_ENGINE = """
 #include <stdbool.h>
 #include <stdint.h>
+#include "last_written.h"
 void *UsedShmemSegAddr = &UsedShmemSegAddr;
+static char shared_buffers[16 * 8192];
+char *BufferBlocks = shared_buffers;
+int NBuffers = 16;
 bool in_recovery = true, in_parallel_mode = false;
 bool IsInParallelMode(void) { return in_parallel_mode; }
 bool RecoveryInProgress(void) { return in_recovery; }
@@ -49,6 +53,10 @@ uint32_t wait_event, *my_wait_event_info = &wait_event;
 int WaitLatchOrSocket(void) { return 0; }
 void ProcessInterrupts(void) { QueryCancelPending = 0; }
 void HandleStartupProcInterrupts(void) { }
+void skip_record(struct last_written *table, uint32_t relation, uint32_t block, uint32_t end) {
+    last_written_set(table, 5, relation, 0, block, end);
+    last_written_publish(table, end);
+}
 """
 
 _DRIVER = """
@@ -60,8 +68,10 @@ libc.read.argtypes = [ctypes.c_int, ctypes.c_void_p, ctypes.c_size_t]
 libc.ftruncate.argtypes = [ctypes.c_int, ctypes.c_long]
 def opened(path, flags=os.O_RDWR):
     return libc.open(path.encode(), flags)
-def pread(fd, length, offset):
+def pread(fd, length, offset, shared=True):
     buffer = ctypes.create_string_buffer(length)
+    if shared:
+        buffer = type(buffer).from_address(ctypes.c_void_p.in_dll(libc, "BufferBlocks").value)
     got = libc.pread(fd, buffer, length, offset)
     return ctypes.get_errno() if got < 0 else buffer.raw[:got].hex()
 def read(fd, length):
@@ -70,6 +80,9 @@ def read(fd, length):
     return ctypes.get_errno() if got < 0 else buffer.raw[:got].hex()
 def become_writer():
     ctypes.c_bool.in_dll(libc, "in_recovery").value = False
+def skip(relation, blocks, end):
+    for block in blocks:
+        libc.skip_record(ctypes.c_void_p.in_dll(libc, "boreal_last_written"), relation, block, end)
 def scan_with_others():
     ctypes.c_bool.in_dll(libc, "in_parallel_mode").value = True
 """
@@ -78,8 +91,9 @@ def scan_with_others():
 def build_fake_engine(folder: Path) -> Path:
     """A library that makes a program look like PostgreSQL to the shim."""
     (folder / "engine.c").write_text(_FAKE_ENGINE)
+    headers = f"-I{Path(shim.__file__).parent}"
     subprocess.run(
-        [*compiler(), "-shared", "-fPIC", "-o", folder / "engine.so", folder / "engine.c"],
+        [*compiler(), "-shared", "-fPIC", headers, "-o", folder / "engine.so", folder / "engine.c"],
         check=True,
     )
     return folder / "engine.so"
@@ -97,7 +111,9 @@ async def give_page(request: ShimRequest) -> bytes:
     if request.operation is Operation.TRUNCATE:
         return answer(Outcome.DONE)
     first = request.key.block
-    return answer_pages([page_of(block) for block in range(first, first + request.window)])
+    return answer_pages(
+        [page_of(block) for block in range(first, first + request.window)], request.lsn
+    )
 
 
 @asynccontextmanager

@@ -152,7 +152,7 @@ class Backend:
         self.writer.write(request.pack())
 
     async def answer(self) -> str:
-        magic, outcome, count, present = struct.unpack("=IHHQ", await self.reader.readexactly(16))
+        magic, outcome, count, present = struct.unpack("=IHHQ8x", await self.reader.readexactly(24))
         assert magic == MAGIC
         if outcome != Outcome.PAGES:
             assert (count, present) == (0, 0)

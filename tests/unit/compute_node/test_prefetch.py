@@ -47,6 +47,10 @@ def pages(first: int, blocks: int) -> list[bytes | None]:
     return [b"%d" % block for block in range(first, first + blocks)]
 
 
+async def take(ahead: ReadAhead, wanted: Run) -> list[bytes | None]:
+    return (await ahead.take(wanted)).pages
+
+
 @asynccontextmanager
 async def reading_ahead(storage: Storage, **limits: Any) -> AsyncIterator[ReadAhead]:
     ahead = ReadAhead(storage.fetch, lambda: storage.invalidations, **limits)
@@ -61,11 +65,11 @@ async def test_pages_are_handed_over_once() -> None:
     storage.open.set()
     async with reading_ahead(storage) as ahead:
         ahead.want(run(10, 8), LSN, 0)
-        assert await ahead.take(run(9, 4)) == []  # not from its first block on
-        assert await ahead.take(run(10, 3)) == pages(10, 3)
-        assert await ahead.take(run(13, 64)) == pages(13, 5)
+        assert await take(ahead, run(9, 4)) == []  # not from its first block on
+        assert await take(ahead, run(10, 3)) == pages(10, 3)
+        assert await take(ahead, run(13, 64)) == pages(13, 5)
         assert len(ahead) == 0
-        assert await ahead.take(run(10, 3)) == []
+        assert await take(ahead, run(10, 3)) == []
 
 
 async def test_small_runs_share_a_call() -> None:
@@ -82,7 +86,7 @@ async def test_small_runs_share_a_call() -> None:
         ahead.want(each, LSN, 0)
     storage.open.set()
     for each in small:
-        assert await ahead.take(each) == pages(each.first, 1)
+        assert await take(ahead, each) == pages(each.first, 1)
     assert sum(map(len, calls)) >= len(small) - 2  # who misses one that waits has it at once
     assert len(calls) <= len(small) // 32 + 2
     assert len(ahead) == 64
@@ -91,7 +95,7 @@ async def test_small_runs_share_a_call() -> None:
     ahead.want(run(5000, 64), LSN, 0)
     for each in small:
         ahead.want(each, LSN, 0)
-    assert await ahead.take(small[0]) == await ahead.take(small[-1]) == []
+    assert await take(ahead, small[0]) == await take(ahead, small[-1]) == []
     await ahead.close()
 
 
@@ -101,7 +105,7 @@ async def test_what_is_here_or_in_flight_is_not_requested_again() -> None:
         ahead.want(run(10, 4), LSN, 0)
         ahead.want(run(8, 10), LSN, 0)
         ahead.want(run(8, 10), LSN, 0)
-        taking = asyncio.create_task(ahead.take(run(8, 10)))
+        taking = asyncio.create_task(take(ahead, run(8, 10)))
         await asyncio.sleep(0)
         storage.open.set()
         assert await taking == pages(8, 10)
@@ -116,22 +120,22 @@ async def test_a_take_waits_for_its_first_page_only() -> None:
         await asyncio.sleep(0.01)
         storage.open.clear()
         ahead.want(run(2, 2), LSN, 0)
-        assert await ahead.take(run(0, 4)) == pages(0, 2)
+        assert await take(ahead, run(0, 4)) == pages(0, 2)
 
 
 async def test_after_an_invalidation_nothing_is_given_and_it_is_requested_anew() -> None:
     storage = Storage()
     async with reading_ahead(storage) as ahead:
         ahead.want(run(0, 2), LSN, 0)
-        taking = asyncio.create_task(ahead.take(run(0, 2)))
+        taking = asyncio.create_task(take(ahead, run(0, 2)))
         await asyncio.sleep(0)
         storage.invalidations = 1
         storage.open.set()
         assert await taking == []
         ahead.want(run(4, 2), LSN, 0)  # counted before the invalidation
-        assert await ahead.take(run(4, 2)) == []
+        assert await take(ahead, run(4, 2)) == []
         ahead.want(run(4, 2), LSN, 1)
-        assert await ahead.take(run(4, 2)) == pages(4, 2)
+        assert await take(ahead, run(4, 2)) == pages(4, 2)
 
 
 async def test_what_an_invalidation_made_invalid_leaves_nothing_behind() -> None:
@@ -143,7 +147,7 @@ async def test_what_an_invalidation_made_invalid_leaves_nothing_behind() -> None
         storage.invalidations = 1
         ahead.want(run(0, 4), LSN, 1)
         assert len(ahead) == 4
-        assert await ahead.take(run(0, 4)) == pages(0, 4)
+        assert await take(ahead, run(0, 4)) == pages(0, 4)
         assert len(ahead) == 0
 
 
@@ -152,10 +156,10 @@ async def test_a_failure_is_forgotten() -> None:
     storage.open.set()
     async with reading_ahead(storage) as ahead:
         ahead.want(run(0, 2), LSN, 0)
-        assert await ahead.take(run(0, 2)) == []
+        assert await take(ahead, run(0, 2)) == []
         storage.failing = False
         ahead.want(run(0, 2), LSN, 0)
-        assert await ahead.take(run(0, 2)) == pages(0, 2)
+        assert await take(ahead, run(0, 2)) == pages(0, 2)
 
 
 async def test_the_oldest_make_room() -> None:
@@ -165,8 +169,8 @@ async def test_the_oldest_make_room() -> None:
         for first in range(0, 1000, 10):
             ahead.want(run(first, 10), LSN, 0)
             assert len(ahead) <= 100
-        assert await ahead.take(run(890, 10)) == []
-        assert await ahead.take(run(900, 10)) == pages(900, 10)
+        assert await take(ahead, run(890, 10)) == []
+        assert await take(ahead, run(900, 10)) == pages(900, 10)
 
 
 async def test_calls_in_flight_are_bounded() -> None:
@@ -185,7 +189,7 @@ async def test_overlapping_scans_share_fetches() -> None:
         ahead.want(run(72, 440), LSN, 0)
         await asyncio.sleep(0.01)
         assert storage.asked == [run(40, 88), run(128, 128), run(256, 128), run(384, 128)]
-        assert await ahead.take(run(100, 64)) == pages(100, 64)
+        assert await take(ahead, run(100, 64)) == pages(100, 64)
 
 
 async def test_closing_ends_what_is_in_flight() -> None:

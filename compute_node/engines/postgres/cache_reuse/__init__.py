@@ -1,10 +1,12 @@
 """Cache reuse: after a restart or a crash, an instance keeps the local pages that are still valid.
 
-An incarnation starts replay at its bundle's redo point R, and needs every page as of R. The
-previous incarnation's files contain every change below C, the redo point of its last checkpoint.
-They contain nothing that depends on WAL past H, which the shim raised before each write. So a page
-that the WAL does not touch between the lowest and the highest of R, C and H is the page as of R.
-The others become holes (`changes`, `files`). No page has to be read for that.
+An incarnation starts replay at its bundle's redo point R, and needs every page as of R. Let C be
+the redo point of the previous incarnation's last checkpoint. Each page in its files has every
+change below C: it was fetched with all records skipped until then, and no later one was skipped.
+The files contain nothing that depends on WAL past H, which the shim raised before each write, for a
+fetched page to its last-written LSN. So a page that the WAL does not touch between the lowest and
+the highest of R, C and H is the page as of R. The others become holes (`changes`, `files`). No page
+has to be read for that.
 
 Nothing is reused unless all of this holds (`record`):
 - Volume, directory and boot of the machine are the same: the files were never synced.

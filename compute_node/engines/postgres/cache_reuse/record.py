@@ -22,7 +22,7 @@ _BOOT = Path("/proc/sys/kernel/random/boot_id")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Span:
-    """The relation files contain every change below `complete`, and none past `max_lsn`."""
+    """The pages in the files have every change below `complete`, and none past `max_lsn`."""
 
     complete: Lsn
     max_lsn: Lsn

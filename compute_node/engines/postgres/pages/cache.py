@@ -34,6 +34,9 @@ Why nothing is lost. Let F be the content of an evicted block.
 A reader has no writing transactions, and reads at the replay LSN. A page may be written while its
 record is still being replayed. So instead of steps 2 and 3 we wait until replay has advanced or is
 waiting for WAL; then F is in the WAL below the replay LSN. Nothing is evicted during a promotion.
+While F is in the file, redo skips no record of its block. Once F is gone it may, and then the
+last-written LSN makes an older copy stale (`pages.service`). If redo saw F just before the punch,
+it replays the record, and misses the block like any other process.
 
 The limit is soft: pages arrive between rounds, and dirty or possibly uncommitted ones stay. Victims
 are chosen by a clock hand over all files, not by use, because pages in use are in shared buffers.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from boreal.errors import BorealError
 from boreal.observability import logs
@@ -29,12 +30,20 @@ _log = logs.Log()
 _SMALL_BLOCKS = 8
 """Runs of up to this size share a request."""
 _SHARED_PAGES = 32
-"""The size of a shared request. Redo and bitmap scans need scattered single pages."""
+"""The size of a shared request. Index and bitmap scans need scattered single pages."""
 
 Fetch = Callable[[Run, Lsn], Awaitable[list[bytes | None]]]
 """Returns the pages of a run for a process at that LSN."""
 FetchTogether = Callable[[Sequence[Run], Lsn], Awaitable[list[list[bytes | None]]]]
 """The same for several runs in one request."""
+
+
+class Taken(NamedTuple):
+    """Consecutive pages from the buffer; None stands for a page of zeros."""
+
+    pages: list[bytes | None]
+    lsn: Lsn
+    """The lowest LSN that one of them was requested at; 0 if there is none."""
 
 
 @dataclass(slots=True, eq=False)
@@ -57,8 +66,8 @@ class ReadAhead:
     """Fetches runs in the background and returns each page once.
 
     Invariant: no page is returned that was requested before the last truncation or eviction.
-    `pages.service` explains why that suffices. A failed fetch is dropped: the process that needs
-    the page requests it again and gets the error.
+    Whether it lacks a skipped WAL record is for the shim to check (`pages.service`). A failed fetch
+    is dropped: the process that needs the page requests it again and gets the error.
     """
 
     def __init__(
@@ -251,8 +260,8 @@ class ReadAhead:
 
     # --- consuming ---
 
-    async def take(self, run: Run, *, keep: bool = False) -> list[bytes | None]:
-        """The available prefix of `run`, possibly empty; None stands for a page of zeros.
+    async def take(self, run: Run, *, keep: bool = False) -> Taken:
+        """The available prefix of `run`, possibly empty.
 
         Waits for the first page if it is in flight. With `keep` the pages stay in the buffer.
         """
@@ -260,6 +269,7 @@ class ReadAhead:
             self._gathering.cancel()  # the process is blocked, so no more hints will come
             self._fetch_hints()
         pages: list[bytes | None] = []
+        lsn = Lsn(0)
         while len(pages) < run.blocks:
             block = run.first + len(pages)
             fetched = self._blocks.get(run.fork, {}).get(block)
@@ -277,12 +287,13 @@ class ReadAhead:
                 break
             at = block - fetched.run.first
             taken = task.result()[at : at + run.blocks - len(pages)]
+            lsn = min(lsn, fetched.lsn) if pages else fetched.lsn
             pages += taken
             if not keep:
                 fetched.left -= len(taken)
                 if fetched.left <= 0:
                     self._forget(fetched)
-        return pages
+        return Taken(pages, lsn)
 
     def _is_current(self, fetched: _Fetched) -> bool:
         """Whether it has neither failed nor been invalidated."""
@@ -309,8 +320,8 @@ class ReadAhead:
             fetched.task.cancel()
 
 
-def runs_of(keys: Sequence[PageKey], gap_blocks: int = _GAP_BLOCKS) -> Iterator[Run]:
-    """Group sorted keys into runs of at most MAX_FETCH blocks, bridging gaps of `gap_blocks`."""
+def runs_of(keys: Sequence[PageKey]) -> Iterator[Run]:
+    """Group sorted keys into runs of at most MAX_FETCH blocks, bridging small gaps."""
     start = 0
     for position in range(1, len(keys) + 1):
         first, last = keys[start], keys[position - 1]
@@ -318,7 +329,7 @@ def runs_of(keys: Sequence[PageKey], gap_blocks: int = _GAP_BLOCKS) -> Iterator[
             following = keys[position]
             if (
                 following.relation == first.relation
-                and following.block - last.block <= 1 + gap_blocks
+                and following.block - last.block <= 1 + _GAP_BLOCKS
                 and following.block - first.block < MAX_FETCH
             ):
                 continue

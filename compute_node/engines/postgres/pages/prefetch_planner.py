@@ -1,24 +1,22 @@
-"""Prefetch of pages that no process has requested: for WAL replay, and for catalogs.
+"""Prefetch of catalog pages that no process has requested.
 
-`redo_pages` predicts misses from the WAL that a standby has yet to replay, and `catalog_prefetch`
-from the files of a database. Their correctness extends the argument in `pages.service`. Let a
-process read the invalidation count c and then its LSN X. A page as of X may be used while the count
-is c, provided that X reflects every invalidation counted in c.
+`catalog_prefetch` predicts misses from the files of a database. Correctness extends the argument in
+`pages.service`. Let a process read the invalidation count c and then its LSN X. A page as of X may
+be used while the count is c and its last-written LSN is at most X, provided that X reflects every
+invalidation counted in c.
 - An eviction is counted after replay, or the read point, has passed all evicted changes.
 - A truncation on a writer is applied by the page service until the read point reflects it.
 - A truncation on a reader is counted while its record is being replayed, so X may precede the
   record's end. A page from before the truncation could then be used after the relation has grown
   again. The relation lock protects a backend from this, but we hold none. However, each truncation
-  is reported beforehand at an LSN P, and replay moves from P to the record's end in one step. So an
-  LSN past the last P reflects all counted truncations. Other requests trigger no prefetch.
-
-Before PostgreSQL starts nothing has been invalidated, and its LSN is the redo point.
+  is reported beforehand at an LSN P. The record is never skipped, and replay moves from P to its
+  end in one step. So an LSN past the last P reflects all counted truncations. Other requests
+  trigger no prefetch.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -33,19 +31,11 @@ from compute_node.engines.postgres.pages.catalog_prefetch import (
     Database,
     cold_forks,
 )
-from compute_node.engines.postgres.pages.prefetch import ReadAhead, runs_of
-from compute_node.engines.postgres.pages.redo_pages import RedoPages
+from compute_node.engines.postgres.pages.prefetch import ReadAhead
 from compute_node.engines.postgres.pages.shared_prefetch_cache import SharedPrefetchCache
 from compute_node.engines.postgres.server.pgdata import DEFAULT_TABLESPACE
 from compute_node.engines.postgres.shim.protocol import Operation, ShimRequest
 from compute_node.storage.volume_client import Run
-
-REDO_PAGES_AT_ONCE: Final = 512
-"""Pages of the WAL that are sorted and fetched together: the more, the longer the runs."""
-REDO_GAP_BLOCKS: Final = 3
-"""A run may include this many consecutive unneeded pages."""
-REDO_PAGES_AHEAD: Final = 2048
-"""The prefetch distance. Together with one more batch it must fit into the ReadAhead."""
 
 IDLE_S: Final = 3.0
 """After this long without a miss, template1 is prefetched."""
@@ -64,34 +54,20 @@ class ReadSnapshot(NamedTuple):
     invalidations: int
 
 
-class _RedoBatch(NamedTuple):
-    """Pages prefetched for redo; obsolete once replay reaches `end`."""
-
-    end: Lsn
-    blocks: int
-
-
 class PrefetchPlanner:
-    """Observes the page requests and the WAL of one PostgreSQL, and drives a ReadAhead.
+    """Observes the page requests of one PostgreSQL, and drives a ReadAhead.
 
     Invariant: every fetch uses a snapshot whose LSN reflects all invalidations that it counts.
     """
 
-    def __init__(
-        self, pgdata: Path, ahead: ReadAhead, cache: SharedPrefetchCache, *, redo: Lsn, end: Lsn
-    ) -> None:
-        """Create before PostgreSQL starts. Replay begins at `redo`; the WAL is known to be durable
-        up to `end`.
-        """
+    def __init__(self, pgdata: Path, ahead: ReadAhead, cache: SharedPrefetchCache) -> None:
         self._pgdata = pgdata
         self._ahead = ahead
         self._cache = cache
         self._cache_lock = asyncio.Lock()
-        self._snapshot = ReadSnapshot(redo, ahead.invalidations())
+        self._snapshot = ReadSnapshot(Lsn(0), 0)
+        """The newest of any request."""
         self._truncated_at = Lsn(0)
-        self._redo = RedoPages(redo)
-        self._known_end = end
-        self._batches: deque[_RedoBatch] = deque()
         self._catalogs = CatalogPrefetch()
         self._tasks: set[asyncio.Task[None]] = set()
         self._idle_timer: asyncio.TimerHandle | None = None
@@ -99,14 +75,11 @@ class PrefetchPlanner:
 
     async def close(self) -> None:
         """Cancel all prefetching."""
-        self._redo.end()
         if self._idle_timer is not None:
             self._idle_timer.cancel()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-
-    # --- events ---
 
     def requested(self, request: ShimRequest) -> None:
         """Observe a request of the shim, before it is answered."""
@@ -117,49 +90,12 @@ class PrefetchPlanner:
         if request.in_recovery and request.lsn <= self._truncated_at:
             return
         self._snapshot = max(self._snapshot, ReadSnapshot(request.lsn, request.invalidations))
-        if request.in_recovery:
-            self._fetch_for_redo()
         if request.operation is Operation.GET_PAGES:
             fork = request.key.relation
             if self._catalogs.missed(fork, request.invalidations):
                 database = Database(fork.tablespace, fork.database)
                 self._prefetch_catalogs(database, ReadSnapshot(request.lsn, request.invalidations))
             self._arm_idle_timer()
-
-    def fed(self, start: Lsn, data: bytes) -> None:
-        """Observe WAL that is sent to PostgreSQL."""
-        if not self._redo.ended:
-            self._redo.feed(start, data)
-            self._fetch_for_redo()
-
-    def caught_up(self, end: Lsn) -> None:
-        """Stop prefetching for redo once PostgreSQL has received all WAL: its own recovery prefetch
-        takes over.
-        """
-        if end > self._known_end:
-            self._redo.end()
-
-    # --- redo prefetch ---
-
-    def _fetch_for_redo(self) -> None:
-        """Fetch the next pages that redo needs, up to the prefetch distance."""
-        at, invalidations = self._snapshot
-        batches, named = self._batches, self._redo.named
-        while batches and batches[0].end <= at:
-            batches.popleft()
-        while named and named[0].end <= at:
-            named.popleft()
-        if invalidations != self._ahead.invalidations():
-            return  # stale snapshot; the next request brings a new one
-        while named and sum(batch.blocks for batch in batches) < REDO_PAGES_AHEAD:
-            pages = [named.popleft() for _ in range(min(len(named), REDO_PAGES_AT_ONCE))]
-            blocks = 0
-            for run in runs_of(sorted(page.key for page in pages), REDO_GAP_BLOCKS):
-                self._ahead.want(run, at, invalidations)
-                blocks += run.blocks
-            batches.append(_RedoBatch(pages[-1].end, blocks))
-
-    # --- catalog prefetch ---
 
     def _arm_idle_timer(self) -> None:
         loop = asyncio.get_running_loop()
@@ -207,13 +143,16 @@ class PrefetchPlanner:
                 is_end = run.first + run.blocks == cold.blocks
                 self._ahead.want(run, *snapshot, is_end=is_end)
         pages: dict[PageKey, bytes | None] = {}
+        lsn = snapshot.lsn
         for run in runs:
             taken = await self._ahead.take(run, keep=True)
-            pages.update(_by_key(run, taken))
+            if taken.pages:  # they may be from an earlier request
+                lsn = min(lsn, taken.lsn)
+                pages.update(_by_key(run, taken.pages))
         if not pages or snapshot.invalidations != self._ahead.invalidations():
             return
         async with self._cache_lock:
-            await in_thread(self._cache.write, database.number, snapshot.invalidations, pages)
+            await in_thread(self._cache.write, database.number, snapshot.invalidations, lsn, pages)
             self._cache.publish(database.number)
         for run in runs:
             await self._ahead.take(run)  # drop the agent's copy

@@ -4,7 +4,8 @@ A request costs both ends several times as much as one more page in it. So while
 further misses queue for the next. A lone backend never waits here.
 
 On a reader the misses have different LSNs, and the request uses the latest. Each page is the same
-at that LSN: its backend holds the buffer, so replay has neither changed nor truncated it.
+at that LSN: its backend holds the buffer, so no record for it was replayed or skipped, and it was
+not truncated.
 """
 
 from __future__ import annotations

@@ -2,13 +2,21 @@
 
 Why a page may be prefetched, even by another process: PostgreSQL misses a block when it is in no
 buffer and reads as zeros in the file. A backend or redo changes a page only in a buffer, and writes
-the buffer to the file before evicting it. So a missed block has not been changed here since the
-file was created, or since the block was last truncated or evicted. All versions of the page since
-then are identical.
-- On a reader, let a page be fetched at replay LSN X and missed at Y. If no invalidation was counted
-  in between, redo has not touched it between X and Y (or Y and X: requests may overtake each
-  other), or it would be in the file. So it is also the page as of Y.
-- On a writer, the read points of the fetch and of the miss may differ, for the same reason.
+the buffer to the file before evicting it. So since the file was created, or the block was last
+truncated or evicted, a missed block has changed only by WAL records that redo skipped
+(docs/internals/readers.md).
+- On a reader, let a page be fetched at LSN X and missed at Y, with no invalidation counted in
+  between. Redo has replayed no record for it between X and Y (or Y and X: requests may overtake
+  each other), or it would be in the file. If its last-written LSN is at most X, none was skipped
+  either. So it is also the page as of Y.
+- On a writer, the read points of the fetch and of the miss may differ, for the same reason. Both
+  are past all skipped records. A page fetched before the promotion may lack some, and is checked in
+  the same way: the last-written LSNs stay.
+
+Every response states its X, and the shim keeps X with each page. It compares X with the
+last-written LSN when PostgreSQL reads the block (`shim/page_miss.c`). The block has its buffer by
+then, so no further record for it is skipped. A stale page is requested again, past the prefetch
+buffer, at an LSN that is not below the last skipped record.
 
 Pages fetched before the count in `pages.invalidations` changed are not used. A process reads the
 count before its LSN, so a page from before a truncation is never taken for a later one. An eviction
@@ -225,7 +233,7 @@ class PageService:
             self._record_truncation(request)
             return answer(Outcome.DONE)
         started_ns = time.perf_counter_ns()
-        pages, path = await self._pages(request)
+        pages, lsn, path = await self._pages(request)
         took_us = (time.perf_counter_ns() - started_ns) // 1000
         counters = self.counters
         zeros = pages.count(None)
@@ -235,7 +243,7 @@ class PageService:
         counters.took[path].observe(took_us / 1e6)
         counters.zeros += zeros
         counters.pages += len(pages) - zeros
-        return answer_pages(pages)
+        return answer_pages(pages, lsn)
 
     def _record_truncation(self, request: ShimRequest) -> None:
         if self.reads.read_point is None:
@@ -245,24 +253,24 @@ class PageService:
         self.reads.truncate(request.key, lsn)
         self.counters.cuts += 1
 
-    async def _pages(self, request: ShimRequest) -> tuple[list[bytes | None], PagePath]:
-        """Between one and `request.window` pages from `request.key` on."""
+    async def _pages(self, request: ShimRequest) -> tuple[list[bytes | None], Lsn, PagePath]:
+        """Between one and `request.window` pages from `request.key` on, and their LSN."""
         run = Run(*request.key, request.window)
         if not self.reads.truncations.left(run):
-            return [None] * run.blocks, PagePath.TRUNCATED
+            return [None] * run.blocks, request.lsn, PagePath.TRUNCATED
         steady = run.blocks >= STEADY_PAGES or request.parallel
         if run.blocks > 1 or steady:  # sequential: fetch the next window meanwhile
             self.ahead.want(_ahead_of(run, steady=steady), request.lsn, request.invalidations)
-        if pages := await self.ahead.take(run):
+        lsn, path = request.lsn, PagePath.STORAGE
+        if not request.not_prefetched and (taken := await self.ahead.take(run)).pages:
             self.counters.ahead += 1
-            path = PagePath.AHEAD
+            pages, lsn, path = taken.pages, taken.lsn, PagePath.AHEAD
         elif run.blocks == 1 and not request.replays:
-            pages, path = await self._coalescer.missed(run, request.lsn), PagePath.STORAGE
+            pages = await self._coalescer.missed(run, lsn)
         else:
-            pages = await self.reads.missed(run, request.lsn, replays=request.replays)
-            path = PagePath.STORAGE
+            pages = await self.reads.missed(run, lsn, replays=request.replays)
         # Check again: it may have been truncated while we waited.
-        return up_to(self.reads.truncations.left(run), pages), path
+        return up_to(self.reads.truncations.left(run), pages), lsn, path
 
     # --- connections ---
 

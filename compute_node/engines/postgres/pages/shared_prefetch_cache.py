@@ -4,13 +4,13 @@ A file holds pages of one database. It is named `<socket>.shelf-<slot>`, where t
 database OID modulo CACHE_SLOTS, and a newer file replaces it. The format, in native byte order
 (shim/shared_prefetch_cache.c):
 
-    invalidation count u64 · count u32 · 0 u32
+    invalidation count u64 · LSN u64 · count u32 · 0 u32
     count times, sorted: tablespace u32 · database u32 · relation u32 · fork u32 · block u32
     from the next multiple of 8192: the pages in the same order; zeros for a block that is absent
 
-Like any prefetched page, these are valid while the invalidation count is unchanged
-(`pages.service`). Using one twice is safe: a block that was changed locally is missed again only
-after an invalidation.
+Like any prefetched page, these are valid while the invalidation count is unchanged and no later
+record of the block was skipped (`pages.service`). Using one twice is safe: a block that was changed
+locally is missed again only after an invalidation.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from boreal.accounts import Account
-from boreal.types import PAGE_BYTES, PageKey
+from boreal.types import PAGE_BYTES, Lsn, PageKey
 from compute_node.engines.postgres.pages.invalidations import CACHE_SLOTS, InvalidationCounter
 
-_HEADER = struct.Struct("=QII")
+_HEADER = struct.Struct("=QQII")
 _TAG = struct.Struct("=IIIII")
 
 
@@ -43,11 +43,11 @@ class SharedPrefetchCache:
         return self._socket.with_name(f"{self._socket.name}.shelf-{slot}")
 
     def write(
-        self, database: int, invalidations: int, pages: Mapping[PageKey, bytes | None]
+        self, database: int, invalidations: int, lsn: Lsn, pages: Mapping[PageKey, bytes | None]
     ) -> None:
-        """Write pages that were fetched under this invalidation count; `publish` announces them.
+        """Write pages that were fetched under this invalidation count, at `lsn` or later.
 
-        Blocks on file I/O, and is not thread-safe.
+        `publish` announces them. Blocks on file I/O, and is not thread-safe.
         """
         path = self._path(database % CACHE_SLOTS)
         fresh = path.with_name(path.name + ".new")
@@ -55,7 +55,7 @@ class SharedPrefetchCache:
         tags = b"".join(_TAG.pack(*key.relation, key.block) for key, _ in ordered)
         descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         with os.fdopen(descriptor, "wb") as file:
-            file.write(_HEADER.pack(invalidations, len(ordered), 0) + tags)
+            file.write(_HEADER.pack(invalidations, lsn, len(ordered), 0) + tags)
             file.write(bytes(-file.tell() % PAGE_BYTES))
             for _, page in ordered:
                 file.write(page or bytes(PAGE_BYTES))

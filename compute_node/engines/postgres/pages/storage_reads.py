@@ -1,11 +1,13 @@
 """Reads pages from storage at the right LSN.
 
-A reader reads exactly at its replay LSN: a page must not come from the future. A writer's `lsn` is
-its insert position, which storage may not have reached and does not need. A block missing in the
-writer's files has not been changed since the read point: changed blocks stay, and eviction
-(`pages.cache`) advances the read point first. So the writer reads at the read point, which is
-durable. Only later truncations are not reflected there. The shim reports each, with an LSN at or
-past the end of its WAL record.
+A reader reads exactly at the end of its last replayed or skipped record: a page must not come from
+the future, nor lack a skipped record.
+
+A writer's `lsn` is its insert position, which storage may not have reached and does not need. A
+block missing in the writer's files has not been changed since the read point: the first read point
+is past all skipped records, changed blocks stay, and eviction (`pages.cache`) advances the read
+point first. So the writer reads at the read point, which is durable. Only later truncations are not
+reflected there. The shim reports each, with an LSN at or past the end of its WAL record.
 """
 
 from __future__ import annotations

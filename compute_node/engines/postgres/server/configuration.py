@@ -160,11 +160,10 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         "wal_retrieve_retry_interval": "100ms",
         "recovery_target_timeline": "latest",
         "recovery_end_command": PLACE_COMMAND,
-        # Prefetch: bitmap scans and recovery announce their reads to the page service.
+        # Prefetch: scans announce their reads. Recovery would announce the pages that it skips.
         "effective_io_concurrency": "32",
         "maintenance_io_concurrency": "64",
-        "recovery_prefetch": "try",
-        "wal_decode_buffer_size": "4MB",
+        "recovery_prefetch": "off",
         # Local files are a cache. The storage nodes provide durability and page checksums.
         "fsync": "off",
         "full_page_writes": "off",

@@ -7,7 +7,6 @@
 enum {
 	PROTOCOL_MAGIC = 0x32534742 /* "BGS2" */
 };
-enum { IN_RECOVERY = 1, STARTUP_PROCESS = 2, PARALLEL_SCAN = 4 }; /* flags */
 enum outcome { FAILED = 0, PAGES = 1, DONE = 2 };
 
 struct request
@@ -22,7 +21,7 @@ struct response
 {
 	uint32_t magic;
 	uint16_t outcome, count;
-	uint64_t present;
+	uint64_t present, lsn;
 };
 
 static int agent = -1;
@@ -192,11 +191,11 @@ call(enum operation operation, const struct page_tag *tag, uint32_t count, uint8
 }
 
 struct page_run
-agent_get_pages(const struct page_tag *first, uint32_t count, bool parallel, char *pages)
+agent_get_pages(const struct page_tag *first, uint32_t count, uint8_t flags, char *pages)
 {
-	const struct response got = call(GET_PAGES, first, count, parallel ? PARALLEL_SCAN : 0, pages);
+	const struct response got = call(GET_PAGES, first, count, flags, pages);
 
-	return (struct page_run){got.outcome == PAGES ? got.count : 0, got.present};
+	return (struct page_run){got.outcome == PAGES ? got.count : 0, got.present, got.lsn};
 }
 
 bool

@@ -6,19 +6,23 @@ enum { TICKET_BYTES = 32 };
 
 enum operation { GET_PAGES = 1, TRUNCATE, PREFETCH, SLOTS_CHANGED, FETCH_WAL, CONNECT_DIRECT };
 
+enum request_flag { IN_RECOVERY = 1, STARTUP_PROCESS = 2, PARALLEL_SCAN = 4, NOT_PREFETCHED = 8 };
+
 /* `count` consecutive pages. Bit i of `present` is set if page i is stored, clear if it is zeros.
  */
 struct page_run
 {
 	uint32_t count; /* 0: the read failed, with errno */
 	uint64_t present;
+	uint64_t lsn; /* as in struct fetched_page */
 };
 
 /*
- * Reads 1 to `count` pages into `pages`, back to back. `parallel`: other workers read what follows.
+ * Reads 1 to `count` pages into `pages`, back to back. `flags` may have PARALLEL_SCAN (other
+ * workers read what follows) and NOT_PREFETCHED (the agent's prefetch buffer must not be used).
  * Fails with ECANCELED if PostgreSQL wants to end the query.
  */
-struct page_run agent_get_pages(const struct page_tag *first, uint32_t count, bool parallel,
+struct page_run agent_get_pages(const struct page_tag *first, uint32_t count, uint8_t flags,
 								char *pages);
 
 /* A request that is only acknowledged; false with errno. TRUNCATE cannot be canceled. */

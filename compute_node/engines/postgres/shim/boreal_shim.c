@@ -21,7 +21,7 @@
  *	lease					the writer's lease
  *	throttle				the CPU limit
  *	cache_reuse				write accounting, so that the files can be reused after a restart
- *	invalidation			the counters that invalidate prefetched pages
+ *	invalidation			what makes prefetched pages stale
  *	last_written			the LSNs of skipped WAL records, shared with the extension
  *	interrupts				cancellation of waits
  *	openssl					libssl, loaded at run time

@@ -16,17 +16,24 @@ cache_reuse_init(void)
 }
 
 void
-advance_max_lsn(void)
+advance_max_lsn_to(uint64_t lsn)
 {
-	uint64_t known, lsn;
+	uint64_t known;
 
-	if (!writes || !*pg.UsedShmemSegAddr)
+	if (!writes)
 		return;
-	lsn = pg.RecoveryInProgress() ? pg.GetCurrentReplayRecPtr(NULL) : pg.GetXLogInsertRecPtr();
 	known = __atomic_load_n(&writes->max_lsn, __ATOMIC_SEQ_CST);
 	while (known < lsn && !__atomic_compare_exchange_n(&writes->max_lsn, &known, lsn, true,
 													   __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST))
 		continue;
+}
+
+void
+advance_max_lsn(void)
+{
+	if (*pg.UsedShmemSegAddr)
+		advance_max_lsn_to(pg.RecoveryInProgress() ? pg.GetCurrentReplayRecPtr(NULL)
+												   : pg.GetXLogInsertRecPtr());
 }
 
 ssize_t

@@ -7,6 +7,9 @@ void cache_reuse_init(void);
 /* Call before changing a relation file: its content may then depend on all WAL so far. */
 void advance_max_lsn(void);
 
+/* Call before storing a fetched page, which has the skipped WAL records up to `lsn`. */
+void advance_max_lsn_to(uint64_t lsn);
+
 /* pwrite() to a relation file. An interrupted or short write stays counted as unfinished. */
 ssize_t counted_write(int fd, const void *buffer, size_t length, off_t offset);
 

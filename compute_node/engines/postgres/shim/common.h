@@ -38,6 +38,13 @@ struct page_tag
 	uint32_t tablespace, database, relation, fork, block;
 };
 
+/* A page from storage. It has every skipped WAL record that ends at or below `lsn`. */
+struct fetched_page
+{
+	const char *bytes; /* NULL: there is none */
+	uint64_t lsn;
+};
+
 /* The agent's socket. Without one, the shim leaves files alone. */
 extern struct sockaddr_un page_socket;
 

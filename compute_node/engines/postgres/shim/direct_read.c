@@ -43,7 +43,7 @@ direct_read_init(void)
 		direct_connection_init();
 }
 
-/* The agent prefetches catalogs and what replay needs, and it alone knows recent truncations. */
+/* The agent prefetches catalogs, and retries for replay. It alone knows recent truncations. */
 static bool
 is_eligible(const struct page_tag *tag)
 {
@@ -121,40 +121,41 @@ update_counters(const char *pages, uint32_t count, int64_t started_ns)
 	__atomic_fetch_add(&shared->latency_buckets[bucket], 1, __ATOMIC_RELAXED);
 }
 
-bool
+uint64_t
 direct_read_list(const struct page_tag *first, const uint32_t *further, uint32_t count, char *pages)
 {
 	const int64_t started_ns = monotonic_ns();
 
 	if (!is_eligible(first))
-		return false;
+		return 0;
 	if (misses_to_skip)
 	{
 		misses_to_skip--;
-		return false;
+		return 0;
 	}
 	if (!fetch(first, further, count, pages))
 	{
 		misses_to_skip = backoff = backoff < MAX_BACKOFF ? 2 * backoff : backoff;
-		return false;
+		return 0;
 	}
 	if (++responses >= BREAK_EVEN_RESPONSES && backoff > MIN_BACKOFF)
 		backoff /= 2;
 	update_counters(pages, count, started_ns);
-	return true;
+	return in_flight.lsn;
 }
 
-bool
+uint64_t
 direct_read_run(const struct page_tag *first, uint32_t count, bool parallel, char *pages)
 {
 	struct page_tag next = *first;
+	uint64_t lsn;
 
 	/* Workers scanning a small table take few pages each. The agent prefetches for all of them. */
-	if ((parallel && count < MIN_PARALLEL_TCP_PAGES && direct_is_tcp()) ||
-		!direct_read_list(first, NULL, count, pages))
-		return false;
+	if (parallel && count < MIN_PARALLEL_TCP_PAGES && direct_is_tcp())
+		return 0;
+	lsn = direct_read_list(first, NULL, count, pages);
 	next.block += count;
-	if (count == MAX_WINDOW && !parallel)
+	if (lsn && count == MAX_WINDOW && !parallel)
 		send_request(&next, NULL, count); /* the node works on it while these are consumed */
-	return true;
+	return lsn;
 }

@@ -15,9 +15,12 @@ void direct_read_init(void);
 /* Whether the next miss in this relation would be read directly. */
 bool would_read_directly(const struct page_tag *tag);
 
-/* Reads `count` consecutive pages. In both functions `pages` needs room for MAX_WINDOW. */
-bool direct_read_run(const struct page_tag *first, uint32_t count, bool parallel, char *pages);
+/*
+ * Reads `count` consecutive pages. Both functions need room for MAX_WINDOW in `pages`, and return
+ * the LSN that the pages were read at, or 0 on failure.
+ */
+uint64_t direct_read_run(const struct page_tag *first, uint32_t count, bool parallel, char *pages);
 
 /* Reads `first` and then the `count` - 1 blocks in `further`. */
-bool direct_read_list(const struct page_tag *first, const uint32_t *further, uint32_t count,
-					  char *pages);
+uint64_t direct_read_list(const struct page_tag *first, const uint32_t *further, uint32_t count,
+						  char *pages);

@@ -33,6 +33,14 @@ invalidation_count(void)
 	return eviction_count() + __atomic_load_n(&invalidations->truncations, __ATOMIC_SEQ_CST);
 }
 
+uint64_t
+last_written_lsn(const struct page_tag *tag)
+{
+	const uint32_t slot = last_written_slot(tag->database, tag->relation, tag->fork, tag->block);
+
+	return __atomic_load_n(&boreal_last_written->slots[slot], __ATOMIC_ACQUIRE);
+}
+
 /* A skipped record is published before PostgreSQL counts it as replayed. */
 static uint64_t
 standby_lsn(void)

@@ -1,6 +1,7 @@
 /*
- * The invalidation counter (pages/invalidations.py). A prefetched page may be used only while the
- * counter is unchanged since before the page was requested. pages/service.py has the proof.
+ * What makes a fetched page stale. It may be used only while the invalidation counter
+ * (pages/invalidations.py) is unchanged since before the page was requested, and while its
+ * last-written LSN is not past the LSN that it was fetched at. pages/service.py has the proof.
  */
 #pragma once
 #include "common.h"
@@ -19,13 +20,17 @@ extern struct invalidations
 struct read_snapshot
 {
 	uint64_t invalidations; /* read before `lsn` */
-	uint64_t lsn;			/* the replay LSN in recovery, else the insert LSN */
+	uint64_t
+		lsn; /* in recovery the end of the last replayed or skipped record, else the insert LSN */
 	bool in_recovery;
 };
 
 void invalidation_init(void);
 uint64_t eviction_count(void);
 uint64_t invalidation_count(void);
+
+/* No skipped record of this block ends past this LSN. It stays in force after a promotion. */
+uint64_t last_written_lsn(const struct page_tag *tag);
 
 /* False while PostgreSQL has no shared memory. */
 bool take_read_snapshot(struct read_snapshot *snapshot);

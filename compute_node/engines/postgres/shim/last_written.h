@@ -9,7 +9,12 @@
 #pragma once
 #include <stdint.h>
 
-enum { LAST_WRITTEN_SLOTS = 1 << 17 }; /* 1 MiB */
+enum {
+	LAST_WRITTEN_USER_SLOTS = 1 << 17, /* 1 MiB */
+	/* Apart, so that writes to user tables do not make prefetched catalog pages look stale. */
+	LAST_WRITTEN_CATALOG_SLOTS = 1 << 14,
+	LAST_WRITTEN_SLOTS = LAST_WRITTEN_USER_SLOTS + LAST_WRITTEN_CATALOG_SLOTS
+};
 
 struct last_written
 {
@@ -22,8 +27,11 @@ static inline uint32_t
 last_written_slot(uint32_t database, uint32_t relation, uint32_t fork, uint32_t block)
 {
 	const uint64_t name = ((uint64_t) database << 32 | relation) * 4 + fork;
+	const uint32_t hash = (uint32_t) (name * UINT64_C(0x9E3779B97F4A7C15) >> 40) + block;
 
-	return ((uint32_t) (name * UINT64_C(0x9E3779B97F4A7C15) >> 40) + block) % LAST_WRITTEN_SLOTS;
+	if (relation >= 16384) /* FirstNormalObjectId */
+		return hash % LAST_WRITTEN_USER_SLOTS;
+	return LAST_WRITTEN_USER_SLOTS + hash % LAST_WRITTEN_CATALOG_SLOTS;
 }
 
 /* Notes a block of the skipped record that ends at `end`. Hold its buffer mapping lock. */

@@ -70,17 +70,26 @@ find_stream(const struct page_tag *tag)
 	return found;
 }
 
-static const char *
+/* The page at `position` of a run whose stored pages are in `pages`. */
+static struct fetched_page
+page_of_run(struct page_run run, const char *pages, uint64_t position)
+{
+	uint64_t before;
+
+	if (position >= run.count)
+		return (struct fetched_page){0};
+	if (!(run.present >> position & 1))
+		return (struct fetched_page){zero_page, run.lsn};
+	before = run.present & ((UINT64_C(1) << position) - 1);
+	return (struct fetched_page){pages + __builtin_popcountll(before) * BLCKSZ, run.lsn};
+}
+
+static struct fetched_page
 window_lookup(const struct stream *stream, uint64_t block)
 {
-	const uint64_t position = block - stream->first, present = stream->window.present;
-
-	if (position >= stream->window.count || !invalidations ||
-		stream->invalidations != invalidation_count())
-		return NULL;
-	if (!(present >> position & 1))
-		return zero_page;
-	return stream->pages + __builtin_popcountll(present & ((UINT64_C(1) << position) - 1)) * BLCKSZ;
+	if (!invalidations || stream->invalidations != invalidation_count())
+		return (struct fetched_page){0};
+	return page_of_run(stream->window, stream->pages, block - stream->first);
 }
 
 off_t
@@ -141,47 +150,71 @@ clip_to_hole(int fd, off_t offset, uint64_t count)
 	return count > MAX_WINDOW ? MAX_WINDOW : count ? (uint32_t) count : 1;
 }
 
-static const char *
+static struct page_run
+fetch_from_agent(const struct page_tag *first, uint32_t count, uint8_t flags, char *pages)
+{
+	struct page_run run;
+
+	do
+		run = agent_get_pages(first, count, flags, pages);
+	while (!run.count && errno == ECANCELED && process_interrupts());
+	return run;
+}
+
+static struct fetched_page
 fetch_window(struct stream *stream, int fd, off_t offset, const struct page_tag *tag)
 {
 	const uint64_t predicted = predict_run(stream, tag->block);
 	const bool parallel = predicted > 1 && pg.IsInParallelMode();
 	const uint32_t limit = parallel ? left_in_chunk(fd, tag->block) : MAX_WINDOW;
 	uint32_t count;
+	uint64_t lsn;
 
 	stream->window_size = clip_to_hole(fd, offset, predicted);
 	count = stream->window_size < limit ? stream->window_size : limit;
 	stream->first = stream->run_end = tag->block;
 	stream->invalidations = invalidation_count(); /* before the request reads its LSN */
 	stream->window.count = 0; /* the buffer is overwritten, and the query may be canceled */
-	if (direct_read_run(tag, count, parallel, stream->pages))
-		stream->window = (struct page_run){count, UINT64_MAX >> (64 - count)};
+	if ((lsn = direct_read_run(tag, count, parallel, stream->pages)))
+		stream->window = (struct page_run){count, UINT64_MAX >> (64 - count), lsn};
 	else
-		do
-			stream->window = agent_get_pages(tag, count, parallel, stream->pages);
-		while (!stream->window.count && errno == ECANCELED && process_interrupts());
-	if (!stream->window.count)
-		return NULL;
-	return stream->window.present & 1 ? stream->pages : zero_page;
+		stream->window = fetch_from_agent(tag, count, parallel ? PARALLEL_SCAN : 0, stream->pages);
+	return page_of_run(stream->window, stream->pages, 0);
 }
 
-const char *
-get_missing_page(int fd, off_t offset, const struct page_tag *tag)
+/* Even a page that this call fetches may be old: it may have been requested earlier. */
+static struct fetched_page
+find_page(int fd, off_t offset, const struct page_tag *tag)
 {
 	struct stream *stream;
-	const char *page;
+	struct fetched_page page;
 
-	if ((page = shared_cache_lookup(tag)) || (page = hinted_page_lookup(tag)))
+	if ((page = shared_cache_lookup(tag)).bytes || (page = hinted_page_lookup(tag)).bytes)
 		return page;
 	stream = find_stream(tag);
-	if ((page = window_lookup(stream, tag->block)))
+	if ((page = window_lookup(stream, tag->block)).bytes)
 	{
 		stream->run_end = tag->block;
 		return page;
 	}
 	if (!ensure_window_buffer(&stream->pages))
-		return NULL;
+		return (struct fetched_page){0};
 	boreal_fetches++;
 	page = fetch_hinted_batch(tag);
-	return page ? page : fetch_window(stream, fd, offset, tag);
+	return page.bytes ? page : fetch_window(stream, fd, offset, tag);
+}
+
+const char *
+get_missing_page(int fd, off_t offset, const struct page_tag *tag)
+{
+	static char current[BLCKSZ];
+	const struct fetched_page page = find_page(fd, offset, tag);
+
+	if (!page.bytes || last_written_lsn(tag) <= page.lsn)
+		return page.bytes;
+	/*
+	 * Fetched alone, so that the rest of its window stays. The agent does it: storage may have to
+	 * index the record first, and the direct connection may be busy with the next window.
+	 */
+	return page_of_run(fetch_from_agent(tag, 1, NOT_PREFETCHED, current), current, 0).bytes;
 }

@@ -4,6 +4,9 @@
  *
  * Sequential misses fetch windows of up to MAX_WINDOW pages. A prefetched page stays in process
  * memory, and is written to the file only when PostgreSQL misses it.
+ *
+ * Whatever the source, a page that lacks a skipped WAL record is replaced by a current one. That is
+ * checked here alone, at the moment of use.
  */
 #pragma once
 #include "common.h"

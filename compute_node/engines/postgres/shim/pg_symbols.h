@@ -5,7 +5,8 @@
 #include <signal.h>
 
 #define POSTGRES_SYMBOLS(variable, function)                                                       \
-	variable(void *const, UsedShmemSegAddr) variable(volatile uint32_t *const, my_wait_event_info) \
+	variable(void *const, UsedShmemSegAddr) variable(char *const, BufferBlocks) variable(          \
+		const int, NBuffers) variable(volatile uint32_t *const, my_wait_event_info)                \
 		variable(const volatile sig_atomic_t,                                                      \
 				 ProcDiePending) variable(const volatile sig_atomic_t, QueryCancelPending)         \
 			variable(const volatile sig_atomic_t, ProcSignalBarrierPending) variable(              \

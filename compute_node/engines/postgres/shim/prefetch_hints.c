@@ -16,7 +16,7 @@ static struct batch
 {
 	struct page_tag fork;
 	uint32_t count, blocks[MAX_LISTED_BLOCKS];
-	uint64_t invalidations, last_used;
+	uint64_t invalidations, lsn, last_used;
 	char *pages;
 } batches[BATCHES];
 static uint64_t lru_clock;
@@ -31,7 +31,7 @@ find_hint(const struct page_tag *tag)
 	return MAX_HINTS;
 }
 
-const char *
+struct fetched_page
 hinted_page_lookup(const struct page_tag *tag)
 {
 	for (struct batch *batch = batches; batch < batches + BATCHES; batch++)
@@ -43,10 +43,10 @@ hinted_page_lookup(const struct page_tag *tag)
 			if (batch->blocks[at] == tag->block)
 			{
 				batch->last_used = ++lru_clock;
-				return batch->pages + (size_t) at * BLCKSZ;
+				return (struct fetched_page){batch->pages + (size_t) at * BLCKSZ, batch->lsn};
 			}
 	}
-	return NULL;
+	return (struct fetched_page){0};
 }
 
 void
@@ -54,7 +54,7 @@ add_hint(const struct page_tag *tag)
 {
 	if (!would_read_directly(tag))
 		agent_prefetch(tag);
-	else if (find_hint(tag) == MAX_HINTS && !hinted_page_lookup(tag))
+	else if (find_hint(tag) == MAX_HINTS && !hinted_page_lookup(tag).bytes)
 	{
 		if (hint_count == MAX_HINTS)
 			memmove(hints, hints + 1, --hint_count * sizeof *hints);
@@ -88,7 +88,7 @@ are_dense(const uint32_t *blocks, uint32_t count)
 	return true;
 }
 
-const char *
+struct fetched_page
 fetch_hinted_batch(const struct page_tag *tag)
 {
 	const uint32_t position = find_hint(tag);
@@ -96,17 +96,18 @@ fetch_hinted_batch(const struct page_tag *tag)
 	struct batch *batch = batches;
 
 	if (position == MAX_HINTS)
-		return NULL;
+		return (struct fetched_page){0};
 	for (struct batch *other = batches; other < batches + BATCHES; other++)
 		if (other->last_used < batch->last_used)
 			batch = other;
 	count = take_hints(position, blocks);
 	if (are_dense(blocks, count) || !ensure_window_buffer(&batch->pages))
-		return NULL;
+		return (struct fetched_page){0};
 	batch->fork = *tag;
 	batch->count = 0; /* until the response is complete */
 	batch->invalidations = invalidation_count();
-	if (!direct_read_list(tag, blocks + 1, count, batch->pages))
+	batch->lsn = direct_read_list(tag, blocks + 1, count, batch->pages);
+	if (!batch->lsn)
 	{
 		struct page_tag each = *tag;
 
@@ -115,10 +116,10 @@ fetch_hinted_batch(const struct page_tag *tag)
 			each.block = blocks[at];
 			agent_prefetch(&each);
 		}
-		return NULL;
+		return (struct fetched_page){0};
 	}
 	batch->count = count;
 	batch->last_used = ++lru_clock;
 	memcpy(batch->blocks, blocks, count * sizeof *blocks);
-	return batch->pages;
+	return (struct fetched_page){batch->pages, batch->lsn};
 }

@@ -11,8 +11,8 @@
 /* The block is missing locally and will be read soon. */
 void add_hint(const struct page_tag *tag);
 
-/* The page, if it came in an earlier batch that is still valid; else NULL. */
-const char *hinted_page_lookup(const struct page_tag *tag);
+/* The page, if it came in an earlier batch that is not invalidated. */
+struct fetched_page hinted_page_lookup(const struct page_tag *tag);
 
-/* The page, if it was hinted and is best fetched in a batch; else NULL. */
-const char *fetch_hinted_batch(const struct page_tag *tag);
+/* The page, if it was hinted and is best fetched in a batch. */
+struct fetched_page fetch_hinted_batch(const struct page_tag *tag);

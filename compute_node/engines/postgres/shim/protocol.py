@@ -6,10 +6,12 @@ in native byte order (agent_client.c):
     request, 40 bytes   magic u32 · operation u8 · fork u8 · flags u8 · count u8
                         · tablespace u32 · database u32 · relation u32 · block u32
                         · invalidations u64 · lsn u64
-    response, 16 bytes  magic u32 · outcome u16 · count u16 · present u64
+    response, 24 bytes  magic u32 · outcome u16 · count u16 · present u64 · lsn u64
 
 - GET_PAGES requests 1 to MAX_WINDOW pages from `block` on. The response PAGES has at least one. Bit
   i of `present` is set if the 8192 bytes of page i follow, and clear if the fork has no such block.
+  The pages have all skipped WAL records up to `lsn`. For prefetched pages that may be less than the
+  request's `lsn`, and the shim checks whether they are stale.
 - TRUNCATE: the fork loses all blocks from `block` on.
 - PREFETCH: the block will be missed soon. It has no response, and may be sent at any time.
 - SLOTS_CHANGED: a replication slot was created, dropped or saved.
@@ -20,7 +22,8 @@ in native byte order (agent_client.c):
 
 The other responses are DONE, and FAILED, which becomes EIO; the agent logs the cause. Bit 0 of
 `flags` is set in recovery, bit 1 for the startup process (whose failure ends PostgreSQL), bit 2 for
-a parallel scan. `invalidations` is the count of `pages.invalidations`, read before `lsn`.
+a parallel scan, bit 3 if a prefetched page will not do. `invalidations` is the count of
+`pages.invalidations`, read before `lsn`.
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ MAX_WINDOW = 64
 
 _MAGIC = 0x32534742
 _REQUEST = struct.Struct("=IBBBBIIIIQQ")
-_ANSWER = struct.Struct("=IHHQ")
+_ANSWER = struct.Struct("=IHHQQ")
 _ALL_PRESENT = [(1 << count) - 1 for count in range(MAX_WINDOW + 1)]
 
 REQUEST_BYTES = _REQUEST.size
@@ -68,7 +71,10 @@ _OPERATIONS = {operation.value: operation for operation in Operation}
 
 
 class ShimRequest(NamedTuple):
-    """One request of the shim. `lsn` is the replay LSN in recovery, else the insert LSN."""
+    """One request of the shim.
+
+    `lsn` is the end of the last replayed or skipped record in recovery, else the insert LSN.
+    """
 
     operation: Operation
     key: PageKey
@@ -81,6 +87,8 @@ class ShimRequest(NamedTuple):
     """Whether it comes from the startup process."""
     parallel: bool = False
     """Whether other workers of a parallel scan read what follows."""
+    not_prefetched: bool = False
+    """Whether the prefetch buffer must not be used: the shim has found a page stale."""
 
     def pack(self) -> bytes:
         """Encode the request."""
@@ -90,7 +98,7 @@ class ShimRequest(NamedTuple):
             _MAGIC,
             self.operation,
             fork,
-            self.in_recovery | self.replays << 1 | self.parallel << 2,
+            self.in_recovery | self.replays << 1 | self.parallel << 2 | self.not_prefetched << 3,
             self.window,
             tablespace,
             database,
@@ -123,21 +131,22 @@ class ShimRequest(NamedTuple):
             invalidations,
             replays=bool(flags & 2),
             parallel=bool(flags & 4),
+            not_prefetched=bool(flags & 8),
         )
 
 
 def answer(outcome: Outcome) -> bytes:
     """Encode a response without pages."""
-    return _ANSWER.pack(_MAGIC, outcome, 0, 0)
+    return _ANSWER.pack(_MAGIC, outcome, 0, 0, 0)
 
 
 def answer_connection(ticket: bytes) -> bytes:
     """Encode the response that accompanies a direct connection."""
-    return _ANSWER.pack(_MAGIC, Outcome.DONE, len(ticket), 0) + ticket
+    return _ANSWER.pack(_MAGIC, Outcome.DONE, len(ticket), 0, 0) + ticket
 
 
-def answer_pages(pages: Sequence[bytes | None]) -> bytes:
-    """Encode a response of one or more pages; None stands for a page of zeros."""
+def answer_pages(pages: Sequence[bytes | None], lsn: Lsn) -> bytes:
+    """Encode a response of one or more pages as of `lsn`; None stands for a page of zeros."""
     count = len(pages)
     there = [page for page in pages if page is not None]
     present = (
@@ -145,7 +154,7 @@ def answer_pages(pages: Sequence[bytes | None]) -> bytes:
         if len(there) == count
         else sum(1 << position for position, page in enumerate(pages) if page is not None)
     )
-    packed = b"".join((_ANSWER.pack(_MAGIC, Outcome.PAGES, count, present), *there))
+    packed = b"".join((_ANSWER.pack(_MAGIC, Outcome.PAGES, count, present, lsn), *there))
     if count == 0 or len(packed) != _ANSWER.size + len(there) * PAGE_BYTES:
         raise Internal(f"{len(packed)} bytes are not a response of {len(there)} whole pages")
     return packed

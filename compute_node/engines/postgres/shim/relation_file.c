@@ -6,6 +6,7 @@
 #include "cache_reuse.h"
 #include "invalidation.h"
 #include "page_miss.h"
+#include "pg_symbols.h"
 #include "prefetch_hints.h"
 
 enum { MAX_FILES = 65536 };
@@ -118,12 +119,20 @@ tag_at(const struct relation_file *file, off_t offset)
 
 /* ---- reads and writes ------------------------------------------------------------------------ */
 
+static bool
+is_shared_buffer(const void *address)
+{
+	return (uintptr_t) address - (uintptr_t) *pg.BufferBlocks < (uintptr_t) *pg.NBuffers * BLCKSZ;
+}
+
 /* Failure is harmless, but a partial page would later be taken for a whole one. */
 static void
-cache_page(int fd, const char *page, off_t offset)
+cache_page(int fd, const struct page_tag *tag, const char *page, off_t offset)
 {
-	ssize_t written = counted_write(fd, page, BLCKSZ, offset);
+	ssize_t written;
 
+	advance_max_lsn_to(last_written_lsn(tag));
+	written = counted_write(fd, page, BLCKSZ, offset);
 	if (written <= 0 || written == BLCKSZ)
 		return;
 	if (NEXT(pwrite)(fd, zero_page, (size_t) written, offset) != written)
@@ -161,8 +170,8 @@ fill_holes(int fd, char *buffer, size_t length, off_t offset)
 		if (is_zeros(page, BLCKSZ))
 			continue;
 		memcpy(buffer + (from - offset), page + (from - block_start), part);
-		if (files[fd].writable)
-			cache_page(fd, page, block_start);
+		if (files[fd].writable && is_shared_buffer(buffer))
+			cache_page(fd, &tag, page, block_start);
 	}
 	return true;
 }

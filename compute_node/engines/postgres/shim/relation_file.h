@@ -2,10 +2,10 @@
  * Relation files as a cache of the volume. They are sparse files of the right length, and a block
  * that reads as all zeros is missing: it is fetched and returned in place of the zeros.
  *
- *  - A file opened for writing is read by the buffer manager (md.c), which lets one process at a
- * time read a block and none write it meanwhile. So a fetched page may be stored in the file. A
- * file opened read-only is being copied past the buffer manager (copydir, init forks, base
- * backups). Storing there could overwrite a newer page, so only the caller gets the page.
+ *  - A fetched page is stored in the file only if it is read into a shared buffer. Then no other
+ *    process writes that block meanwhile, and no WAL record for it is skipped. Other reads bypass
+ *    the buffer manager (copydir, init forks, base backups, pg_prewarm's `read` mode). Storing
+ *    their page could leave a stale one in the file, so only the caller gets it.
  *  - In recovery a page is read at the replay LSN, never from the future. For a writer the agent
  * knows the LSN to read at, but not what was truncated since. So the agent acknowledges every
  * truncation and unlink before it happens; without the acknowledgement the file stays as it is.

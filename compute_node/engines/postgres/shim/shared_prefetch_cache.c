@@ -8,7 +8,7 @@
 
 struct cache_file
 {
-	uint64_t invalidations;
+	uint64_t invalidations, lsn;
 	uint32_t count, unused;
 	struct page_tag tags[]; /* sorted; the pages follow at the next multiple of BLCKSZ */
 };
@@ -64,7 +64,7 @@ compare_tags(const void *one, const void *other)
 	return 0;
 }
 
-const char *
+struct fetched_page
 shared_cache_lookup(const struct page_tag *tag)
 {
 	const unsigned slot = tag->database % SHARED_CACHE_SLOTS;
@@ -72,9 +72,10 @@ shared_cache_lookup(const struct page_tag *tag)
 	const struct cache_file *file;
 	const struct page_tag *found;
 	uint64_t generation;
+	size_t offset;
 
 	if (!invalidations)
-		return NULL;
+		return (struct fetched_page){0};
 	generation = __atomic_load_n(&invalidations->cache_generations[slot], __ATOMIC_ACQUIRE);
 	if (mapping->generation != generation)
 	{
@@ -84,9 +85,10 @@ shared_cache_lookup(const struct page_tag *tag)
 	file = mapping->file;
 	if (!file || file->invalidations != invalidation_count() ||
 		first_page_offset(file->count) + (size_t) file->count * BLCKSZ > mapping->length)
-		return NULL;
+		return (struct fetched_page){0};
 	found = bsearch(tag, file->tags, file->count, sizeof *tag, compare_tags);
-	return found ? (const char *) file + first_page_offset(file->count) +
-					   (size_t) (found - file->tags) * BLCKSZ
-				 : NULL;
+	if (!found)
+		return (struct fetched_page){0};
+	offset = first_page_offset(file->count) + (size_t) (found - file->tags) * BLCKSZ;
+	return (struct fetched_page){(const char *) file + offset, file->lsn};
 }

@@ -8,5 +8,4 @@
 #pragma once
 #include "common.h"
 
-/* The page, or NULL. */
-const char *shared_cache_lookup(const struct page_tag *tag);
+struct fetched_page shared_cache_lookup(const struct page_tag *tag);
