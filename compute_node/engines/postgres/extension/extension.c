@@ -13,6 +13,9 @@
  *	hot_pages.c			lists and prewarms shared buffers
  *	buffer_release.c	returns cold shared buffers to the kernel
  *	index_prefetch.c	heap prefetch for index scans
+ *	redo_skip.c			a standby skips the redo of pages that it does not hold
+ *	redo_effects.c		what a skipped record must still do
+ *	local_blocks.c		the sizes and holes of relation files, for redo_skip.c
  */
 #include "extension.h"
 
@@ -46,4 +49,5 @@ _PG_init(void)
 	init_hot_pages();
 	init_buffer_release();
 	init_index_prefetch();
+	init_redo_skip();
 }

@@ -35,6 +35,7 @@ extern void init_replication(void);
 extern void init_subscriptions(void);
 extern void init_hot_pages(void);
 extern void init_buffer_release(void);
+extern void init_redo_skip(void);
 extern void init_commands(void);
 extern void init_exported_log(void);
 

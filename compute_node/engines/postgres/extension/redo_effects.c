@@ -1,0 +1,220 @@
+/*
+ * The record types that may be skipped, and what their redo functions do beside changing blocks of
+ * the main fork. The sources are heapam.c, nbtxlog.c and xlog.c of PostgreSQL 16. Record formats do
+ * not change within a major version.
+ */
+#include "redo_skip.h"
+
+#include "access/heapam_xlog.h"
+#include "access/nbtxlog.h"
+#include "access/visibilitymap.h"
+#include "access/xlogutils.h"
+#include "catalog/pg_control.h"
+#include "storage/bufmgr.h"
+#include "storage/freespace.h"
+#include "storage/standby.h"
+
+/* The estimate after a vacuum record. Any row that TOAST has shortened fits into it. */
+enum { FREED_BYTES = BLCKSZ / 2 };
+
+#define MAIN_DATA(type) ((const type *) XLogRecGetData(record))
+
+/* ---- record types ---------------------------------------------------------------------------- */
+
+static uint8
+all_bits_if(bool cleared)
+{
+	return cleared ? VISIBILITYMAP_VALID_BITS : 0;
+}
+
+static uint8
+frozen_bit_if(bool cleared)
+{
+	return cleared ? VISIBILITYMAP_ALL_FROZEN : 0;
+}
+
+/* Block 0 has the new row version. The old one is in block 1, or else in the same block. */
+static void
+describe_update(XLogReaderState *record, RedoEffects *effects)
+{
+	const uint8 flags = MAIN_DATA(xl_heap_update)->flags;
+	const bool moves = XLogRecHasBlockRef(record, 1);
+
+	effects->map_clears[0] = all_bits_if(flags & XLH_UPDATE_NEW_ALL_VISIBLE_CLEARED);
+	effects->map_clears[moves] |= all_bits_if(flags & XLH_UPDATE_OLD_ALL_VISIBLE_CLEARED);
+	effects->space = moves ? SPACE_USED : SPACE_UNCHANGED;
+}
+
+static bool
+describe_heap(XLogReaderState *record, uint8 type, RedoEffects *effects)
+{
+	switch (type)
+	{
+		case XLOG_HEAP_INSERT:
+			effects->map_clears[0] =
+				all_bits_if(MAIN_DATA(xl_heap_insert)->flags & XLH_INSERT_ALL_VISIBLE_CLEARED);
+			effects->space = SPACE_USED;
+			return true;
+		case XLOG_HEAP_DELETE:
+			effects->map_clears[0] =
+				all_bits_if(MAIN_DATA(xl_heap_delete)->flags & XLH_DELETE_ALL_VISIBLE_CLEARED);
+			return true;
+		case XLOG_HEAP_UPDATE:
+		case XLOG_HEAP_HOT_UPDATE:
+			describe_update(record, effects);
+			return true;
+		case XLOG_HEAP_LOCK:
+			effects->map_clears[0] =
+				frozen_bit_if(MAIN_DATA(xl_heap_lock)->flags & XLH_LOCK_ALL_FROZEN_CLEARED);
+			return true;
+		default:
+			return type == XLOG_HEAP_CONFIRM;
+	}
+}
+
+static bool
+describe_heap2(XLogReaderState *record, uint8 type, RedoEffects *effects)
+{
+	switch (type)
+	{
+		case XLOG_HEAP2_MULTI_INSERT:
+			effects->map_clears[0] = all_bits_if(MAIN_DATA(xl_heap_multi_insert)->flags &
+												 XLH_INSERT_ALL_VISIBLE_CLEARED);
+			effects->space = SPACE_USED;
+			return true;
+		case XLOG_HEAP2_LOCK_UPDATED:
+			effects->map_clears[0] =
+				frozen_bit_if(MAIN_DATA(xl_heap_lock_updated)->flags & XLH_LOCK_ALL_FROZEN_CLEARED);
+			return true;
+		case XLOG_HEAP2_PRUNE:
+			effects->conflict_horizon = MAIN_DATA(xl_heap_prune)->snapshotConflictHorizon;
+			effects->is_catalog = MAIN_DATA(xl_heap_prune)->isCatalogRel;
+			return true;
+		case XLOG_HEAP2_FREEZE_PAGE:
+			effects->conflict_horizon = MAIN_DATA(xl_heap_freeze_page)->snapshotConflictHorizon;
+			effects->is_catalog = MAIN_DATA(xl_heap_freeze_page)->isCatalogRel;
+			return true;
+		case XLOG_HEAP2_VISIBLE:
+			effects->conflict_horizon = MAIN_DATA(xl_heap_visible)->snapshotConflictHorizon;
+			effects->is_catalog = MAIN_DATA(xl_heap_visible)->flags & VISIBILITYMAP_XLOG_CATALOG_REL;
+			effects->map_sets = MAIN_DATA(xl_heap_visible)->flags & VISIBILITYMAP_VALID_BITS;
+			return true;
+		case XLOG_HEAP2_VACUUM:
+			effects->space = SPACE_FREED;
+			return true;
+		default:
+			return false;
+	}
+}
+
+static bool
+describe_btree(XLogReaderState *record, uint8 type, RedoEffects *effects)
+{
+	switch (type)
+	{
+		case XLOG_BTREE_DELETE:
+			effects->conflict_horizon = MAIN_DATA(xl_btree_delete)->snapshotConflictHorizon;
+			effects->is_catalog = MAIN_DATA(xl_btree_delete)->isCatalogRel;
+			return true;
+		case XLOG_BTREE_INSERT_LEAF:
+		case XLOG_BTREE_INSERT_UPPER:
+		case XLOG_BTREE_INSERT_META:
+		case XLOG_BTREE_INSERT_POST:
+		case XLOG_BTREE_SPLIT_L:
+		case XLOG_BTREE_SPLIT_R:
+		case XLOG_BTREE_DEDUP:
+		case XLOG_BTREE_VACUUM:
+		case XLOG_BTREE_MARK_PAGE_HALFDEAD:
+		case XLOG_BTREE_UNLINK_PAGE:
+		case XLOG_BTREE_UNLINK_PAGE_META:
+		case XLOG_BTREE_NEWROOT:
+		case XLOG_BTREE_META_CLEANUP:
+			return true;
+		default:
+			return false;
+	}
+}
+
+bool
+describe_effects(XLogReaderState *record, RedoEffects *effects)
+{
+	const uint8 info = XLogRecGetInfo(record) & ~XLR_INFO_MASK;
+
+	*effects = (RedoEffects){0};
+	switch (XLogRecGetRmid(record))
+	{
+		case RM_HEAP_ID:
+			return describe_heap(record, info & XLOG_HEAP_OPMASK, effects);
+		case RM_HEAP2_ID:
+			return describe_heap2(record, info & XLOG_HEAP_OPMASK, effects);
+		case RM_BTREE_ID:
+			return describe_btree(record, info, effects);
+		case RM_XLOG_ID:
+			return info == XLOG_FPI || info == XLOG_FPI_FOR_HINT;
+		default:
+			return false;
+	}
+}
+
+bool
+has_effects(const RedoEffects *effects)
+{
+	return TransactionIdIsValid(effects->conflict_horizon) || effects->map_clears[0] ||
+		   effects->map_clears[1] || effects->map_sets || effects->space != SPACE_UNCHANGED;
+}
+
+/* ---- effects --------------------------------------------------------------------------------- */
+
+static void
+clear_map_bits(const DecodedBkpBlock *heap, uint8 bits)
+{
+	Relation relation = CreateFakeRelcacheEntry(heap->rlocator);
+	Buffer map = InvalidBuffer;
+
+	visibilitymap_pin(relation, heap->blkno, &map);
+	visibilitymap_clear(relation, heap->blkno, map, bits);
+	ReleaseBuffer(map);
+	FreeFakeRelcacheEntry(relation);
+}
+
+/* The record may have an image of the map's page, and that page may be new. */
+static void
+set_map_bits(XLogReaderState *record, const RedoEffects *effects)
+{
+	const DecodedBkpBlock *heap = XLogRecGetBlock(record, 1);
+	Buffer map = InvalidBuffer;
+	Relation relation;
+
+	if (XLogReadBufferForRedoExtended(record, 0, RBM_ZERO_ON_ERROR, false, &map) != BLK_NEEDS_REDO)
+	{
+		if (BufferIsValid(map))
+			UnlockReleaseBuffer(map);
+		return;
+	}
+	if (PageIsNew(BufferGetPage(map)))
+		PageInit(BufferGetPage(map), BLCKSZ, 0);
+	LockBuffer(map, BUFFER_LOCK_UNLOCK); /* visibilitymap_set() locks it */
+	relation = CreateFakeRelcacheEntry(heap->rlocator);
+	visibilitymap_set(relation, heap->blkno, InvalidBuffer, record->EndRecPtr, map,
+					  effects->conflict_horizon, effects->map_sets);
+	ReleaseBuffer(map);
+	FreeFakeRelcacheEntry(relation);
+}
+
+void
+apply_effects(XLogReaderState *record, const RedoEffects *effects)
+{
+	const DecodedBkpBlock *first = XLogRecGetBlock(record, 0);
+
+	if (InHotStandby)
+		ResolveRecoveryConflictWithSnapshot(effects->conflict_horizon, effects->is_catalog,
+											first->rlocator);
+	for (size_t id = 0; id < lengthof(effects->map_clears); id++)
+		if (effects->map_clears[id])
+			clear_map_bits(XLogRecGetBlock(record, id), effects->map_clears[id]);
+	if (effects->map_sets)
+		set_map_bits(record, effects);
+	if (effects->space != SPACE_UNCHANGED)
+		XLogRecordPageWithFreeSpace(first->rlocator, first->blkno,
+									effects->space == SPACE_FREED ? FREED_BYTES : 0);
+}
