@@ -16,11 +16,25 @@ enum {
 	LAST_WRITTEN_SLOTS = LAST_WRITTEN_USER_SLOTS + LAST_WRITTEN_CATALOG_SLOTS
 };
 
+enum { WRITE_COUNTERS = 1 << 14, WRITE_RUN_BLOCKS = 256 };
+
 struct last_written
 {
 	uint64_t skipped_end; /* the end of the last skipped record: no miss reads below it */
 	uint64_t slots[LAST_WRITTEN_SLOTS]; /* blocks share slots, which only makes an LSN too high */
+	uint64_t skipped_records, replayed_records;
+	uint32_t file_writes[WRITE_COUNTERS]; /* the exception: the shim raises these, in any process */
 };
+
+/* The counter of writes to the run of WRITE_RUN_BLOCKS blocks that has this block. */
+static inline uint32_t
+write_counter_slot(uint32_t database, uint32_t relation, uint32_t block)
+{
+	const uint64_t name = (uint64_t) database << 32 | relation;
+	const uint32_t hash = (uint32_t) (name * UINT64_C(0x9E3779B97F4A7C15) >> 40);
+
+	return (hash + block / WRITE_RUN_BLOCKS) % WRITE_COUNTERS;
+}
 
 /* Consecutive blocks have consecutive slots, so a scan reads few cache lines. */
 static inline uint32_t
