@@ -96,7 +96,8 @@ describe_heap2(XLogReaderState *record, uint8 type, RedoEffects *effects)
 			return true;
 		case XLOG_HEAP2_VISIBLE:
 			effects->conflict_horizon = MAIN_DATA(xl_heap_visible)->snapshotConflictHorizon;
-			effects->is_catalog = MAIN_DATA(xl_heap_visible)->flags & VISIBILITYMAP_XLOG_CATALOG_REL;
+			effects->is_catalog =
+				MAIN_DATA(xl_heap_visible)->flags & VISIBILITYMAP_XLOG_CATALOG_REL;
 			effects->map_sets = MAIN_DATA(xl_heap_visible)->flags & VISIBILITYMAP_VALID_BITS;
 			return true;
 		case XLOG_HEAP2_VACUUM:

@@ -185,10 +185,9 @@ init_redo_skip(void)
 	DefineCustomStringVariable("boreal.skipped_records", "Counts the skipped WAL records.", NULL,
 							   &unused[0], "", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL,
 							   show_skipped);
-	DefineCustomStringVariable("boreal.replayed_records",
-							   "Counts the replayed WAL records that change pages.", NULL,
-							   &unused[1], "", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL,
-							   show_replayed);
+	DefineCustomStringVariable(
+		"boreal.replayed_records", "Counts the replayed WAL records that change pages.", NULL,
+		&unused[1], "", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL, show_replayed);
 	if (!enabled || !table || !(last_written = *table))
 		return;
 	for (int manager = 0; manager < RM_N_BUILTIN_IDS; manager++)

@@ -41,6 +41,14 @@ last_written_lsn(const struct page_tag *tag)
 	return __atomic_load_n(&boreal_last_written->slots[slot], __ATOMIC_ACQUIRE);
 }
 
+void
+note_file_write(const struct page_tag *tag)
+{
+	const uint32_t slot = write_counter_slot(tag->database, tag->relation, tag->block);
+
+	__atomic_fetch_add(&boreal_last_written->file_writes[slot], 1, __ATOMIC_SEQ_CST);
+}
+
 /* A skipped record is published before PostgreSQL counts it as replayed. */
 static uint64_t
 standby_lsn(void)

@@ -32,5 +32,8 @@ uint64_t invalidation_count(void);
 /* No skipped record of this block ends past this LSN. It stays in force after a promotion. */
 uint64_t last_written_lsn(const struct page_tag *tag);
 
+/* Call after writing a block: extension/local_blocks.c may remember it as a hole. */
+void note_file_write(const struct page_tag *tag);
+
 /* False while PostgreSQL has no shared memory. */
 bool take_read_snapshot(struct read_snapshot *snapshot);

@@ -133,6 +133,7 @@ cache_page(int fd, const struct page_tag *tag, const char *page, off_t offset)
 
 	advance_max_lsn_to(last_written_lsn(tag));
 	written = counted_write(fd, page, BLCKSZ, offset);
+	note_file_write(tag);
 	if (written <= 0 || written == BLCKSZ)
 		return;
 	if (NEXT(pwrite)(fd, zero_page, (size_t) written, offset) != written)
@@ -210,12 +211,14 @@ relation_read(int fd, void *buffer, size_t length, off_t offset)
 ssize_t
 relation_write(int fd, const void *buffer, size_t length, off_t offset)
 {
+	const struct page_tag tag = tag_at(&files[fd], offset); /* md.c writes one block at a time */
 	ssize_t written;
 
 	if (eviction_enabled && !lock_range(fd, F_WRLCK, offset, length))
 		return -1;
 	advance_max_lsn();
 	written = counted_write(fd, buffer, length, offset);
+	note_file_write(&tag);
 	if (eviction_enabled)
 		lock_range(fd, F_UNLCK, offset, length);
 	return written;
