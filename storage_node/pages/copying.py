@@ -25,7 +25,7 @@ from storage_node.pages.reads import (
     MAX_BLOCKS,
     MAX_MESSAGE_BYTES,
     MAX_WAIT_S,
-    read_pages,
+    read_runs,
     split_runs,
 )
 from storage_node.pages.throttle import Throttle
@@ -84,7 +84,7 @@ async def _run(
         lsn=lsn, fork=fork_to_wire(fork), first_block=blocks.start
     )
     try:
-        pages = await read_pages(volume, fork, blocks, lsn)
+        runs = await read_runs(volume, fork, blocks, lsn)
     except (NotMaterializable, RedoFailed):  # it fails on every node
         if len(blocks) > 1:
             for block in blocks:
@@ -93,7 +93,7 @@ async def _run(
             return
         message.left_out = True
     else:
-        message.pages = b"".join([page or bytes(volume.page_bytes) for page in pages])
+        message.pages = b"".join([run.pages for run in runs])
     yield message
 
 

@@ -14,11 +14,17 @@ from boreal.frames import MAX_FRAME_BYTES
 from boreal.rpc.edge import epoch_of, error_to_wire, expected
 from boreal.rpc.generated import storage_pb2
 from boreal.rpc.page_frames import framed
-from boreal.types import Epoch, Lsn, RelationFork
+from boreal.types import Epoch, Lsn
 from storage_node.framed import FramedConnection, FramedServer, StreamSpec
 from storage_node.index.stored_run import StoredRun
-from storage_node.pages.reads import PAGES_PER_SLICE, requested_runs, split_runs, wait_budget_s
-from storage_node.pages.volume import PageVolume, PageVolumes, Runs
+from storage_node.pages.reads import (
+    PAGES_PER_SLICE,
+    read_runs,
+    requested_runs,
+    split_runs,
+    wait_budget_s,
+)
+from storage_node.pages.volume import PageVolumes, Runs
 
 MAX_CALLS: Final = 256
 """The most calls in flight on one connection."""
@@ -115,7 +121,7 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
             while not self._may_write.is_set():
                 async with asyncio.timeout(within_s):
                     await self._may_write.wait()
-            found = await _make(volume, fork, blocks, lsn)
+            found = await read_runs(volume, fork, blocks, lsn)
             self._write(_answer(call.call, blocks, found, last=number == len(runs)))
             made += len(blocks)
             if made >= PAGES_PER_SLICE and number < len(runs):
@@ -150,20 +156,6 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
     def _end_calls(self) -> None:
         for task in self._calls.values():
             task.cancel()
-
-
-async def _make(volume: PageVolume, fork: RelationFork, blocks: range, lsn: Lsn) -> list[StoredRun]:
-    """Materialize one message's pages, yielding between slices unless most come from images."""
-    if len(blocks) > PAGES_PER_SLICE and (
-        stored := volume.stored(fork, blocks, lsn, PAGES_PER_SLICE)
-    ):
-        return [stored]
-    found: list[StoredRun] = []
-    for at in range(0, len(blocks), PAGES_PER_SLICE):
-        if found:
-            await asyncio.sleep(0)
-        found += volume.runs([(fork, blocks[at : at + PAGES_PER_SLICE])], lsn)
-    return found
 
 
 def _answer(

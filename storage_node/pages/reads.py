@@ -10,6 +10,7 @@ from boreal.errors import MalformedRequest, OversizeRequest
 from boreal.rpc.edge import fork_from_wire
 from boreal.rpc.generated import common_pb2
 from boreal.types import PAGE_BYTES, Lsn, RelationFork
+from storage_node.index.stored_run import StoredRun
 from storage_node.pages.volume import PageVolume, Runs
 
 MAX_PAGES_PER_CALL: Final = 1024
@@ -61,13 +62,17 @@ def split_runs(runs: Runs, page_bytes: int) -> Iterator[tuple[RelationFork, rang
             yield fork, blocks[at : at + step]
 
 
-async def read_pages(
+async def read_runs(
     volume: PageVolume, fork: RelationFork, blocks: range, lsn: Lsn
-) -> list[bytes | None]:
-    """Read pages at an indexed LSN, yielding between slices."""
-    pages: list[bytes | None] = []
-    for turn in range(blocks.start, blocks.stop, PAGES_PER_SLICE):
-        if pages:
+) -> list[StoredRun]:
+    """One message's pages at an indexed LSN, yielding between slices unless few need redo."""
+    if len(blocks) > PAGES_PER_SLICE and (
+        stored := volume.stored(fork, blocks, lsn, PAGES_PER_SLICE)
+    ):
+        return [stored]
+    found: list[StoredRun] = []
+    for at in range(0, len(blocks), PAGES_PER_SLICE):
+        if found:
             await asyncio.sleep(0)
-        pages += volume.pages(fork, range(turn, min(turn + PAGES_PER_SLICE, blocks.stop)), lsn)
-    return pages
+        found += volume.runs([(fork, blocks[at : at + PAGES_PER_SLICE])], lsn)
+    return found

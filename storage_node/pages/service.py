@@ -18,7 +18,7 @@ from storage_node.pages.copying import copy_from_peer, copy_parent_pages, export
 from storage_node.pages.direct import Tickets
 from storage_node.pages.reads import (
     MAX_WAIT_S,
-    read_pages,
+    read_runs,
     requested_runs,
     split_runs,
     wait_budget_s,
@@ -95,7 +95,8 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
         await volume.wait_for(Lsn(request.lsn), Epoch(request.lineage_epoch), _time_left(context))
         digest = PagesDigest()
         for fork, blocks in split_runs(runs, volume.page_bytes):
-            digest.add(await read_pages(volume, fork, blocks, Lsn(request.lsn)))
+            for run in await read_runs(volume, fork, blocks, Lsn(request.lsn)):
+                digest.add(map(run.page, range(len(run.present))))
             await asyncio.sleep(0)
         return storage_pb2.PageDigest(sha256=digest.result())
 
