@@ -161,6 +161,14 @@ class Agent:
             engine=self.engine.name,
         )
 
+    def is_idle(self, request: control_pb2.ComputeHeartbeatRequest) -> bool:
+        """Whether it is a reader of a healthy cluster, and has nothing new to report.
+
+        A serverless reader never is: the responses tell it when the writer grows.
+        """
+        view = self._view
+        return view.capacity is None and view.is_settled and view.shows_reader(request.status)
+
     async def on_response(
         self,
         request: control_pb2.ComputeHeartbeatRequest,

@@ -40,6 +40,19 @@ class ClusterView:
         return max(writers, key=lambda each: each.status.volume.epoch, default=None)
 
     @property
+    def is_settled(self) -> bool:
+        """Whether a writer serves, or the cluster is a secondary that has a source of WAL."""
+        if self.is_secondary:
+            return self.wal_source is not None and self.switchover is None
+        writer = self.writer
+        return writer is not None and writer.status.state == compute_pb2.WRITER
+
+    def shows_reader(self, status: compute_pb2.ComputeStatus) -> bool:
+        """Whether `status` is that of a serving reader, and the control plane has it already."""
+        serves = status.state == compute_pb2.READER and status.takes_clients
+        return serves and any(each.status == status for each in self.instances)
+
+    @property
     def writer_address(self) -> str | None:
         """The address of the writer's agent."""
         writer = self.writer

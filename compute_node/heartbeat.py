@@ -11,8 +11,11 @@ from boreal.errors import BadUsage, BorealError
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
+from boreal.waiting import until_beat_s
 
 _INTERVAL_S = 0.6
+_IDLE_INTERVAL_S = 1.0
+"""For an instance that is idle, in step with its other periodic work."""
 _WAIT_MS = 1200
 """The long poll's duration. It exceeds the interval, so one heartbeat is always waiting."""
 _MAX_IN_FLIGHT = 4
@@ -27,6 +30,9 @@ class HeartbeatSource(Protocol):
 
     def next_heartbeat(self) -> control_pb2.ComputeHeartbeatRequest:
         """The next request; `wait_ms` is filled in later."""
+
+    def is_idle(self, request: control_pb2.ComputeHeartbeatRequest) -> bool:
+        """Whether the heartbeat after `request` may come later than usual."""
 
     async def on_response(
         self,
@@ -73,21 +79,28 @@ class Heartbeats:
         async with asyncio.TaskGroup() as group:
             while True:
                 self._report_due.clear()
-                task = group.create_task(self._report(control), name="heartbeat")
+                request, pause_s = self._source.next_heartbeat(), self._every_s
+                if self._source.is_idle(request):
+                    pause_s = until_beat_s(_IDLE_INTERVAL_S)
+                    request.rest_ms = max(round(1000 * (pause_s - self._every_s)), 0)
+                task = group.create_task(self._report(control, request), name="heartbeat")
                 self._in_flight.append(task)
                 task.add_done_callback(self._ended)
                 if len(self._in_flight) > _MAX_IN_FLIGHT:
                     self._in_flight.popleft().cancel()
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(self._every_s):
+                    async with asyncio.timeout(pause_s):
                         await self._report_due.wait()
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         if task in self._in_flight:
             self._in_flight.remove(task)
 
-    async def _report(self, control: control_pb2_grpc.ControlAsyncStub) -> None:
-        request = self._source.next_heartbeat()
+    async def _report(
+        self,
+        control: control_pb2_grpc.ControlAsyncStub,
+        request: control_pb2.ComputeHeartbeatRequest,
+    ) -> None:
         request.wait_ms = self._wait_ms
         try:
             with calling("the control plane", "ComputeHeartbeat"):

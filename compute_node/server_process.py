@@ -76,17 +76,27 @@ async def done_or_frozen(
     frozen = checks = 0
     while not (await asyncio.wait({task}, timeout=look_s))[0]:
         checks += 1
-        frozen = frozen + 1 if any(map(_is_stopped, pids)) else 0
+        frozen = frozen + 1 if any(map(is_stopped, pids)) else 0
         if frozen == _FROZEN_CHECKS:
             raise ProcessFailed("the database server is frozen")
         if warn and checks % _WARN_EVERY_CHECKS == 0:
             _log.warning("the database server is slow to respond", seconds=round(checks * look_s))
 
 
-def _is_stopped(pid: int) -> bool:
+def read_proc(name: str) -> bytes:
+    """A file of /proc, with a third of the system calls of `Path.read_bytes`. Raises OSError."""
+    descriptor = os.open(f"/proc/{name}", os.O_RDONLY)
     try:
-        return psutil.Process(pid).status() == psutil.STATUS_STOPPED
-    except psutil.NoSuchProcess:
+        return b"".join(iter(lambda: os.read(descriptor, 1 << 16), b""))
+    finally:
+        os.close(descriptor)
+
+
+def is_stopped(pid: int) -> bool:
+    """Whether a signal has stopped the process. Much cheaper than asking psutil."""
+    try:
+        return read_proc(f"{pid}/stat").rpartition(b")")[2].startswith(b" T")
+    except (FileNotFoundError, ProcessLookupError):
         return False
 
 

@@ -20,6 +20,7 @@ import psutil
 
 from boreal.instance_size import Size, size_or_machine
 from compute_node.config import ComputeConfig
+from compute_node.server_process import read_proc
 
 _MEMORY_EVERY_S: Final = 9.5
 _IDLE_MEMORY_EVERY_S: Final = 29.5
@@ -144,15 +145,6 @@ class UsageMeter:
             memory = Memory(*(int(each) * _PAGE_BYTES for each in pages))
             process = process._replace(memory=memory, memory_at=now, has_run=False)
         return process
-
-
-def read_proc(name: str) -> bytes:
-    """A file of /proc, with a third of the system calls of `Path.read_bytes`. Raises OSError."""
-    descriptor = os.open(f"/proc/{name}", os.O_RDONLY)
-    try:
-        return b"".join(iter(lambda: os.read(descriptor, 1 << 16), b""))
-    finally:
-        os.close(descriptor)
 
 
 def _clock_s(pid: int, kind: int) -> float:

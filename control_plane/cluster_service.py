@@ -134,13 +134,16 @@ class ClusterService:
             # Its process ended, or it calls again in this moment.
             self._coordinator.instance_cut(member.name, call)
             raise
-        return control_pb2.ComputeHeartbeatResponse(
+        response = control_pb2.ComputeHeartbeatResponse(
             order=order,
             members=self.members(),
             instances=self.instances(),
             settings=self._chosen.settings,
             identity=wire.identity(self.state.current),
         )
+        for each in response.instances:
+            each.status.ClearField("links")  # no agent reads them, and they always change
+        return response
 
     async def _next_order(
         self, name: InstanceName, request: control_pb2.ComputeHeartbeatRequest

@@ -148,6 +148,7 @@ def instance(
         cut_off=status.cut_off,
         pid=request.pid,
         volume=status.volume.volume_id,
+        rest_s=request.rest_ms / 1000,
     )
 
 

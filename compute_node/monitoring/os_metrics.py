@@ -19,7 +19,8 @@ from typing import Any, Final
 
 import psutil
 
-from compute_node.usage import Process, Usage, UsageMeter, read_proc
+from compute_node.server_process import read_proc
+from compute_node.usage import Process, Usage, UsageMeter
 
 SHORTEST_S: Final = 0.5
 """Rates over less time would be noise."""

@@ -62,6 +62,8 @@ STEP_DOWN_TIMEOUT_S = 5.0
 tightly.
 """
 
+_RETICK_S = 0.3
+"""In a healthy cluster, heartbeats without news cause a tick at most this often."""
 _MAX_DECISIONS = 8
 """More consecutive decisions than any situation needs."""
 _UNREGISTERED = Order(kind=OrderKind.WAIT, reason="this instance is not registered yet")
@@ -131,6 +133,7 @@ class Coordinator:
         self._recorded_lost = still_lost(state.events_after(0))
         self._steady_until = 0.0
         """No timeout can expire before this."""
+        self._ticked_at = 0.0
         membership = state.current.membership
         self._unconfirmed = membership.is_primary and membership.has_peers
         self._output = self._compute_output(self.view())
@@ -178,12 +181,16 @@ class Coordinator:
         Refused if a later incarnation of it has already reported.
         """
         self._instances.check(member.name, report)
+        is_news = self._state.current.instances.get(member.name) != member
+        is_news = is_news or self._instances.is_news(member.name, report)
         self._register(member)
         call, started_over = self._instances.note(member.name, report)
         if member.name in self._recorded_lost:
             self._state.record(self._events.back(member.name, started_over=started_over))
             self._recorded_lost.discard(member.name)
-        self.tick()
+        # A tick looks at every instance, so one for each heartbeat would cost their square.
+        if is_news or not self.steady or self._clock() - self._ticked_at >= _RETICK_S:
+            self.tick()
         return call
 
     def instance_cut(self, name: InstanceName, call: int) -> None:
@@ -369,7 +376,8 @@ class Coordinator:
             self._carry_out(decision)
         else:
             raise Internal("the control plane's decisions do not come to rest")
-        self._steady_until = self._clock() + self._steady_s(view)
+        self._ticked_at = self._clock()
+        self._steady_until = self._ticked_at + self._steady_s(view)
         output = self._compute_output(view)
         if output != self._output:
             self._output = output

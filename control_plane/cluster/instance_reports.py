@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from boreal.errors import MalformedRequest, Refused
 from boreal.observability import logs
@@ -41,6 +41,8 @@ class InstanceReport:
     """Of the agent."""
     volume: str = ""
     """The volume that it serves or restores; empty: none."""
+    rest_s: float = 0.0
+    """Its next heartbeat comes this much later than usual."""
 
 
 class InstanceReports:
@@ -69,6 +71,13 @@ class InstanceReports:
                 "the same name, or this message was late"
             )
 
+    def is_news(self, name: InstanceName, report: InstanceReport) -> bool:
+        """Whether it may change a decision. The replay LSN matters only in a failover."""
+        before = self._reports.get(name)
+        return (
+            before is None or replace(before, replay=report.replay, rest_s=report.rest_s) != report
+        )
+
     def note(self, name: InstanceName, report: InstanceReport) -> tuple[int, bool]:
         """Store a checked report; return the call's number and whether the instance restarted.
 
@@ -86,7 +95,7 @@ class InstanceReports:
         if before is not None and started_over:
             former = self._former.setdefault(name, deque(maxlen=_KEPT_INCARNATIONS))
             former.append(before.incarnation)
-        return self.detector.heard(name, report.pid), started_over
+        return self.detector.heard(name, report.pid, report.rest_s), started_over
 
     def forget(self, name: InstanceName) -> None:
         """Remove an instance."""

@@ -116,6 +116,7 @@ class _Heard:
     pid: int
     usual_s: float = 0.0
     """The moving average of the interval between calls."""
+    rest_s: float = 0.0
     cut_at: float | None = None
 
     def slowdown(self, interval_s: float) -> float:
@@ -146,16 +147,23 @@ class FailureDetector:
         """Whether any member has reported."""
         return self._calls > 0
 
-    def heard(self, name: str, pid: int = 0) -> int:
-        """Record a heartbeat of `name`, from process `pid`; return a number for this call."""
+    def heard(self, name: str, pid: int = 0, rest_s: float = 0.0) -> int:
+        """Record a heartbeat of `name`, from process `pid`; return a number for this call.
+
+        Its next heartbeat is not slow for being `rest_s` late. The timeout is the same.
+        """
         now = self._clock()
         if not self.any_heard:
             self._since = now
         self._calls += 1
         last = self._heard.get(name)
         # A member that timed out and came back was slow: it gets a longer timeout next time.
-        usual_s = last.usual_s + (now - last.at - last.usual_s) * _SMOOTHING if last else 0.0
-        self._heard[name] = _Heard(at=now, call=self._calls, pid=pid, usual_s=usual_s)
+        usual_s = 0.0
+        if last:
+            usual_s = last.usual_s + (now - last.at - last.rest_s - last.usual_s) * _SMOOTHING
+        self._heard[name] = _Heard(
+            at=now, call=self._calls, pid=pid, usual_s=usual_s, rest_s=rest_s
+        )
         return self._calls
 
     def cut(self, name: str, call: int) -> None:

@@ -293,15 +293,44 @@ def test_wal_that_no_instance_has_comes_from_storage(cluster: LocalCluster) -> N
     await_new_life(cluster, reader, kill(cluster, reader))
     needed = "select pg_walfile_name(restart_lsn) from pg_replication_slots where slot_name = 'old'"
     ((segment,),) = cluster.query(needed)
-    there = [path.name[8:] for path in (cluster.pgdata(reader) / "pg_wal").glob("0*[0-9A-F]")]
-    assert segment[8:] not in there
+    assert segment[8:] not in local_segments(cluster, reader)
     cluster.boreal("failover")
-    changes = """
-        select data from pg_logical_slot_get_binary_changes(
-            'old', null, null, 'proto_version', '1', 'publication_names', 'changes')"""
-    rows = [INSERTED.search(bytes(data) + b"\n") for (data,) in cluster.query(changes)]
-    assert [row.groups() for row in rows if row] == [(b"old", b"1"), (b"old", b"2")]
+    assert inserted(cluster, "old") == [(b"old", b"1"), (b"old", b"2")]
     cluster.query("select pg_drop_replication_slot('old')")
+
+
+@pytest.mark.long  # in short: tests/integration/compute_node/test_local_wal.py
+def test_instances_keep_little_wal_and_a_slot_loses_none(cluster: LocalCluster) -> None:
+    """A reader that has replayed and deleted a slot's WAL becomes the writer."""
+    cluster.query("select pg_create_logical_replication_slot('trimmed', 'pgoutput')")
+    cluster.query("insert into ledger values ('trimmed', 1)")
+    needed = "select pg_walfile_name(restart_lsn) from pg_replication_slots"
+    ((segment,),) = cluster.query(f"{needed} where slot_name = 'trimmed'")
+    begin_segments(cluster, 7)
+    cluster.query("insert into ledger values ('trimmed', 2)")
+    cluster.take_bundle()
+    (reader,) = cluster.reader_names()
+    until(lambda: segment[8:] not in local_segments(cluster, reader), "the reader to delete it")
+    assert segment[8:] in local_segments(cluster, cluster.writer_name())
+    cluster.boreal("failover")
+    assert inserted(cluster, "trimmed") == [(b"trimmed", b"1"), (b"trimmed", b"2")]
+    cluster.query("select pg_drop_replication_slot('trimmed')")
+    cluster.take_bundle()
+    until(lambda: len(local_segments(cluster, reader)) <= 2, "the new writer to delete them")
+
+
+def local_segments(cluster: LocalCluster, instance: str) -> set[str]:
+    """The names of the segments in its pg_wal, without their timelines."""
+    return {path.name[8:] for path in (cluster.pgdata(instance) / "pg_wal").glob("0*[0-9A-F]")}
+
+
+def inserted(cluster: LocalCluster, slot: str) -> list[tuple[bytes, ...]]:
+    """Consume the slot's changes; return the inserted rows."""
+    changes = f"""
+        select data from pg_logical_slot_get_binary_changes(
+            '{slot}', null, null, 'proto_version', '1', 'publication_names', 'changes')"""
+    rows = [INSERTED.search(bytes(data) + b"\n") for (data,) in cluster.query(changes)]
+    return [row.groups() for row in rows if row]
 
 
 @pytest.mark.long  # in short: tests/integration/compute_node/test_shim_slots.py

@@ -548,6 +548,7 @@ class ComputeHeartbeatRequest(_message.Message):
     WAIT_MS_FIELD_NUMBER: _builtins.int
     CLUSTER_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
+    REST_MS_FIELD_NUMBER: _builtins.int
     address: _builtins.str
     """of the agent's Compute service"""
     postgres_port: _builtins.int
@@ -557,6 +558,8 @@ class ComputeHeartbeatRequest(_message.Message):
     cluster: _builtins.str
     engine: _builtins.str
     """empty: postgres. BadUsage, and no order, unless it is the cluster's"""
+    rest_ms: _builtins.int
+    """the next heartbeat comes this much later than usual: an idle reader's"""
     @_builtins.property
     def status(self) -> _compute_pb2.ComputeStatus: ...
     @_builtins.property
@@ -574,10 +577,11 @@ class ComputeHeartbeatRequest(_message.Message):
         wait_ms: _builtins.int = ...,
         cluster: _builtins.str = ...,
         engine: _builtins.str = ...,
+        rest_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["known", b"known", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "cluster", b"cluster", "engine", b"engine", "known", b"known", "pid", b"pid", "postgres_port", b"postgres_port", "status", b"status", "wait_ms", b"wait_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "cluster", b"cluster", "engine", b"engine", "known", b"known", "pid", b"pid", "postgres_port", b"postgres_port", "rest_ms", b"rest_ms", "status", b"status", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -33,6 +33,7 @@ from boreal.observability import logs
 from boreal.rpc.edge import identity_directory, volume_ref
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, Lsn, NodeName
+from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines import Instance, InstanceSpec
@@ -45,6 +46,7 @@ from compute_node.engines.postgres.bundles.unlogged_transfer import (
 )
 from compute_node.engines.postgres.context import InstanceContext
 from compute_node.engines.postgres.draining import drain, drain_subscribers
+from compute_node.engines.postgres.local_wal import LocalWal
 from compute_node.engines.postgres.metrics import (
     cache_metrics,
     page_metrics,
@@ -101,6 +103,7 @@ _log = logs.Log()
 
 _FINAL_BUNDLE_S = 20.0
 _REPLICA_STATUS_S = 1.0
+_STALLED_US = 200_000
 _EXIT_AS_IF_KILLED = 137
 _SERVING = {IncarnationState.READER, IncarnationState.PROMOTING, IncarnationState.WRITER}
 
@@ -127,7 +130,7 @@ class PostgresInstance(Instance):
         self._storage = spec.storage
         self._incarnation = spec.incarnation
         self._view = spec.view
-        self._roles_changed = asyncio.Event()
+        self._status_due = asyncio.Event()
         self._direct = DirectConnections(spec.storage, config.name)
         self.postgres = Postgres(config, binaries, shim)
         self._stop_requested = asyncio.Event()
@@ -179,6 +182,17 @@ class PostgresInstance(Instance):
         if self._incarnation.state is IncarnationState.PROMOTING:
             return False  # the reader's quorum probe has stopped
         return self._reader is not None and self._reader.cut_off
+
+    def _is_unused(self) -> bool:
+        """Whether it is a reader without clients."""
+        reader, state = self._reader, self._incarnation.state
+        return state is IncarnationState.READER and reader is not None and not reader.clients.in_use
+
+    def _may_be_paused(self) -> bool:
+        """Whether PostgreSQL may have paused WAL replay."""
+        if self._incarnation.state is IncarnationState.READER and self._reader:
+            return self._reader.lag_us > _STALLED_US or not self._reader.takes_clients
+        return self._writer is None
 
     @property
     def server_pid(self) -> int:
@@ -262,7 +276,7 @@ class PostgresInstance(Instance):
     async def update(self, view: ClusterView) -> None:
         """Pass on membership and changed settings. Some settings need a new incarnation."""
         if view.roles != self._view.roles:
-            self._roles_changed.set()
+            self._status_due.set()
         self._view = view
         if self._context:
             self._context.capacity.set_bounds(view.capacity)
@@ -288,7 +302,7 @@ class PostgresInstance(Instance):
 
     def sampler(self) -> AbstractAsyncContextManager[Sampler]:
         """It lasts through a promotion."""
-        return sampling(self.postgres.connect())
+        return sampling(self.postgres.connect(), self._is_unused)
 
     def follow(
         self, reports: AsyncIterator[compute_pb2.FollowerReport]
@@ -351,6 +365,7 @@ class PostgresInstance(Instance):
         stack.push_async_callback(tasks.end)
         reader = self._reader = Reader(context, self._spec.report_now)
         reader.writer_at(self._view.wal_source)
+        reader.clients.on_use.append(self._status_due.set)
         spawn(self._watch_fence(), "fence")
         spawn(self._watch_postgres(), "watch")
         # Started now, because reaching consistency may need the WAL of a newer epoch.
@@ -358,12 +373,13 @@ class PostgresInstance(Instance):
         await self.postgres.wait_ready()
         self._incarnation.become(IncarnationState.READER, "PostgreSQL is consistent")
         reader.consistent()
-        spawn(self.postgres.check_health(), "health check")
+        spawn(self.postgres.check_health(self._may_be_paused), "health check")
         spawn(self._exchange_files(), "replica status")
         spawn(context.capacity.cache.run(), "buffer cache")
         spawn(self._hot_pages.run(), "hot pages")
         spawn(self._statistics.run(), "statistics")
         spawn(self.postgres.log.keep_rotating(), "log rotation")
+        spawn(self._bound_wal(reader), "local WAL")
         if self._config.cache_bytes:
             spawn(self._bound_cache(context.pages), "cache")
         following = spawn(self._follow_orders(context, reader, reading, spawn), "orders")
@@ -431,6 +447,13 @@ class PostgresInstance(Instance):
         if self._writer:
             self._writer.shipper.trim_buffer(BACKLOG_BYTES)  # a follower is sent no more anyway
 
+    async def _bound_wal(self, reader: Reader) -> NoReturn:
+        def replayed() -> Lsn | None:
+            return reader.replayed if self._incarnation.state is IncarnationState.READER else None
+
+        pgdata = self._config.pgdata
+        await LocalWal(self.postgres, pgdata, durable=lambda: self._vdl, replayed=replayed).run()
+
     async def _bound_cache(self, pages: PageService) -> None:
         config = self._config
         files = RelationFiles(config.pgdata)
@@ -446,15 +469,16 @@ class PostgresInstance(Instance):
                 view = self._view
                 try:
                     own = self.status(links=False)
-                    file.write(view.instances, own, age_s=view.age_s, global_view=view.global_view)
+                    if not (self._is_unused() and file.is_recent(view, own)):
+                        file.write(view, own)
                 except OSError as error:
                     _log.debug("replica status not written", reason=str(error))
                 if fault := injected(config.pgdata):
                     self._inject(fault)
             with suppress(TimeoutError):
-                async with asyncio.timeout(_REPLICA_STATUS_S):
-                    await self._roles_changed.wait()
-            self._roles_changed.clear()
+                async with asyncio.timeout(until_beat_s(_REPLICA_STATUS_S)):
+                    await self._status_due.wait()
+            self._status_due.clear()
 
     def _inject(self, fault: Fault) -> None:
         _log.warning("a client injects a fault", fault=str(fault))

@@ -7,26 +7,20 @@ import time
 from collections.abc import Callable
 from typing import NoReturn
 
-import psycopg
-
 from boreal.errors import Internal
 from boreal.observability import logs
 from boreal.types import Epoch, Lsn, format_lsn
 from compute_node.engines.live_wal.follower import Follower, Progress
-from compute_node.engines.postgres.cache_reuse.files import MAX_LOG_BYTES
 from compute_node.engines.postgres.context import InstanceContext
 from compute_node.engines.postgres.draining import warm_catalogs
 from compute_node.engines.postgres.names import SLOT
 from compute_node.engines.postgres.server import catalog, conversion
 from compute_node.engines.postgres.server.client_sessions import ClientMonitor
 from compute_node.engines.postgres.server.server import Postgres
-from compute_node.engines.postgres.server.slots import has_new_mappings
 from compute_node.replay_lag import ReplayLag
 from compute_node.storage.quorum_probe import QuorumProbe
 
 _POLL_S = 0.02
-_RESTARTPOINT_BYTES = MAX_LOG_BYTES // 4
-_RESTARTPOINT_POLL_S = 2.0
 
 _log = logs.Log()
 
@@ -47,7 +41,7 @@ class Reader:
         self._follower = Follower(
             context.config.name, context.storage.volume, context.source, self._progress
         )
-        self._clients = ClientMonitor(context.postgres, self._follower.report_now)
+        self.clients = ClientMonitor(context.postgres, self._follower.report_now)
         self._quorum_probe = QuorumProbe(context.storage)
         self._epoch = context.storage.epoch
         self._oldest_xmin = 0
@@ -99,7 +93,6 @@ class Reader:
             group.create_task(self._report_remote_apply(), name="remote apply")
             group.create_task(self._watch_clients(), name="usage")
             group.create_task(self._admit(), name="admit")
-            group.create_task(self._request_restartpoints(), name="restartpoints")
         raise Internal("the reader's tasks ended unexpectedly")
 
     async def _watch_replay(self) -> NoReturn:
@@ -130,20 +123,7 @@ class Reader:
 
     async def _watch_clients(self) -> None:
         await self._consistent.wait()
-        await self._clients.watch()
-
-    async def _request_restartpoints(self) -> NoReturn:
-        """Request restartpoints, which bound the WAL that `cache_reuse` scans at the next start."""
-        await self._consistent.wait()
-        while True:
-            due = max(self.replayed, self._context.restored_end) + _RESTARTPOINT_BYTES
-            while self.replayed < due or has_new_mappings(self._context.config.pgdata):
-                await asyncio.sleep(_RESTARTPOINT_POLL_S)
-            try:
-                async with self._context.postgres.connect() as connection:
-                    await connection.execute("checkpoint")
-            except psycopg.Error as error:
-                _log.info("restartpoint failed", reason=str(error))
+        await self.clients.watch(self._context.config.pgdata, self._context.binaries.account)
 
     async def _admit(self) -> None:
         source = self._context.source
@@ -170,7 +150,7 @@ class Reader:
         return Progress(
             replay=replayed,
             gc_horizon=gc_horizon if asked is None else min(gc_horizon, asked),
-            oldest_xmin=self._oldest_xmin if self._clients.in_use else 0,
+            oldest_xmin=self._oldest_xmin if self.clients.in_use else 0,
             lag_us=self.lag_us,
         )
 

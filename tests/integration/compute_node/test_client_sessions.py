@@ -10,6 +10,7 @@ from typing import Any
 import psycopg
 import pytest
 
+from boreal.accounts import Account
 from compute_node.config import ADMIN
 from compute_node.engines.postgres.server import client_sessions
 from compute_node.engines.postgres.server.client_sessions import ClientMonitor, Sessions
@@ -61,7 +62,7 @@ async def watched(stock: StockPostgres) -> AsyncIterator[tuple[ClientMonitor, li
     uses: list[None] = []
     async with await connect(stock, ADMIN) as session:
         usage = ClientMonitor(Server(stock, session), lambda: uses.append(None))  # type: ignore[arg-type]
-        watching = asyncio.create_task(usage.watch())
+        watching = asyncio.create_task(usage.watch(stock.data, Account.current()))
         try:
             yield usage, uses
         finally:
@@ -71,7 +72,7 @@ async def watched(stock: StockPostgres) -> AsyncIterator[tuple[ClientMonitor, li
 
 async def test_clients_count_and_the_agent_does_not(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_sessions, "_LINGER_S", 0.3)
-    monkeypatch.setattr(client_sessions, "_QUERY_S", 0.05)
+    monkeypatch.setattr(client_sessions, "_POLL_S", 0.05)
     with stock_postgres() as stock:
         stock.run(f"CREATE ROLE {ADMIN} SUPERUSER LOGIN", "CREATE ROLE visitor LOGIN")
         async with watched(stock) as (usage, uses):
@@ -82,3 +83,6 @@ async def test_clients_count_and_the_agent_does_not(monkeypatch: pytest.MonkeyPa
                 await until_async(lambda: usage.in_use)
                 assert uses == [None]
             await until_async(lambda: not usage.in_use)
+            uses.clear()
+            (stock.data / client_sessions.LOGINS_PIPE).write_bytes(b"\0")  # as the extension does
+            await until_async(lambda: uses == [None], "a login that no poll saw to count")

@@ -50,6 +50,9 @@ class Node:
     def next_heartbeat(self) -> control_pb2.ComputeHeartbeatRequest:
         return control_pb2.ComputeHeartbeatRequest(pid=len(self.heard))
 
+    def is_idle(self, request: control_pb2.ComputeHeartbeatRequest) -> bool:
+        return False
+
     async def on_response(
         self,
         request: control_pb2.ComputeHeartbeatRequest,

@@ -16,6 +16,7 @@ from aws_advanced_python_wrapper.database_dialect import AuroraPgDialect, Global
 
 from boreal.names import HOST
 from boreal.rpc.generated import common_pb2, compute_pb2, control_pb2
+from compute_node.cluster_view import ClusterView
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.postgres.server.replica_status import (
     FILE,
@@ -146,7 +147,9 @@ def postgres() -> Iterator[PreparedPostgres]:
 @pytest.fixture
 def told_rows(postgres: PreparedPostgres) -> Iterator[Path]:
     instances = [told(WRITER), told(READER), told(OTHER)]
-    ReplicaStatusFile(postgres.data, postgres.engine).write(instances, READER)
+    ReplicaStatusFile(postgres.data, postgres.engine).write(
+        ClusterView(instances=instances), READER
+    )
     yield postgres.data / FILE
     for file in (FILE, GLOBAL_FILE):
         (postgres.data / file).unlink(missing_ok=True)
@@ -192,7 +195,9 @@ def test_aws_drivers_are_told_hosts(
     postgres: PreparedPostgres, told_rows: Path, question: str
 ) -> None:
     instances = [told(WRITER, address="one.example:7101"), told(READER, address="two.example:7101")]
-    ReplicaStatusFile(postgres.data, postgres.engine).write(instances, READER)
+    ReplicaStatusFile(postgres.data, postgres.engine).write(
+        ClusterView(instances=instances), READER
+    )
     with postgres.connect(user=MASTER) as session:
         rows = session.execute(question.encode()).fetchall()
     assert [row[:2] for row in rows] == [("one.example", True), ("two.example", False)]
@@ -200,7 +205,8 @@ def test_aws_drivers_are_told_hosts(
 
 def test_the_status_of_a_global_cluster(postgres: PreparedPostgres, told_rows: Path) -> None:
     file, dialect = ReplicaStatusFile(postgres.data, postgres.engine), GlobalAuroraPgDialect()
-    file.write([told(WRITER, address="one.example:7101")], READER, global_view=two_regions())
+    instances = [told(WRITER, address="one.example:7101")]
+    file.write(ClusterView(instances=instances, global_view=two_regions()), READER)
     with postgres.connect(user=MASTER) as session:
         assert session.execute("select * from aurora_global_db_status()").fetchall() == [
             ("us-west-2", 9000, -1, -1, datetime(1970, 1, 1, tzinfo=UTC), 0, 0),
@@ -216,7 +222,7 @@ def test_the_status_of_a_global_cluster(postgres: PreparedPostgres, told_rows: P
         ]
         own = session.execute(dialect.region_by_instance_id_query, (NAME,)).fetchone()
         assert own == ("us-west-2",)
-        file.write([], READER)
+        file.write(ClusterView(), READER)
         assert session.execute(dialect._REGION_COUNT_QUERY).fetchone() == (0,)
 
 
@@ -237,7 +243,7 @@ def test_without_a_file_there_are_no_rows(postgres: PreparedPostgres, told_rows:
 
 def test_reading_follows_the_file(postgres: PreparedPostgres, told_rows: Path) -> None:
     with postgres.connect(user=MASTER) as session:
-        ReplicaStatusFile(postgres.data, postgres.engine).write([], READER)
+        ReplicaStatusFile(postgres.data, postgres.engine).write(ClusterView(), READER)
         count = session.execute("select count(*) from aurora_replica_status()").fetchone()
         assert count == (1,)
         row = session.execute("select * from aurora_replica_status()").fetchone()

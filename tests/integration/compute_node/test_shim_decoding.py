@@ -52,6 +52,29 @@ async def test_the_shipping_walsender_reads_all_wal(log: Driver) -> None:
         assert await log.run(ships + DECODE) == [bytes(range(8, 16)).hex(), False]
 
 
+WRITE_AHEAD = f"""
+import struct, time
+become_writer()
+ctypes.c_uint64.in_dll(libc, "XactLastRecEnd").value = {FLUSHED}
+lease, fd = os.open("pages.lease", os.O_RDWR), opened("base/5/16384")
+if not (backend := os.fork()):
+    libc.pwrite(fd, bytes(8192), 8192, 0)
+    os._exit(os.pread(lease, 8, 16) == struct.pack("=Q", {FLUSHED}))
+while open(f"/proc/{{backend}}/stat").read().rpartition(")")[2].split()[0] not in "SZ":
+    time.sleep(0.001)
+os.pwrite(lease, struct.pack("=Q", {FLUSHED}), 16)
+result = bool(os.waitpid(backend, 0)[1])
+"""
+"""Whether a backend's page write ended only once its WAL was durable."""
+
+
+async def test_a_transaction_far_ahead_of_the_durable_wal_waits(driver: Driver) -> None:
+    durable(driver, FLUSHED - 65 * 2**20)
+    driver.relation("base/5/16384", 1)
+    async with agent(driver.socket_path):
+        assert await driver.run(WRITE_AHEAD)
+
+
 async def test_a_segment_that_is_not_here_is_requested(log: Driver) -> None:
     durable(log, FLUSHED)
     path = log.data / SEGMENT

@@ -42,6 +42,7 @@ uint64_t GetXLogInsertRecPtr(void) { return 2000; }
 uint64_t GetFlushRecPtr(uint32_t *timeline) { (void) timeline; return 0x203000100; }
 bool am_walsender, am_db_walsender;
 void *MyLogicalRepWorker;
+uint64_t XactLastRecEnd;
 bool IsTransactionOrTransactionBlock(void) { return false; }
 int ProcDiePending, QueryCancelPending, ProcSignalBarrierPending;
 uint32_t InterruptHoldoffCount, QueryCancelHoldoffCount, CritSectionCount;

@@ -47,6 +47,14 @@ def test_a_punctual_member_times_out_after_two_seconds(clock: Clock) -> None:
     assert lost_after_s(detector, clock) == pytest.approx(HEARTBEAT_TIMEOUT_MS / 1000, abs=0.2)
 
 
+def test_an_idle_reader_times_out_as_soon(clock: Clock) -> None:
+    detector = FailureDetector(clock)
+    for _ in range(50):
+        clock.now += 1.0
+        detector.heard(NAME, PID, rest_s=0.4)
+    assert lost_after_s(detector, clock) == pytest.approx(HEARTBEAT_TIMEOUT_MS / 1000, abs=0.2)
+
+
 def test_a_slow_member_gets_a_longer_timeout(clock: Clock) -> None:
     detector = FailureDetector(clock)
     report(detector, clock, every_s=1.9, times=50)

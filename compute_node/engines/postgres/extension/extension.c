@@ -7,6 +7,7 @@
  *	replication.c		users get logical replication only
  *	subscriptions.c		holds subscriptions back after a promotion
  *	iam_auth.c			IAM database authentication
+ *	client_notice.c		tells a reader's agent of logins
  *	rds_settings.c		rds.force_ssl and rds.logical_replication
  *	global_rpo.c		rds.global_db_rpo
  *	exported_log.c		the server's log in Aurora's format, for log exports
@@ -41,6 +42,7 @@ _PG_init(void)
 	init_exported_log();
 	init_event_triggers();
 	init_iam_auth(); /* first: an unauthenticated client learns nothing else */
+	init_client_notice();
 	init_replication();
 	init_subscriptions();
 	init_rds_settings(); /* last: rejects a login before a token is requested */

@@ -27,6 +27,7 @@ typedef struct ReplicationMembers
 extern Oid command_user;
 
 extern void init_iam_auth(void);
+extern void init_client_notice(void);
 extern void init_rds_settings(void);
 extern void init_global_rpo(void);
 extern void init_index_prefetch(void);

@@ -6,8 +6,8 @@ nothing. Here only readers with clients cause this:
 - While a client is connected, even an idle one, the reader passes on PostgreSQL's feedback. As on
   stock PostgreSQL, no query is cancelled because of vacuum.
 - Without clients, it reports no xmin.
-- A new client is noticed within `_POLL_S`, as a child process that has yet to authenticate. The
-  writer is told at once and holds back PostgreSQL's last reported xmin, which covers all later
+- A new client's backend writes to a pipe when it has authenticated (`extension/client_notice.c`).
+  The writer is told at once and holds back PostgreSQL's last reported xmin, which covers all later
   queries. Rows that it removed just before are already in the WAL. A query that still sees them
   blocks replay, and is cancelled after `max_standby_streaming_delay`, as on stock PostgreSQL
   without feedback. A retry is safe.
@@ -18,26 +18,32 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 from typing import LiteralString
 
 import psycopg
 
+from boreal.accounts import Account
 from boreal.observability import logs
+from boreal.waiting import until_beat_s
 from compute_node.config import ADMIN
 from compute_node.engines.postgres.server import prewarm
+from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
 from compute_node.engines.postgres.server.server import Postgres
 
-_POLL_S = 0.02
-_QUERY_S = 0.25
-"""pg_stat_activity lists a session only after authentication."""
-_LINGER_S = 2.0
+LOGINS_PIPE = f"{AGENT_DIRECTORY}/logins.pipe"
+"""Relative to PGDATA. Also in extension/client_notice.c."""
+_POLL_S = 1.0
+_LINGER_S = 1.5
 """Bridges the gaps for clients that connect for each query."""
 _READ_BYTES = 4096
+_PIPE_BYTES = 65536
 
 _KINDS: LiteralString = """
     select pid, usename is distinct from %s
-        and backend_type in ('client backend', 'autoprewarm worker')
+        and backend_type in ('client backend', 'walsender', 'autoprewarm worker')
     from pg_stat_activity"""
 """An autoprewarm worker reads a whole relation under one snapshot."""
 
@@ -81,46 +87,55 @@ class ClientMonitor:
     """Tracks whether a PostgreSQL has clients. Until that is known, it counts as in use."""
 
     def __init__(self, postgres: Postgres, on_use: Callable[[], None]) -> None:
-        """`on_use` is called when `in_use` becomes true."""
         self._postgres = postgres
-        self._on_use = on_use
         self._sessions = Sessions()
         self._listing = b""
-        self._asked_at = 0.0
         self._used_at = time.monotonic()
         self.in_use = True
+        self.on_use = [on_use]
+        """Called when `in_use` becomes true."""
 
-    async def watch(self) -> None:
+    async def watch(self, pgdata: Path, account: Account) -> None:
         """Update `in_use` until cancelled. Returns at once if the kernel does not list children."""
-        pid = self._postgres.pid
-        try:
-            descriptor = os.open(f"/proc/{pid}/task/{pid}/children", os.O_RDONLY | os.O_CLOEXEC)
-        except FileNotFoundError:
-            _log.warning(
-                "this reader always counts as in use, so vacuum is a second late: the kernel does "
-                "not list a process's children (CONFIG_PROC_CHILDREN)"
-            )
-            return
-        try:
+        pid, loop = self._postgres.pid, asyncio.get_running_loop()
+        with ExitStack() as stack:
+            try:
+                children = os.open(f"/proc/{pid}/task/{pid}/children", os.O_RDONLY)
+                stack.callback(os.close, children)
+                logins = stack.enter_context(_pipe(pgdata / LOGINS_PIPE, account))
+            except OSError as error:
+                _log.warning(
+                    "this reader always counts as in use, so vacuum is a second late: the disk is "
+                    "full, or the kernel lists no process's children (CONFIG_PROC_CHILDREN)",
+                    reason=str(error),
+                )
+                return
+            stack.callback(loop.remove_reader, logins)
             while True:
-                await self._poll(_read(descriptor))
-                await asyncio.sleep(_POLL_S)
-        finally:
-            os.close(descriptor)
+                await self._poll(_read(children), logins)
+                await asyncio.sleep(until_beat_s(_POLL_S))
 
-    async def _poll(self, listing: bytes) -> None:
-        now = time.monotonic()
+    async def _poll(self, listing: bytes, logins: int) -> None:
         if listing != self._listing:
             self._listing = listing
             self._sessions.set_children(frozenset(map(int, listing.split())))
-        if self._sessions.has_clients:
-            self._used_at = now
-        was_in_use, self.in_use = self.in_use, now - self._used_at < _LINGER_S
-        if self.in_use and not was_in_use:
-            self._on_use()
-        if self._sessions.has_unknown and now - self._asked_at >= _QUERY_S:
-            self._asked_at = now
+        if self._sessions.has_unknown:
             await self._query()
+        if self._sessions.has_clients or (self.in_use and _drain(logins)):
+            self._used(logins)
+        elif self.in_use and time.monotonic() - self._used_at >= _LINGER_S:
+            self.in_use = False
+            # Only now: while it is in use, a login does not wake the agent.
+            asyncio.get_running_loop().add_reader(logins, self._used, logins)
+
+    def _used(self, logins: int) -> None:
+        _drain(logins)
+        self._used_at = time.monotonic()
+        if not self.in_use:
+            self.in_use = True
+            asyncio.get_running_loop().remove_reader(logins)
+            for callback in self.on_use:
+                callback()
 
     async def _query(self) -> None:
         try:
@@ -142,3 +157,25 @@ def _read(descriptor: int) -> bytes:
     while piece := os.pread(descriptor, _READ_BYTES, len(content)):
         content += piece
     return content
+
+
+@contextmanager
+def _pipe(path: Path, account: Account) -> Iterator[int]:
+    """A new named pipe. It is open for writing too, so that it never reports an end of file."""
+    path.parent.mkdir(mode=0o700, exist_ok=True)
+    os.mkfifo(path, 0o600)
+    for made in (path.parent, path):
+        account.own(made)
+    descriptor = os.open(path, os.O_RDWR | os.O_NONBLOCK | os.O_NOFOLLOW)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+        path.unlink(missing_ok=True)
+
+
+def _drain(pipe: int) -> bool:
+    """Empty it; return whether it held anything."""
+    with suppress(BlockingIOError):
+        return bool(os.read(pipe, _PIPE_BYTES))
+    return False

@@ -124,8 +124,8 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         "wal_level": "logical",
         "max_wal_senders": "10",
         "max_replication_slots": "10",
-        # A reader keeps the WAL that slots would need after its promotion. PostgreSQL refuses to
-        # decode a segment that it once removed, even if the file is restored.
+        # PostgreSQL refuses to decode a segment that it once removed, even if the file is restored.
+        # So a reader's leaves that to the agent (`local_wal.py`).
         "wal_keep_size": f"{KEPT_FOR_SLOTS_MIB}MB",
         "max_slot_wal_keep_size": f"{KEPT_FOR_SLOTS_MIB}MB",
         "max_worker_processes": "8",
@@ -174,6 +174,9 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         # Bundles take the checkpoints that bound recovery.
         "checkpoint_timeout": "30min",
         "max_wal_size": "4GB",
+        # Both only make fsync faster, and take space for WAL that is not written yet.
+        "wal_recycle": "off",
+        "wal_init_zero": "off",
         # Segments go into PGDATA, which is rebuilt at every start. In /dev/shm they would leak
         # after a kill.
         "dynamic_shared_memory_type": "mmap",

@@ -9,18 +9,23 @@ AWS's drivers use server_id as an instance's host, with the cluster's port. So s
 when the query text is a driver's, and the instance's name otherwise.
 
 SQL cannot call the agent, so the agent writes the rows to a file in PGDATA every second, and a
-SECURITY DEFINER function reads it. All functions are in pg_catalog: drivers look there, no schema
-can shadow it, and a database owner cannot drop or replace them. They are also in both templates.
+SECURITY DEFINER function reads it. A reader without clients skips most writes that would only move
+the timestamps, and writes when a client logs in.
+
+All functions are in pg_catalog: drivers look there, no schema can shadow it, and a database owner
+cannot drop or replace them. They are also in both templates.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 
 from boreal.engines.postgres.binaries import PostgresBinaries
-from boreal.rpc.generated import compute_pb2, control_pb2
+from boreal.rpc.generated import compute_pb2
+from compute_node.cluster_view import ClusterView
 from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
 from compute_node.global_status import write_global_status
 from compute_node.replica_status import Row, replica_status, write_rows
@@ -28,6 +33,7 @@ from compute_node.replica_status import Row, replica_status, write_rows
 FILE = f"{AGENT_DIRECTORY}/replica_status.json"
 """Relative to PGDATA, which is PostgreSQL's working directory."""
 GLOBAL_FILE = f"{AGENT_DIRECTORY}/global_status.json"
+_RECENT_S = 9.5
 
 _COLUMNS = {
     "server_id": "text",
@@ -142,24 +148,29 @@ class ReplicaStatusFile:
         self._path = pgdata / FILE
         self._global_path = pgdata / GLOBAL_FILE
         self._binaries = binaries
+        self._written: object = None
+        self._written_at = 0.0
 
-    def write(
-        self,
-        instances: Sequence[control_pb2.InstanceStatus],
-        own: compute_pb2.ComputeStatus,
-        *,
-        age_s: float = 0.0,
-        global_view: control_pb2.GlobalView | None = None,
-    ) -> None:
-        """Write the rows for `instances`, reported `age_s` ago, and for this instance.
+    def is_recent(self, view: ClusterView, own: compute_pb2.ComputeStatus) -> bool:
+        """Whether `write` would only move the timestamps, by a few seconds."""
+        return time.monotonic() - self._written_at < _RECENT_S and self._written == _key(view, own)
+
+    def write(self, view: ClusterView, own: compute_pb2.ComputeStatus) -> None:
+        """Write the rows for the instances of `view`, and for this instance.
 
         Raises OSError if PGDATA is being rebuilt.
         """
         if not self._path.parent.is_dir():
             self._path.parent.mkdir(mode=0o700)
             self._binaries.account.own(self._path.parent)
-        rows = replica_status(instances, own, datetime.now(UTC), age_s=age_s, network=self._network)
-        write_rows(self._path, rows, self._binaries.account)
-        write_global_status(
-            self._global_path, global_view, rows, _OF_PRIMARY, self._binaries.account
-        )
+        now, account = datetime.now(UTC), self._binaries.account
+        rows = replica_status(view.instances, own, now, age_s=view.age_s, network=self._network)
+        write_rows(self._path, rows, account)
+        write_global_status(self._global_path, view.global_view, rows, _OF_PRIMARY, account)
+        self._written, self._written_at = _key(view, own), time.monotonic()
+
+
+def _key(view: ClusterView, own: compute_pb2.ComputeStatus) -> object:
+    """All that the rows depend on, but the time."""
+    instances = [(each.alive, each.address, each.status) for each in view.instances]
+    return own, view.global_view, instances

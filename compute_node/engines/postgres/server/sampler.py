@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import Any, Final
 
@@ -83,11 +83,13 @@ _log = logs.Log()
 
 
 @asynccontextmanager
-async def sampling(session: AbstractAsyncContextManager[Connection]) -> AsyncIterator[Sampler]:
-    """A sampler in an admin session of its own."""
+async def sampling(
+    session: AbstractAsyncContextManager[Connection], is_unused: Callable[[], bool] = lambda: False
+) -> AsyncIterator[Sampler]:
+    """A sampler in an admin session of its own. While `is_unused`, no session can be active."""
     async with session as connection:
         connection.adapters.register_loader("text", _LenientText)
-        sampler = PostgresSampler(connection)
+        sampler = PostgresSampler(connection, is_unused)
         await sampler.run(_SETTINGS)
         yield sampler
 
@@ -98,13 +100,14 @@ class PostgresSampler:
     dialect = Dialect.POSTGRES
     counters: Sequence[str] = tuple(_COLUMNS)
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, is_unused: Callable[[], bool]) -> None:
         self._connection = connection
+        self._is_unused = is_unused
         self.limitation = ""
 
     async def sessions(self) -> list[ActiveSession]:
         """Autovacuum, parallel and replication workers count too."""
-        rows = await self.run(_SESSIONS)
+        rows = [] if self._is_unused() else await self.run(_SESSIONS)
         return [
             ActiveSession(
                 wait=_wait(kind, event),

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import signal
 import time
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
@@ -31,7 +31,7 @@ from compute_node.engines.postgres.server.configuration import (
 )
 from compute_node.engines.postgres.server.orphans import kill_orphans
 from compute_node.server_logs import POSTGRESQL, ServerLog
-from compute_node.server_process import ServerProcess, done_or_frozen
+from compute_node.server_process import ServerProcess, done_or_frozen, is_stopped
 
 _APPLICATION = "boreal_agent"
 
@@ -170,19 +170,22 @@ class Postgres:
                 await session.execute(f"set {setting}".encode())
             await session.execute(f"load '{self._shim}'".encode())
 
-    async def check_health(self) -> NoReturn:
-        """Query the server periodically. Raises ProcessFailed once it is frozen (SIGSTOP).
+    async def check_health(self, may_be_paused: Callable[[], bool]) -> NoReturn:
+        """Raise ProcessFailed once the server is frozen (SIGSTOP), or has paused WAL replay.
 
-        A server that is merely slow is waited for indefinitely, because a restart would add load to
-        an overloaded machine.
+        It queries the server only while either is possible. A server that is merely slow is waited
+        for indefinitely, because a restart would add load to an overloaded machine.
         """
         connection: Connection | None = None
         while True:
+            pids = [self.pid]
+            if connection and not connection.closed:  # `promote` may close it
+                pids.append(connection.info.backend_pid)
+                if not may_be_paused() and not any(map(is_stopped, pids)):
+                    await asyncio.sleep(until_beat_s(_HEALTH_CHECK_S))
+                    continue
             asked = asyncio.create_task(self._ping(connection))
             try:
-                pids = [self.pid]
-                if connection and not connection.closed:  # `promote` may close it
-                    pids.append(connection.info.backend_pid)
                 await done_or_frozen(asked, pids)
             finally:
                 # Not awaited: cancelling a query on a frozen server takes long.

@@ -10,7 +10,9 @@
 enum {
 	SEGMENT_SHIFT = 24, /* 16 MiB */
 	FIELD_DIGITS = 8,	/* a segment's name has three such fields */
-	POLL_NS = 1000 * 1000
+	POLL_NS = 1000 * 1000,
+	MAX_AHEAD_BYTES = 64 << 20,
+	AHEAD_POLL_NS = 10 * POLL_NS
 };
 
 static int segment_fd = -1; /* the segment opened last for decoding, and its first LSN */
@@ -107,4 +109,19 @@ wait_before_subscriber_send(void)
 {
 	return !pg.MyLogicalRepWorker || !*pg.MyLogicalRepWorker ||
 		   wait_until_durable(pg.GetFlushRecPtr(NULL));
+}
+
+void
+wait_before_page_write(void)
+{
+	const struct timespec pause = {.tv_nsec = AHEAD_POLL_NS};
+	const uint64_t written = *pg.XactLastRecEnd;
+
+	/* The checkpointer must go on: a shutdown waits for it. */
+	if (*pg.MyBackendType != B_BACKEND && *pg.MyBackendType != B_BG_WORKER &&
+		*pg.MyBackendType != B_AUTOVAC_WORKER)
+		return;
+	while (written > MAX_AHEAD_BYTES && written - MAX_AHEAD_BYTES > durable_lsn() &&
+		   !*pg.CritSectionCount && !cancel_pending() && getppid() == postmaster_pid)
+		nanosleep(&pause, NULL);
 }

@@ -10,6 +10,10 @@
  * Conversely, a subscription reports its flush position, and the publisher then discards that WAL.
  * Its commits are asynchronous (CREATE SUBSCRIPTION, synchronous_commit), so its messages wait
  * until everything flushed before them is durable.
+ *
+ * A bulk load writes WAL faster than storage takes it, and pg_wal must keep the difference. So a
+ * transaction that is too far ahead of the durable LSN waits before it writes a page. It could not
+ * wait where it writes the WAL: there it holds the lock that a flush, and so shipping, needs.
  */
 #pragma once
 #include "common.h"
@@ -21,3 +25,6 @@ void decoding_on_open(int fd, const char *path, int flags);
 /* Both return false with errno if the process is to end instead. */
 bool wait_before_wal_read(int fd, off_t offset, size_t length);
 bool wait_before_subscriber_send(void);
+
+/* Returns early if the query or the process is to end. */
+void wait_before_page_write(void);

@@ -83,6 +83,7 @@ pwrite(int fd, const void *buffer, size_t length, off_t offset)
 {
 	if (!relation_of(fd))
 		return NEXT(pwrite)(fd, buffer, length, offset);
+	wait_before_page_write();
 	return relation_write(fd, buffer, length, offset);
 }
 

@@ -13,9 +13,10 @@
 				const volatile uint32_t, InterruptHoldoffCount)                                    \
 				variable(const volatile uint32_t, QueryCancelHoldoffCount) variable(               \
 					const volatile uint32_t, CritSectionCount) variable(const int, MyBackendType)  \
-					variable(const int, Mode) variable(const bool, session_auth_is_superuser)      \
-						variable(const int, postmaster_alive_fds) variable(                        \
-							const bool, am_walsender) variable(const bool, am_db_walsender)        \
+					variable(const int, Mode) variable(const uint64_t, XactLastRecEnd) variable(   \
+						const bool, session_auth_is_superuser) variable(const int,                 \
+																		postmaster_alive_fds)      \
+						variable(const bool, am_walsender) variable(const bool, am_db_walsender)   \
 							variable(void *const, MyLogicalRepWorker) variable(                    \
 								void *const, MyLatch) function(bool, RecoveryInProgress, (void) )  \
 								function(bool, IsInParallelMode, (void) ) function(                \
@@ -41,7 +42,12 @@ extern struct pg_symbols
 	POSTGRES_SYMBOLS(VARIABLE_MEMBER, FUNCTION_MEMBER)
 } pg;
 
-enum { B_BACKEND = 4, B_BG_WORKER = 5, B_STARTUP = 10 }; /* BackendType (miscadmin.h) */
+enum {
+	B_AUTOVAC_WORKER = 3,
+	B_BACKEND = 4,
+	B_BG_WORKER = 5,
+	B_STARTUP = 10
+}; /* BackendType (miscadmin.h) */
 
 extern pid_t postmaster_pid;
 

@@ -1,0 +1,47 @@
+/*
+ * Tells the agent of a client's login, so that it need not poll (server/client_sessions.py).
+ *
+ * Only a reader's agent listens. A full or missing pipe loses nothing that matters: the agent also
+ * lists the backends every second.
+ */
+#include "extension.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include "access/xlog.h"
+#include "libpq/auth.h"
+#include "libpq/hba.h"
+
+#define LOGINS_PIPE "boreal/logins.pipe"
+
+static ClientAuthentication_hook_type prev_auth_hook;
+
+static void
+notify_agent(void)
+{
+	const int fd = open(LOGINS_PIPE, O_WRONLY | O_NONBLOCK | O_CLOEXEC);
+
+	if (fd < 0)
+		return;
+	if (write(fd, "", 1) < 0)
+		elog(DEBUG1, "could not write to \"%s\": %m", LOGINS_PIPE);
+	close(fd);
+}
+
+/* Only the agent uses "peer". */
+static void
+on_authenticated(Port *port, int status)
+{
+	if (status == STATUS_OK && port->hba->auth_method != uaPeer && RecoveryInProgress())
+		notify_agent();
+	if (prev_auth_hook)
+		prev_auth_hook(port, status);
+}
+
+void
+init_client_notice(void)
+{
+	prev_auth_hook = ClientAuthentication_hook;
+	ClientAuthentication_hook = on_authenticated;
+}
