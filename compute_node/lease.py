@@ -1,4 +1,4 @@
-"""The writer lease, shared with the database server as four 64-bit words in a mapped file.
+"""The writer lease, shared with the database server as five 64-bit words in a mapped file.
 
 The shim checks the first two in each backend after it receives a client's message.
 1. The lease's expiry. After it, messages are held back, so a frozen or partitioned writer cannot
@@ -8,6 +8,7 @@ The shim checks the first two in each backend after it receives a client's messa
 3. The VDL. Logical decoding reads no further, or a failover could undo changes that a subscriber
   has applied.
 4. The time from which commits wait for a secondary region (`shipping.commit_gate`).
+5. The number of remote_apply commits in progress. The server writes this one.
 """
 
 from __future__ import annotations
@@ -27,8 +28,8 @@ from boreal.types import Lsn
 from compute_node.orders import Orders
 
 _SUFFIX = ".lease"
-_BYTES = 32
-_UNTIL, _DRAINING, _DURABLE, _COMMITS_UNTIL = 0, 1, 2, 3
+_BYTES = 40
+_UNTIL, _DRAINING, _DURABLE, _COMMITS_UNTIL, _REMOTE_APPLY = range(5)
 _NANOSECONDS = 1_000_000_000
 NOT_NEEDED = 0
 """The expiry on a reader, which serves only durable and admittedly stale data."""
@@ -65,6 +66,7 @@ class Lease:
         self._words = memoryview(self._map).cast("Q")
         self._words[_UNTIL], self._words[_DRAINING] = NOT_NEEDED, 0
         self._words[_DURABLE], self._words[_COMMITS_UNTIL] = 0, NOT_NEEDED
+        self._words[_REMOTE_APPLY] = 0
 
     def hold_back(self) -> None:
         """Hold back all client messages until the next successful `renew`."""
@@ -93,6 +95,10 @@ class Lease:
         """Make commits wait from this monotonic time on, which may be infinite."""
         told = NOT_NEEDED if until == math.inf else max(HELD_BACK, until * _NANOSECONDS)
         self._words[_COMMITS_UNTIL] = int(told)
+
+    def commit_awaits_readers(self) -> bool:
+        """Whether a remote_apply commit is in progress. It counts from before its WAL record."""
+        return self._words[_REMOTE_APPLY] != 0
 
     def held(self, clock: Callable[[], float]) -> bool:
         """Whether client messages pass now. `clock` returns monotonic seconds."""

@@ -40,11 +40,6 @@ class ReplayLag:
         while self._marks and self._marks[0][0] <= self.replayed:
             self._marks.popleft()
 
-    @property
-    def caught_up(self) -> bool:
-        """Whether all available WAL is replayed."""
-        return not self._marks
-
     def lag_us(self, now: float) -> int:
         """The lag at `now`; 0 if all is replayed."""
         return round((now - self._marks[0][1]) * 1e6) if self._marks else 0

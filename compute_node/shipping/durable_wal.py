@@ -38,9 +38,11 @@ class Cursor:
         self.durable_sent = Lsn(0)
         """The durable LSN last sent to it."""
 
-    def keepalive(self) -> compute_pb2.LogPiece:
+    def keepalive(self, *, unawaited: bool = False) -> compute_pb2.LogPiece:
         """A piece that tells nothing new."""
-        return compute_pb2.LogPiece(start_lsn=self.sent, durable_lsn=self.durable_sent)
+        return compute_pb2.LogPiece(
+            start_lsn=self.sent, durable_lsn=self.durable_sent, unawaited=unawaited
+        )
 
 
 class DurableWal:
@@ -56,7 +58,8 @@ class DurableWal:
         self.vdl = ends.last
         """The owner raises it."""
         self._ends = ends
-        self._newest = compute_pb2.LogPiece()
+        self._newest = (Lsn(0), Lsn(0), False), compute_pb2.LogPiece()
+        """The last piece with WAL, after what identifies it. Most followers get the same one."""
 
     def record_end(self) -> Lsn:
         """The last durable record end that can be found in the buffer."""
@@ -78,7 +81,7 @@ class DurableWal:
         """
         return end == self.vdl or (self.log.start <= end > self.vdl - _EXACT_WITHIN_BYTES)
 
-    def next_piece(self, cursor: Cursor) -> compute_pb2.LogPiece | None:
+    def next_piece(self, cursor: Cursor, *, unawaited: bool = False) -> compute_pb2.LogPiece | None:
         """Advance `cursor` by one piece; None if nothing is new. Do not modify the piece."""
         durable = self.record_end()
         if durable <= cursor.durable_sent:
@@ -90,15 +93,14 @@ class DurableWal:
         # Announce the durable LSN with the last piece only: the follower reads up to it at once.
         durable_sent = durable if end >= durable else cursor.durable_sent
         cursor.sent, cursor.durable_sent = end, durable_sent
-        return self._piece(start, end, durable_sent)
-
-    def _piece(self, start: Lsn, end: Lsn, durable_sent: Lsn) -> compute_pb2.LogPiece:
-        """Build a piece, shared by all followers at the same position."""
-        newest = self._newest
         if end == start:
-            return compute_pb2.LogPiece(start_lsn=start, durable_lsn=durable_sent)
-        if (newest.start_lsn, newest.durable_lsn) != (start, durable_sent):
-            newest = self._newest = compute_pb2.LogPiece(
-                start_lsn=start, data=self.log.read(start, end), durable_lsn=durable_sent
+            return cursor.keepalive(unawaited=unawaited)
+        key = (start, end, unawaited)
+        newest, piece = self._newest
+        if key != newest or piece.durable_lsn != durable_sent:
+            data = self.log.read(start, end)
+            piece = compute_pb2.LogPiece(
+                start_lsn=start, data=data, durable_lsn=durable_sent, unawaited=unawaited
             )
-        return newest
+            self._newest = key, piece
+        return piece

@@ -527,6 +527,7 @@ class LogPiece(_message.Message):
     DURABLE_LSN_FIELD_NUMBER: _builtins.int
     GTIDS_FIELD_NUMBER: _builtins.int
     SOURCE_FIELD_NUMBER: _builtins.int
+    UNAWAITED_FIELD_NUMBER: _builtins.int
     start_lsn: _builtins.int
     data: _builtins.bytes
     """at most 1 MiB; any skipped WAL before it is in storage"""
@@ -535,6 +536,10 @@ class LogPiece(_message.Message):
     gtids: _builtins.str
     """MySQL only. There `durable_lsn` is any durable LSN, or 0 in a keepalive.
     a GTID set with every commit up to `durable_lsn`
+    """
+    unawaited: _builtins.bool
+    """The writer does not wait to hear that `durable_lsn` is replayed. Otherwise the reader reports
+    each advance of its replay at once, until it is there.
     """
     @_builtins.property
     def source(self) -> Global___BinlogSource:
@@ -548,10 +553,11 @@ class LogPiece(_message.Message):
         durable_lsn: _builtins.int = ...,
         gtids: _builtins.str = ...,
         source: Global___BinlogSource | None = ...,
+        unawaited: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["source", b"source"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "durable_lsn", b"durable_lsn", "gtids", b"gtids", "source", b"source", "start_lsn", b"start_lsn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "durable_lsn", b"durable_lsn", "gtids", b"gtids", "source", b"source", "start_lsn", b"start_lsn", "unawaited", b"unawaited"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -13,11 +13,11 @@ from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
+from boreal.waiting import until_beat_s
 from compute_node.engines.live_wal.log_source import LogSource
 
-REPORT_S = 0.2
-_REPORT_AT_LEAST_S = 1.0
-"""The report interval when nothing changes."""
+REPORT_S = 1.0
+"""The interval of the reports that the writer does not wait for."""
 SILENCE_S = 3.0
 """An idle writer sends a keepalive every second (`publisher`)."""
 _FIRST_BACKOFF_S = 0.05
@@ -63,7 +63,9 @@ class Follower:
         self._silence_s = silence_s
         self._address: str | None = None
         self._moved = asyncio.Event()
-        self._urgent = asyncio.Event()
+        self._report_due = asyncio.Event()
+        self._awaited = self._reported = Lsn(0)
+        """The replay LSN that the writer waits for, and the one that it was told last."""
 
     def writer_at(self, address: str | None) -> None:
         """Follow the writer whose agent listens at HOST:PORT; None: there is none."""
@@ -74,7 +76,12 @@ class Follower:
 
     def report_now(self) -> None:
         """Send a report at once, because the writer is waiting for one."""
-        self._urgent.set()
+        self._report_due.set()
+
+    def replayed(self, lsn: Lsn) -> None:
+        """Report at once if the writer waits for this advance of the replay LSN."""
+        if self._reported < min(lsn, self._awaited):
+            self._report_due.set()
 
     async def run(self) -> NoReturn:
         """Follow until cancelled. Raises CorruptWal if the writer sends conflicting WAL."""
@@ -131,6 +138,8 @@ class Follower:
                         if source.epoch != epoch:
                             return  # reconnect under the new lineage
                         timeout.reschedule(loop.time() + self._silence_s)
+                        if not piece.unawaited:
+                            self._await_replay(Lsn(piece.durable_lsn))
                         source.followed(True)
                         source.live(Lsn(piece.start_lsn), piece.data, Lsn(piece.durable_lsn))
             except TimeoutError:
@@ -139,28 +148,28 @@ class Follower:
                 call.cancel()
                 source.followed(False)
 
+    def _await_replay(self, lsn: Lsn) -> None:
+        self._awaited = max(self._awaited, lsn)
+        if self._reported < lsn <= self._source.durable:  # it may be replayed already
+            self.replayed(self._progress().replay)
+
     async def _reports(self, epoch: Epoch) -> AsyncIterator[compute_pb2.FollowerReport]:
-        """Yield a report at the start, after each change, periodically, and on `report_now`."""
-        progress = self._progress()
-        first = self._report(progress)
+        """Yield a report at the start, periodically, and whenever one is due."""
+        first = self._report()
         first.volume.CopyFrom(volume_ref(self._volume, epoch))
         first.from_lsn = self._source.live_end
         _log.info("following", epoch=epoch, start=format_lsn(first.from_lsn))
         yield first
-        unchanged_s = 0.0
         while True:
             with suppress(TimeoutError):
-                async with asyncio.timeout(REPORT_S):
-                    await self._urgent.wait()
-            urgent = self._urgent.is_set()
-            self._urgent.clear()
-            unchanged_s += REPORT_S
-            now = self._progress()
-            if urgent or now != progress or unchanged_s >= _REPORT_AT_LEAST_S:
-                progress, unchanged_s = now, 0.0
-                yield self._report(now)
+                async with asyncio.timeout(until_beat_s(REPORT_S)):
+                    await self._report_due.wait()
+            yield self._report()
 
-    def _report(self, progress: Progress) -> compute_pb2.FollowerReport:
+    def _report(self) -> compute_pb2.FollowerReport:
+        progress = self._progress()
+        self._reported = progress.replay
+        self._report_due.clear()
         return compute_pb2.FollowerReport(
             instance=self._instance,
             replay_lsn=progress.replay,

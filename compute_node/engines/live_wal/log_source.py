@@ -7,7 +7,7 @@ to follow, the storage nodes are polled for the durable LSN.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, NoReturn
 
@@ -57,6 +57,7 @@ class LogSource:
     def __init__(self, storage: VolumeClient, view: LogView, *, durable: Lsn) -> None:
         self._storage = storage
         self._view = view
+        self._timelines = timelines_of(view.lineage)
         self._durable = durable
         self._live = WalBuffer(durable, LIVE_BYTES)
         self._read = _WalRange(durable, b"")
@@ -68,6 +69,8 @@ class LogSource:
         """True while `poll` runs, that is, on a reader."""
         self.is_followed = False
         """Whether live WAL is arriving from the writer. Set by `followed`."""
+        self.on_durable: Callable[[Lsn], None] = lambda _durable: None
+        """Called with `durable` whenever it has advanced."""
 
     # --- WalSource ---
 
@@ -87,7 +90,7 @@ class LogSource:
         A standby that learned of a timeline earlier would count it as used, and at its own
         promotion would choose a timeline ID that is one too high.
         """
-        return [t for t in timelines_of(self._view.lineage) if t.start < self._durable]
+        return [t for t in self._timelines if t.start < self._durable]
 
     async def read(self, start: Lsn, end: Lsn) -> bytes:
         """The WAL [start, end), from memory or from any node that has it."""
@@ -136,6 +139,8 @@ class LogSource:
             self._live.push(start, data)
             self._live.release(self._live.end)
         self._grow(durable)
+        if self._storage.epoch > self.epoch:  # a page read has met a newer writer's fence
+            self._poll_now.set()
 
     def followed(self, now: bool) -> None:
         """Record whether live WAL is arriving. Storage is polled only while it is not."""
@@ -164,8 +169,9 @@ class LogSource:
                 if awaited or not self.is_followed or self._poll_now.is_set():
                     self._poll_now.clear()
                     await self._poll_once()
+                again_s = _SOON_S if awaited else None if self.is_followed else _POLL_S
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(_SOON_S if awaited else _POLL_S):
+                    async with asyncio.timeout(again_s):
                         await self._poll_now.wait()
         finally:
             self._reading = False
@@ -187,6 +193,7 @@ class LogSource:
         self._known.set()
         if durable > self._durable:
             self._durable = durable
+            self.on_durable(durable)
             self._notify()
 
     def _notify(self) -> None:
@@ -208,6 +215,7 @@ class LogSource:
 
     def _set_view(self, view: LogView) -> None:
         former, self._view = self._view.lineage, view
+        self._timelines = timelines_of(view.lineage)
         parting = view.lineage.parts_from(former)
         if parting is None:
             return

@@ -19,6 +19,7 @@ from boreal.errors import (
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
+from boreal.waiting import until_beat_s
 from compute_node.engines.live_wal.remote_apply import RemoteApply
 from compute_node.shipping.durable_wal import Cursor, DurableWal
 from compute_node.shipping.wal_buffer import WalBuffer
@@ -29,9 +30,10 @@ REPORT_TTL_S = 30.0
 """A reader's last report counts for this long: it keeps reading pages while its agent restarts."""
 HEARTBEAT_S = 1.0
 """The keepalive interval of an idle writer."""
-PAUSE_S = 0.001
-"""The pause after each piece, per follower. A piece costs about 0.15 ms of CPU on each side
-whatever its size, so the pause batches WAL. An isolated commit is not delayed.
+_PAUSE_S = 0.006
+_PAUSE_PER_FOLLOWER_S = 0.0016
+"""The pause after a batch is 9 ms with two followers, and 30 ms with fifteen. A batch costs each
+reader about the same CPU time whatever its size, so this bounds the cost per second.
 """
 _FIRST_REPORT_S = 5.0
 
@@ -85,6 +87,9 @@ class Publisher:
     slow follower gets fewer and larger pieces, and one that lags by `BACKLOG_BYTES` has to read
     from storage.
 
+    WAL goes out in batches, the same for all followers: at once if there was none for a pause, or
+    while a commit waits for the readers; else at the end of the pause.
+
     Invariant: every piece's `durable_lsn` is a record end at or below the VDL. Such records are in
     every later writer's WAL (`boreal.quorum`), so a reader never replays WAL that is lost.
     """
@@ -97,15 +102,23 @@ class Publisher:
         log: WalBuffer,
         *,
         on_report: Callable[[], None] = lambda: None,
+        commit_waits: Callable[[], bool] = lambda: False,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """`start` is the durable record end at which this epoch's WAL begins.
 
         `log` is the shipper's WAL buffer. `on_report` is called after each report from a reader.
+        `commit_waits` tells whether a remote_apply commit is in progress.
         """
         self._volume = volume
         self._epoch = epoch
         self._wal = DurableWal(log, RecordEnds(start))
+        """Its VDL is the end of the last batch."""
+        self._vdl = start
+        self._timer: asyncio.TimerHandle | None = None
+        """Ends the pause, or else sends the next keepalives."""
+        self._pauses = False
+        self._commit_waits = commit_waits
         self._on_report = on_report
         self._clock = clock
         self._began_at = clock()
@@ -128,10 +141,10 @@ class Publisher:
     # --- the writer's side ---------------------------------------------------------------------
 
     def durable(self, vdl: Lsn) -> None:
-        """Record a new VDL and wake the streams. On the commit path."""
-        self._wal.vdl = vdl
-        for stream in self._streams.values():
-            stream.wake.set()
+        """Record a new VDL. On the commit path."""
+        self._vdl = vdl
+        if self._streams and (not self._pauses or self._commit_waits()):
+            self._send_batch()
 
     @property
     def followers(self) -> tuple[compute_pb2.FollowerStatus, ...]:
@@ -180,15 +193,43 @@ class Publisher:
         return self._applied.upto(vdl, self._clock())
 
     def close(self) -> None:
-        """End every stream with NotWriter. Idempotent."""
+        """End every stream with NotWriter, once it has all durable WAL. Idempotent."""
         self._closed = True
-        for stream in self._streams.values():
-            stream.wake.set()
+        self._commit_waits = lambda: False  # its file is about to be unmapped
+        self._send_batch()
 
     def _recent(self) -> list[compute_pb2.FollowerReport]:
         oldest = self._clock() - REPORT_TTL_S
         self._reports = {name: entry for name, entry in self._reports.items() if entry.at >= oldest}
         return [entry.report for entry in self._reports.values()]
+
+    # --- pacing --------------------------------------------------------------------------------
+
+    def _send_batch(self) -> None:
+        """Wake every stream to send what is durable, or a keepalive if that is nothing new."""
+        is_new, self._wal.vdl = self._vdl > self._wal.vdl, self._vdl
+        for stream in self._streams.values():
+            stream.wake.set()
+        self._set_timer(pause=is_new)
+
+    def _end_pause(self) -> None:
+        if self._vdl > self._wal.vdl:
+            self._send_batch()
+        else:
+            self._set_timer(pause=False)
+
+    def _set_timer(self, *, pause: bool) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, self._pauses = None, False
+        if self._closed or not self._streams:
+            return
+        loop, self._pauses = asyncio.get_running_loop(), pause
+        if pause:
+            pause_s = _PAUSE_S + _PAUSE_PER_FOLLOWER_S * len(self._streams)
+            self._timer = loop.call_later(pause_s, self._end_pause)
+        else:
+            self._timer = loop.call_later(until_beat_s(HEARTBEAT_S), self._send_batch)
 
     # --- a follower's side ---------------------------------------------------------------------
 
@@ -204,25 +245,27 @@ class Publisher:
         listening = asyncio.create_task(self._listen(stream, reports), name="follower reports")
         try:
             while not stream.over:
-                self._check_open()
                 if self._blocked.concerns(stream.instance, self._clock()):
+                    self._check_open()
                     await asyncio.sleep(HEARTBEAT_S)
                     yield stream.keepalive()
                     continue
                 stream.wake.clear()
-                piece = self._wal.next_piece(stream)
-                if piece is None:
-                    piece = await self._wait(stream)
-                if piece is None:
-                    continue
-                yield piece
-                if self._wal.is_sent(stream):
-                    await asyncio.sleep(PAUSE_S * len(self._streams))
+                yield self._next_piece(stream)
+                if self._wal.is_sent(stream) and not stream.wake.is_set():
+                    self._check_open()
+                    await stream.wake.wait()
         finally:
             listening.cancel()
             if self._streams.get(stream.instance) is stream:
                 del self._streams[stream.instance]
             _log.info("follower disconnected", reader=stream.instance, sent=format_lsn(stream.sent))
+
+    def _next_piece(self, stream: _Stream) -> compute_pb2.LogPiece:
+        # A reader that catches up must count for remote_apply as soon as it admits clients.
+        unawaited = self._applied.counts(stream.instance) and not self._commit_waits()
+        piece = self._wal.next_piece(stream, unawaited=unawaited)
+        return piece or stream.keepalive(unawaited=unawaited)
 
     def _check_open(self) -> None:
         if self._closed:
@@ -251,6 +294,8 @@ class Publisher:
             former.over = True
             former.wake.set()
         self._streams[stream.instance] = stream
+        if self._timer is None:
+            self._send_batch()
         self._record_report(stream, first)
         _log.info("follower connected", reader=stream.instance, start=format_lsn(stream.sent))
         return stream
@@ -283,15 +328,6 @@ class Publisher:
         finally:
             stream.over = True
             stream.wake.set()
-
-    async def _wait(self, stream: _Stream) -> compute_pb2.LogPiece | None:
-        """Wait for new WAL; return a keepalive if none comes in time."""
-        try:
-            async with asyncio.timeout(HEARTBEAT_S):
-                await stream.wake.wait()
-        except TimeoutError:
-            return stream.keepalive()
-        return None
 
 
 async def _first_of(

@@ -47,6 +47,11 @@ class RemoteApply:
         caught_up_at = durable if known is None or lag_s > STUCK_S else known.caught_up_at
         self._readers[instance] = _Reader(replay, caught_up_at, now)
 
+    def counts(self, instance: InstanceName) -> bool:
+        """Whether commits wait for this reader, as of the last `hear` or `upto`."""
+        reader = self._readers.get(instance)
+        return reader is not None and reader.replay >= reader.caught_up_at
+
     def upto(self, durable: Lsn, now: float) -> Lsn:
         """The LSN that every reader with clients has replayed."""
         self._forget(now)

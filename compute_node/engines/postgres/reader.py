@@ -17,6 +17,7 @@ from compute_node.engines.postgres.names import SLOT
 from compute_node.engines.postgres.server import catalog, conversion
 from compute_node.engines.postgres.server.client_sessions import ClientMonitor
 from compute_node.engines.postgres.server.server import Postgres
+from compute_node.engines.postgres.walsender.session import StandbyProgress
 from compute_node.replay_lag import ReplayLag
 from compute_node.storage.quorum_probe import QuorumProbe
 
@@ -47,6 +48,9 @@ class Reader:
         self._oldest_xmin = 0
         """The last hot standby feedback. It is kept while the walreceiver changes timelines."""
         self.takes_clients = False
+        self._on_durable(context.source.durable)
+        context.source.on_durable = self._on_durable
+        context.walsender.on_progress = self._on_standby_progress
 
     @property
     def replayed(self) -> Lsn:
@@ -89,37 +93,18 @@ class Reader:
             group.create_task(self._follower.run(), name="follower")
             group.create_task(self._context.source.poll(), name="poll")
             group.create_task(self._quorum_probe.run(), name="quorum probe")
-            group.create_task(self._watch_replay(), name="replay")
-            group.create_task(self._report_remote_apply(), name="remote apply")
             group.create_task(self._watch_clients(), name="usage")
             group.create_task(self._admit(), name="admit")
         raise Internal("the reader's tasks ended unexpectedly")
 
-    async def _watch_replay(self) -> NoReturn:
-        """Track replay lag from the available WAL and the standby's status updates."""
-        source = self._context.source
-        while True:
-            given = source.durable
-            self._lag.given(given, time.monotonic())
-            self._take_reports()
-            if self._lag.caught_up:
-                await source.wait_beyond(given)
-            else:
-                await asyncio.sleep(_POLL_S)
+    def _on_durable(self, durable: Lsn) -> None:
+        self._lag.given(durable, time.monotonic())
 
-    def _take_reports(self) -> None:
-        for standby in self._context.walsender.standbys:
-            self._lag.replay(standby.applied)
-            if standby.oldest_xmin is not None:
-                self._oldest_xmin = standby.oldest_xmin
-
-    async def _report_remote_apply(self) -> NoReturn:
-        """Report replayed remote_apply commits to the writer at once."""
-        remote_apply_replayed = self._context.walsender.remote_apply_replayed
-        while True:
-            await remote_apply_replayed.wait()
-            remote_apply_replayed.clear()
-            self._follower.report_now()
+    def _on_standby_progress(self, standby: StandbyProgress) -> None:
+        if standby.oldest_xmin is not None:
+            self._oldest_xmin = standby.oldest_xmin
+        self._lag.replay(standby.applied)
+        self._follower.replayed(standby.applied)
 
     async def _watch_clients(self) -> None:
         await self._consistent.wait()
@@ -142,7 +127,6 @@ class Reader:
         self._on_admitted()
 
     def _progress(self) -> Progress:
-        self._take_reports()
         replayed = self._lag.replayed
         asked = self._context.pages.reads.oldest_read
         # Before its first report, PostgreSQL is at or past the redo point.

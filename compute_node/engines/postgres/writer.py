@@ -107,6 +107,7 @@ class Writer:
             plan.end,
             self.shipper.buffer,
             on_report=self._forward_reader_feedback,
+            commit_waits=context.lease.commit_awaits_readers,
         )
         self.regions = RegionPublisher(
             context.storage.volume,

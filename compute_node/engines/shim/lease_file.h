@@ -14,7 +14,8 @@ struct lease_file
 	uint64_t expires_ns; /* CLOCK_MONOTONIC; 0: no lease is needed */
 	uint64_t draining;	 /* not 0: no transaction may start */
 	uint64_t durable_lsn;
-	uint64_t commits_until_ns; /* rds.global_db_rpo; 0: no limit */
+	uint64_t commits_until_ns;	   /* rds.global_db_rpo; 0: no limit */
+	uint64_t remote_apply_commits; /* in progress; the only word that the server writes */
 };
 
 static inline bool

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -18,6 +19,7 @@ from boreal.errors import CorruptWal, Internal, StaleEpoch
 from boreal.quorum import Lineage
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, Lsn
+from compute_node.engines.live_wal import follower
 from compute_node.engines.live_wal.follower import Progress
 from compute_node.engines.live_wal.log_source import LIVE_BYTES
 from tests.support.compute_node.live_log import LiveReader, LiveWriter, Storage, WrittenLog, reading
@@ -94,6 +96,27 @@ async def test_where_the_reader_stands_gets_to_the_writer() -> None:
             await until_async(lambda number=number: writer.reports >= number)
         reader.follower.writer_at(None)
         await until_async(lambda: writer.publisher.followers == ())
+
+
+async def test_replay_is_reported_at_once_only_if_the_writer_waits_for_it(monkeypatch):
+    monkeypatch.setattr(follower, "until_beat_s", lambda _every_s: 3600.0)
+    log, waits = WrittenLog(), False
+    writer = LiveWriter(log, commit_waits=lambda: waits, clock=lambda: 0.0)
+
+    async def replay(end):
+        await caught_up(reader, log)
+        reader.progress = replace(reader.progress, replay=end)
+        reader.follower.replayed(end)
+
+    async with writer.serving(), reading(Storage(log), silence_s=TIMEOUT_S) as reader:
+        reader.follower.writer_at(writer.address)
+        await until_async(lambda: reader.source.is_followed)
+        for _ in range(5):
+            await replay(writer.commit(10))
+        waits = True
+        await replay(writer.commit(10))
+        await until_async(lambda: writer.publisher.applied(log.end) == log.end)
+        assert writer.reports <= 3, "the first, and at most two since a commit waits"
 
 
 # --- without one ---------------------------------------------------------------------------------

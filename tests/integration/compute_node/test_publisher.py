@@ -18,6 +18,7 @@ from boreal.errors import BorealError, MalformedRequest, NotWriter, StaleEpoch, 
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import Lsn, VolumeId
+from compute_node.engines.live_wal import publisher as publishing
 from compute_node.engines.live_wal.publisher import REPORT_TTL_S, Publisher
 from compute_node.engines.live_wal.remote_apply import SILENT_S
 from compute_node.shipping.durable_wal import BACKLOG_BYTES, MAX_PIECE_BYTES
@@ -208,7 +209,9 @@ async def test_a_slow_follower_holds_up_nobody_and_skips_what_is_too_much() -> N
         end = writer.log.end
         assert await anext(slow) == compute_pb2.LogPiece(start_lsn=end, durable_lsn=end)
         last = writer.commit(10)
-        assert (await anext(slow)).data == writer.log.bytes_at(end, last)
+        while not (piece := await anext(slow)).data:
+            assert piece.durable_lsn == end
+        assert piece.data == writer.log.bytes_at(end, last)
     await slow.aclose()
 
 
@@ -233,6 +236,50 @@ async def test_an_idle_writer_gives_keepalives() -> None:
         await follower.told(end)
         piece = await follower.take()
         assert (piece.start_lsn, piece.data, piece.durable_lsn) == (end, b"", end)
+
+
+async def test_wal_waits_for_the_pause_unless_a_commit_waits_or_the_writer_ends(monkeypatch):
+    monkeypatch.setattr(publishing, "_PAUSE_S", 3600.0)
+    waits = False
+    writer = LiveWriter(WrittenLog(), commit_waits=lambda: waits, clock=Clock())
+
+    async def batch(follower):
+        while not (piece := await follower.take()).data:
+            assert piece.durable_lsn == LOG_START
+        return piece.durable_lsn, piece.unawaited
+
+    async def held_back(count):
+        for _ in range(count):
+            end = writer.commit(10)
+            await asyncio.sleep(0)
+        return end
+
+    async with writer.serving(), following(writer, report(replay_lsn=LOG_START)) as follower:
+        await follower.told(LOG_START)
+        first = writer.commit(10)
+        assert await batch(follower) == (first, True), "at once, since it was quiet"
+        await held_back(20)
+        waits = True
+        awaited = writer.commit(10)
+        assert await batch(follower) == (awaited, False)
+        waits = False
+        last = await held_back(20)
+        writer.publisher.close()
+        assert await batch(follower) == (last, True)
+        assert follower.data == writer.log.data
+
+
+async def test_a_reader_is_awaited_until_it_counts_for_remote_apply():
+    writer = LiveWriter(WrittenLog(), clock=Clock())
+    joined = writer.commit(10)
+    async with writer.serving(), following(writer) as follower:
+        assert not (await follower.take()).unawaited
+        await follower.call.write(report(replay_lsn=joined))
+        await until_async(lambda: writer.reports >= 2)
+        last = writer.commit(10)
+        while (piece := await follower.take()).durable_lsn < last:
+            assert not piece.data
+        assert piece.unawaited
 
 
 # --- who may follow ------------------------------------------------------------------------------
@@ -272,7 +319,7 @@ async def test_a_closed_writer_ends_every_stream() -> None:
         await follower.told(writer.commit(10))
         writer.publisher.close()
         with pytest.raises(NotWriter):
-            await follower.take()
+            await follower.told(Lsn(writer.log.end + 1))
         await until_async(lambda: writer.publisher.followers == ())
         assert isinstance(await refusal(writer, report()), NotWriter)
 
@@ -284,7 +331,7 @@ async def test_a_readers_second_stream_ends_the_first() -> None:
         async with following(writer) as second:
             await second.told(writer.log.end)
             with pytest.raises(EOFError):
-                await first.take()
+                await first.told(Lsn(writer.log.end + 1))
             assert len(writer.publisher.followers) == 1
             await second.told(writer.commit(10))
 

@@ -7,7 +7,6 @@ WAL is taken from its cascading walsender, as a new writer's is.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
@@ -19,7 +18,6 @@ from boreal.engines.postgres.timelines import TimelineStart, timelines_of
 from boreal.errors import BelowLogStart, EngineError, Refused, Unreachable
 from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, Epoch, Lsn, Timeline, parse_lsn, wal_segment_start
-from compute_node.engines.postgres.server import protocol
 from compute_node.engines.postgres.server.replication_client import TimelineEnd, WalStream
 from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.engines.postgres.walsender.session import (
@@ -182,29 +180,13 @@ async def check_the_durable_limit(
     assert limit <= replayed(standby) <= middle
     assert lsn_of(standby, "pg_last_wal_receive_lsn") == middle
     assert rows(standby) == before
+    told: list[Lsn] = []
+    walsender.on_progress = lambda progress: told.append(progress.applied)
     await log.set(durable=end)
     await until_async(lambda: replayed(standby) == end)
     assert rows(standby) == before + 5000
-    await until_async(lambda: walsender.standbys[0].applied == end)
+    await until_async(lambda: end in told)  # unasked: its status interval is an hour
     assert walsender.standbys[0].application_name == "sb"
-    await check_remote_apply(primary, log, walsender)
-
-
-async def check_remote_apply(
-    primary: StockPostgres, log: LogInMemory, walsender: WalSender
-) -> None:
-    """A commit with remote_apply makes the standby say by itself that it has replayed it.
-
-    Once in a while that is also its answer to a question, and the walsender cannot tell.
-    """
-    remote_apply = "SELECT set_config('synchronous_commit', 'remote_apply', false)"
-    deadline = time.monotonic() + TIMEOUT_S
-    walsender.remote_apply_replayed.clear()
-    while not walsender.remote_apply_replayed.is_set():
-        assert time.monotonic() < deadline
-        await asyncio.to_thread(primary.run, remote_apply, "INSERT INTO t VALUES (0)")
-        await log.set(durable=await grown(primary, log))
-        await until_async(lambda: walsender.standbys[0].applied == log.durable)
 
 
 async def check_the_promotion(
@@ -372,32 +354,6 @@ async def test_garbage_hurts_nobody_else(tmp_path: Path, garbage: bytes) -> None
         assert answer.startswith(b"E")
         writer.close()
         await identify_system(stream)
-
-
-async def test_a_standby_is_asked_until_it_has_replayed_all(tmp_path: Path) -> None:
-    log = small_log()
-    walsender = await WalSender.start(log, socket_dir=tmp_path, port=1)
-    reader, writer = await asyncio.open_unix_connection(str(tmp_path / ".s.PGSQL.1"))
-    messages = protocol.MessageReader()
-    try:
-        writer.write(protocol.startup({"user": "x", "replication": "true"}))
-        writer.write(protocol.query("START_REPLICATION 0/44C TIMELINE 2"))
-        asked = 0
-        async with asyncio.timeout(TIMEOUT_S):
-            while asked < 3:
-                for kind, body in messages.feed(await reader.read(65536)):
-                    if kind == protocol.COPY_DATA and body[0] == protocol.KEEPALIVE:
-                        assert protocol.read_keepalive(body) == (1150, True)
-                        asked += 1
-        writer.write(protocol.standby_status(Lsn(1150), Lsn(1150), 0))
-        await until_async(lambda: [standby.applied for standby in walsender.standbys] == [1150])
-        assert not walsender.remote_apply_replayed.is_set(), "it was asked"
-        for _ in range(2):  # the answer to what it was asked, and one more
-            writer.write(protocol.standby_status(Lsn(1150), Lsn(1150), 0))
-        await asyncio.wait_for(walsender.remote_apply_replayed.wait(), TIMEOUT_S)
-    finally:
-        writer.close()
-        await walsender.close()
 
 
 # --- pure --------------------------------------------------------------------------------------

@@ -59,13 +59,13 @@ class LiveWriter(compute_pb2_grpc.ComputeServicer):
     """A writer incarnation that begins at `start`, with the Follow of its agent's service."""
 
     def __init__(
-        self, log: WrittenLog, *, epoch: int = 1, start: Lsn = LOG_START, **clock: Any
+        self, log: WrittenLog, *, epoch: int = 1, start: Lsn = LOG_START, **options: Any
     ) -> None:
         self.log = log
         self.epoch = Epoch(epoch)
         self.window = WalBuffer(start, BUFFER_BYTES)
         self.publisher = Publisher(
-            VOLUME, self.epoch, start, self.window, on_report=self._count_report, **clock
+            VOLUME, self.epoch, start, self.window, on_report=self._count_report, **options
         )
         self.reports = 0
         self.address = ""

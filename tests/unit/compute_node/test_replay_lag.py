@@ -27,10 +27,8 @@ def test_the_oldest_that_waits_counts() -> None:
     assert lag.lag_us(2.5) == 1_500_000
     lag.replay(Lsn(100))
     assert lag.lag_us(2.5) == 500_000
-    assert not lag.caught_up
     lag.replay(Lsn(200))
     assert (lag.lag_us(9.0), lag.replayed) == (0, 200)
-    assert lag.caught_up
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -316,7 +316,10 @@ on_command(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 		planned = with_synchronous_commit(planned);
 	if (kind == T_TransactionStmt &&
 		((const TransactionStmt *) statement)->kind == TRANS_STMT_COMMIT_PREPARED)
+	{
 		wait_for_rpo(); /* it has no transaction callback */
+		announce_remote_apply();
+	}
 	protect_roles(statement);
 	if (needs_superuser(statement) && !superuser() && is_rds_superuser(GetUserId()))
 	{

@@ -10,6 +10,7 @@
  *	client_notice.c		tells a reader's agent of logins
  *	rds_settings.c		rds.force_ssl and rds.logical_replication
  *	global_rpo.c		rds.global_db_rpo
+ *	remote_apply.c		tells the agent of commits that wait for the readers
  *	exported_log.c		the server's log in Aurora's format, for log exports
  *	hot_pages.c			lists and prewarms shared buffers
  *	buffer_release.c	returns cold shared buffers to the kernel
@@ -46,6 +47,7 @@ _PG_init(void)
 	init_replication();
 	init_subscriptions();
 	init_rds_settings(); /* last: rejects a login before a token is requested */
+	init_remote_apply(); /* callbacks run last to first: this one after the wait for the RPO */
 	init_global_rpo();
 	init_commands();
 	init_hot_pages();

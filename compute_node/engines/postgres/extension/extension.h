@@ -30,6 +30,7 @@ extern void init_iam_auth(void);
 extern void init_client_notice(void);
 extern void init_rds_settings(void);
 extern void init_global_rpo(void);
+extern void init_remote_apply(void);
 extern void init_index_prefetch(void);
 extern void init_event_triggers(void);
 extern void init_replication(void);
@@ -60,6 +61,9 @@ extern void terminate_prewarm_sessions(const char *name);
 
 /* Returns once rds.global_db_rpo lets this session commit. */
 extern void wait_for_rpo(void);
+
+/* Call before a commit record is written. It lasts until the current transaction ends. */
+extern void announce_remote_apply(void);
 
 /* Whether the client uses TLS: PostgreSQL's own, or the shim's. */
 extern bool uses_tls(const Port *port);

@@ -3,12 +3,12 @@
 #include "lease_file.h"
 #include "pg_symbols.h"
 
-static const struct lease_file *lease;
+static struct lease_file *lease;
 
 void
 lease_init(void)
 {
-	lease = map_shared_file("lease", sizeof *lease, false);
+	lease = map_shared_file("lease", sizeof *lease, true);
 }
 
 bool
@@ -28,6 +28,14 @@ EXPORT bool
 boreal_commits_wait(void)
 {
 	return lease && lease_commits_wait(lease);
+}
+
+/* For the extension's remote_apply.c. */
+EXPORT void
+boreal_count_remote_apply(int change)
+{
+	if (lease)
+		__atomic_add_fetch(&lease->remote_apply_commits, (uint64_t) change, __ATOMIC_SEQ_CST);
 }
 
 static bool

@@ -8,12 +8,12 @@ libpqwalreceiver.c.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from pathlib import Path
 
 from boreal.observability import logs
 from compute_node.engines.postgres.walsender.session import (
     StandbyProgress,
-    WalObserver,
     WalSenderSession,
     WalSource,
 )
@@ -33,12 +33,10 @@ class WalSender:
     def __init__(self, source: WalSource, path: Path) -> None:
         self._source = source
         self._path = path
-        self.observer: WalObserver | None = None
-        """Sees the WAL of connections made after it is set."""
         self._server: asyncio.Server | None = None
         self._sessions: dict[WalSenderSession, asyncio.Task[None]] = {}
-        self.remote_apply_replayed = asyncio.Event()
-        """Set when the standby has replayed a remote_apply commit. The consumer clears it."""
+        self.on_progress: Callable[[StandbyProgress], None] = lambda _progress: None
+        """Called when a standby reports a new replay LSN, or its xmin."""
 
     @classmethod
     async def start(cls, source: WalSource, *, socket_dir: Path, port: int) -> WalSender:
@@ -66,14 +64,15 @@ class WalSender:
             await self._server.wait_closed()
         self._path.unlink(missing_ok=True)
 
+    def _pass_progress(self, progress: StandbyProgress) -> None:
+        self.on_progress(progress)  # it may be set after the standby has connected
+
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if len(self._sessions) >= MAX_CONNECTIONS:
             _log.warning("walsender has too many connections", connections=len(self._sessions))
             writer.close()
             return
-        session = WalSenderSession(
-            self._source, reader, writer, self.remote_apply_replayed.set, self.observer
-        )
+        session = WalSenderSession(self._source, reader, writer, self._pass_progress)
         task = asyncio.get_running_loop().create_task(session.run(), name="walsender session")
         self._sessions[session] = task
         task.add_done_callback(lambda _: self._sessions.pop(session, None))

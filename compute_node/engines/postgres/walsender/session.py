@@ -7,7 +7,7 @@ import os
 import re
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any, Protocol
 
@@ -20,12 +20,6 @@ from compute_node.engines.postgres.server import protocol
 SERVER_VERSION = "16.14"
 MAX_DATA_BYTES = 128 * 1024
 """The largest message of a stock walsender (MAX_SEND_SIZE)."""
-KEEPALIVE_S = 10.0
-MIN_REPLY_REQUEST_S = 0.02
-"""A standby reports after writing WAL, not after replaying it. So a reply is requested soon after
-each send, then at growing intervals until it has replayed everything.
-"""
-MAX_REPLY_REQUEST_S = 0.5
 STARTUP_TIMEOUT_S = 10.0
 
 _PAGE_TIMELINE_AT = 4
@@ -38,16 +32,6 @@ _START = re.compile(
 _HISTORY = re.compile(r"TIMELINE_HISTORY (\d+)", re.IGNORECASE)
 
 _log = logs.Log()
-
-
-class WalObserver(Protocol):
-    """Sees the WAL before the standby can replay it, for prefetching. Must not block."""
-
-    def fed(self, start: Lsn, data: bytes) -> None:
-        """This WAL is about to be sent, possibly not for the first time."""
-
-    def caught_up(self, end: Lsn) -> None:
-        """All durable WAL, up to `end`, has been sent."""
 
 
 class WalSource(Protocol):
@@ -71,9 +55,13 @@ class WalSource(Protocol):
         """Return once `durable` > `lsn` or `timelines()` changed; may do so early."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class StandbyProgress:
-    """A connected standby's last report."""
+    """A connected standby's last report. Only its session changes it.
+
+    The standby reports unasked: after it writes WAL, after a remote_apply commit, and whenever it
+    has replayed all that it has (WaitForWALToBecomeAvailable, xlogrecovery.c).
+    """
 
     application_name: str
     sent: Lsn
@@ -119,21 +107,6 @@ def label_first_page(data: bytes, start: Lsn, timeline: TimelineStart) -> bytes:
     return data[:at] + timeline.timeline.to_bytes(4, "little") + data[at + 4 :]
 
 
-class _ReplyBackoff:
-    """The backoff between reply requests to a standby."""
-
-    def __init__(self) -> None:
-        self._wait_s = MIN_REPLY_REQUEST_S
-
-    def begin(self) -> None:
-        """Reset it, after WAL was sent."""
-        self._wait_s = MIN_REPLY_REQUEST_S
-
-    def next_s(self) -> float:
-        wait_s, self._wait_s = self._wait_s, min(2 * self._wait_s, MAX_REPLY_REQUEST_S)
-        return wait_s
-
-
 class WalSenderSession:
     """One replication connection, from startup packet to disconnection.
 
@@ -146,17 +119,13 @@ class WalSenderSession:
         source: WalSource,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
-        on_remote_apply: Callable[[], None],
-        observer: WalObserver | None,
+        on_progress: Callable[[StandbyProgress], None],
     ) -> None:
-        """`on_remote_apply` is called when the standby has replayed a remote_apply commit."""
+        """`on_progress` is called when the standby reports a new replay LSN, or its xmin."""
         self.progress: StandbyProgress | None = None
         """Set while streaming."""
-        self._on_remote_apply = on_remote_apply
-        self._reply_requested = False
-        """Whether a reply request is outstanding."""
+        self._on_progress = on_progress
         self._source = source
-        self._observer = observer
         self._reader = reader
         self._writer = writer
         self._application_name = ""
@@ -309,7 +278,7 @@ class WalSenderSession:
 
     async def _send_wal(self, position: Lsn, timeline: Timeline) -> TimelineStart:
         """Send WAL as it becomes durable. When the timeline ends, return the next one."""
-        source, backoff = self._source, _ReplyBackoff()
+        source = self._source
         streamed = next(each for each in source.timelines() if each.timeline == timeline)
         while True:
             following = timeline_after(source.timelines(), timeline)
@@ -320,31 +289,15 @@ class WalSenderSession:
             if following is not None:
                 limit = min(limit, following.start)
             if position >= limit:
-                await self._wait_beyond(position, backoff)
+                await source.wait_beyond(position)
                 continue
             data = await source.read(position, _message_end(position, limit))
-            if self._observer:
-                self._observer.fed(position, data)
             data = label_first_page(data, position, streamed)
             self._writer.write(protocol.xlog_data(position, limit, _now_us(), data))
             position = Lsn(position + len(data))
-            backoff.begin()
             if self.progress is not None:
-                self.progress = replace(self.progress, sent=position)
+                self.progress.sent = position
             await self._writer.drain()
-
-    async def _wait_beyond(self, position: Lsn, backoff: _ReplyBackoff) -> None:
-        if self._observer:
-            self._observer.caught_up(position)
-        replayed = self.progress is None or self.progress.applied >= position
-        try:
-            async with asyncio.timeout(KEEPALIVE_S if replayed else backoff.next_s()):
-                await self._source.wait_beyond(position)
-        except TimeoutError:
-            self._reply_requested = self._reply_requested or not replayed
-            self._writer.write(
-                protocol.keepalive(position, _now_us(), reply_requested=not replayed)
-            )
 
     async def _receive(self) -> None:
         while True:
@@ -362,29 +315,18 @@ class WalSenderSession:
             return
         if body[0] == protocol.STANDBY_STATUS:
             status = protocol.read_standby_status(body)
-            self.progress = replace(
-                progress, written=status.written, flushed=status.flushed, applied=status.applied
-            )
-            if (status.written, status.flushed) == (progress.written, progress.flushed):
-                self._on_idle_status()
+            progress.written, progress.flushed = status.written, status.flushed
+            if status.applied != progress.applied:
+                progress.applied = status.applied
+                self._on_progress(progress)
             if status.reply_requested:
                 self._writer.write(
                     protocol.keepalive(progress.sent, _now_us(), reply_requested=False)
                 )
         elif body[0] == protocol.HOT_STANDBY_FEEDBACK:
             feedback = protocol.read_hot_standby_feedback(body)
-            self.progress = replace(progress, oldest_xmin=feedback.xmin_epoch << 32 | feedback.xmin)
-
-    def _on_idle_status(self) -> None:
-        """Handle a status update without newly written WAL.
-
-        Unless it answers a request, the standby has replayed a commit flagged as remote_apply
-        (XLogRequestWalReceiverReply, xlogrecovery.c), or it is the update sent once a second.
-        """
-        if self._reply_requested:
-            self._reply_requested = False
-        else:
-            self._on_remote_apply()
+            progress.oldest_xmin = feedback.xmin_epoch << 32 | feedback.xmin
+            self._on_progress(progress)
 
 
 def _message_end(position: Lsn, limit: Lsn) -> Lsn:
