@@ -50,6 +50,7 @@ def temporary(experiment: Experiment, display: Display) -> Iterator[Deployment]:
                 readers=experiment.readers,
                 engine=experiment.engine,
                 capacity=experiment.capacity,
+                cache_bytes=experiment.cache_bytes,
                 settings=parse(_settings(experiment)),
             )
             config = bring_up(options)
@@ -65,6 +66,7 @@ def temporary_regions(
     options = (
         f"--engine={experiment.engine or POSTGRES}",
         f"--readers={experiment.readers}",
+        *((f"--cache-size={experiment.cache_bytes}",) if experiment.cache_bytes else ()),
         *(f"--setting={each}" for each in _settings(experiment)),
     )
     with _temporary_directory(display) as directory, ExitStack() as stack:

@@ -74,6 +74,11 @@ class DeploymentOptions:
                 f"{experiment.name} has a `capacity`, and the lab does not change that of your "
                 f"cluster. Move it to `boreal capacity`, or run it without {option}"
             )
+        if experiment.cache_bytes:
+            raise BadUsage(
+                f"{experiment.name} has a `cache-size`, and the lab does not change that of your "
+                f"cluster. Move it to `boreal up --cache-size`, or run it without {option}"
+            )
         if experiment.settings:
             raise BadUsage(
                 f"{experiment.name} has `settings`, and the lab does not change those of your "

@@ -21,6 +21,7 @@ from boreal.capacity import (
 from boreal.errors import BadUsage
 from boreal.names import CONTROL, ENDPOINTS, ENGINE_TITLES, INSTANCE_NAMES, REPLICATOR, ZONES
 from boreal.regions import RPO_SETTING, parse_rpo
+from boreal_cli.size import parse_bytes
 from lab.checkers import Expectation, recovery_point, scaling
 from lab.document import Value, read, suggestion
 from lab.rates import RateCurve, parse_rate
@@ -31,12 +32,13 @@ MAX_CLIENTS = 200
 _MAX_WORKLOADS = 10
 _MAX_TRIGGERS = 100
 _MAX_TARGETS = 20
+_MIN_CACHE_MIB = 16
 _MAX_DURATION_S = 3600.0
 MIN_REMAINING_S = 1.0
 """A fault must start at least this long before the end."""
 _DEFAULT_FAULT_S = 5.0
 _T = TypeVar("_T")
-_CLUSTER_FIELDS = ("engine", "readers", "capacity", "settings")
+_CLUSTER_FIELDS = ("engine", "readers", "capacity", "cache-size", "settings")
 _NO_READER = "there is no reader; add `cluster: {readers: 1}` at the top"
 _NO_REGIONS = "needs a global cluster; add `regions: {secondaries: {us-east-2: }}` at the top"
 
@@ -46,11 +48,12 @@ ZONE_NAMES = {f"zone-{zone}": zone for zone in sorted(set(ZONES.values()))}
 _STORAGE_TARGETS = (STORAGE_NODE, ZONE, *ZONE_NAMES, *ZONES)
 
 WHOLE_AGAIN, PAGES_AGREE, TABLES_ARE_INTACT = "whole-again", "pages-agree", "tables-are-intact"
+NO_SERVER_CRASHED = "no-server-crashed"
 _OF_CAPACITY = (scaling.CAPACITY_SCALES, scaling.NO_OSCILLATION)
 _SECONDS = "seconds"
 CLUSTER_EXPECTATIONS = {
     WHOLE_AGAIN: _SECONDS,
-    **dict.fromkeys((PAGES_AGREE, TABLES_ARE_INTACT, recovery_point.NAME), ""),
+    **dict.fromkeys((PAGES_AGREE, TABLES_ARE_INTACT, NO_SERVER_CRASHED, recovery_point.NAME), ""),
     **dict.fromkeys((scaling.NO_SESSION_DROPPED, *_OF_CAPACITY), ""),
 }
 """Expectations that are checked on the cluster, not on the history, with their bounds' units."""
@@ -219,6 +222,8 @@ class Experiment:
     settings: Mapping[str, str] = field(default_factory=dict)
     capacity: CapacityRange | None = None
     """None: the instances of a temporary cluster are unlimited."""
+    cache_bytes: int | None = None
+    """The bound on the local pages of a temporary cluster's instances."""
     regions: RegionsSpec | None = None
     """`engine`, `readers` and `settings` are those of its first primary."""
 
@@ -298,10 +303,15 @@ def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experime
         expectations=_expectations(fields["expectations"], vocabulary.expectations, loads),
         settings=settings,
         capacity=_capacity(cluster["capacity"]) if "capacity" in cluster else None,
+        cache_bytes=_cache_bytes(cluster["cache-size"]) if "cache-size" in cluster else None,
         regions=regions,
     )
     if regions and (experiment.capacity or any(map(experiment.expects, _OF_CAPACITY))):
         fields["regions"].refuse("capacity is not recorded with `regions`; leave one out")
+    if regions and experiment.expects(NO_SERVER_CRASHED):
+        fields["regions"].refuse(
+            f"{NO_SERVER_CRASHED} is not checked with `regions`; leave one out"
+        )
     if experiment.expects(recovery_point.NAME) and not regions:
         fields["expectations"].refuse(f"{recovery_point.NAME} {_NO_REGIONS}")
     if FaultKind.CLONE in experiment.fault_kinds:
@@ -327,6 +337,16 @@ def _capacity(value: Value) -> CapacityRange:
     found = _parsed(value, CapacityRange.parse)
     if not found.min_acu:
         value.refuse("an experiment's cluster must not pause; give a MIN of at least 0.5")
+    return found
+
+
+def _cache_bytes(value: Value) -> int:
+    try:
+        found = parse_bytes(value.text())
+    except ValueError as error:
+        value.refuse(f"this is not a size: {error}; write 16MB or 2GB")
+    if found < _MIN_CACHE_MIB * 2**20:
+        value.refuse(f"the cache is too small; {_MIN_CACHE_MIB}MB is the least")
     return found
 
 

@@ -19,6 +19,7 @@ from lab.checkers import EXPECTATIONS
 from lab.deployments.deployment import Deployment
 from lab.display import Display
 from lab.experiment import (
+    NO_SERVER_CRASHED,
     PAGES_AGREE,
     TABLES_ARE_INTACT,
     WHOLE_AGAIN,
@@ -31,6 +32,7 @@ from lab.faults.region_injector import RegionInjector
 from lab.faults.schedule import plan
 from lab.result import Fault, Result, Verdict, VerdictStatus
 from lab.roles import WRITER, by_instance, capacities, roles, spans, unhealthy
+from lab.server_crashes import crashes
 from lab.sessions import engine_of, once_applied, retrying
 from lab.workloads import KINDS
 from lab.workloads.group import WorkloadGroup, workload
@@ -82,6 +84,7 @@ def run(
     def clock() -> float:
         return time.monotonic() - began
 
+    crashed_before = crashes(deployment.state_dir)
     loads = WorkloadGroup(experiment, seed, lambda _: dsn, deployment.instance_dsns, clock)
     with display.waiting("creating the tables ..."):
         loads.prepare()  # before the clock starts, or a fault could come before the load
@@ -101,6 +104,9 @@ def run(
         cluster_verdicts = {WHOLE_AGAIN: whole, **verdicts.faults_verdict(faults)}
         cluster_verdicts |= verdicts.scaling_verdicts(experiment, operations, faults, acus)
         cluster_verdicts |= data_verdicts(experiment, deployment, display)
+        if experiment.expects(NO_SERVER_CRASHED):
+            crashed = crashes(deployment.state_dir)
+            cluster_verdicts[NO_SERVER_CRASHED] = verdicts.crashes_verdict(crashed_before, crashed)
     return Result(
         name=experiment.name,
         description=experiment.description,

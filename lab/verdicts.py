@@ -7,7 +7,14 @@ from collections.abc import Mapping, Sequence
 from boreal.rpc.generated import compute_pb2
 from lab.checkers import EXPECTATIONS, scaling
 from lab.checkers.expectation import Findings
-from lab.experiment import PAGES_AGREE, TABLES_ARE_INTACT, WHOLE_AGAIN, ExpectationSpec, Experiment
+from lab.experiment import (
+    NO_SERVER_CRASHED,
+    PAGES_AGREE,
+    TABLES_ARE_INTACT,
+    WHOLE_AGAIN,
+    ExpectationSpec,
+    Experiment,
+)
 from lab.history import Operation
 from lab.rates import between
 from lab.result import Fault, Samples, Verdict, VerdictStatus
@@ -88,6 +95,18 @@ def tables_void_verdict(why: str) -> Verdict:
     """`tables-are-intact` when the check could not be made."""
     summary = f"the tables were not checked: {why}"
     return Verdict(expectation=TABLES_ARE_INTACT, holds=VerdictStatus.VOID, summary=summary)
+
+
+def crashes_verdict(before: set[str] | None, after: set[str] | None) -> Verdict:
+    """`no-server-crashed`, from the crashes that were logged before and after the run."""
+    if after is None:
+        summary = "there are no logs of PostgreSQL on this machine"
+        return Verdict(expectation=NO_SERVER_CRASHED, holds=VerdictStatus.VOID, summary=summary)
+    found = sorted(after - (before or set()))
+    summary = f"{len(found)} log lines report a crash"
+    return Findings(judged=1, minimum=1, summary=summary, violations=found).verdict(
+        NO_SERVER_CRASHED
+    )
 
 
 def recovery_verdict(missing: str, took_s: float) -> Verdict:

@@ -10,6 +10,7 @@ from lab.checkers.expectation import Expectation
 from lab.checkers.liveness import EnoughHappened, LongestStall
 from lab.checkers.loss import NothingLost
 from lab.checkers.order import NoReadGoesBack, OneWriter
+from lab.checkers.pages import PagesAreCurrent, RedoIsSkipped
 from lab.checkers.scans import ScansAreComplete
 from lab.checkers.schemas import DdlIsAtomic
 from lab.checkers.sums import SumsAreConserved
@@ -27,6 +28,8 @@ EXPECTATIONS: Mapping[str, Expectation] = MappingProxyType(
             Consistent(),
             DdlIsAtomic(),
             ScansAreComplete(),
+            PagesAreCurrent(),
+            RedoIsSkipped(),
             LongestStall(),
             EnoughHappened(),
         )

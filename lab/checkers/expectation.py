@@ -12,7 +12,7 @@ from lab.history import WATCH, Operation, Outcome
 from lab.result import Verdict, VerdictStatus
 
 EVERY_KIND = frozenset(
-    {"append", "bank", "ddl", "ledger", "register", "set", "scan", "script", "pgbench"}
+    {"append", "bank", "ddl", "ledger", "register", "set", "scan", "versions", "script", "pgbench"}
 )
 
 _MIN_JUDGED = 10

@@ -15,7 +15,7 @@ from lab.sessions.session import ROLLED_BACK
 NO_SESSION_DROPPED, CAPACITY_SCALES = "no-session-dropped", "capacity-scales"
 NO_OSCILLATION = "no-oscillation"
 SESSION_WORKLOADS = frozenset(
-    {"append", "bank", "ddl", "ledger", "register", "scan", "script", "set"}
+    {"append", "bank", "ddl", "ledger", "register", "scan", "script", "set", "versions"}
 )
 """pgbench reconnects by itself."""
 AFTER_FAULT_S = 20.0

@@ -51,6 +51,7 @@ def unsupported(experiment: Experiment) -> list[str]:
         if any(load.options.get(name) for load in experiment.loads)
     ]
     sections = [name for name in ("regions", "settings", "capacity") if getattr(experiment, name)]
+    sections += ["cache-size"] if experiment.cache_bytes else []
     return [*sorted(experiment.fault_kinds - FAULT_KINDS), *options, *sections]
 
 

@@ -14,6 +14,7 @@ from lab.workloads.pgbench import Pgbench
 from lab.workloads.register import Register
 from lab.workloads.scan import Scan
 from lab.workloads.script import Script
+from lab.workloads.versions import Versions
 from lab.workloads.workload import TransactionError, Workload
 
 __all__ = ["KINDS", "TransactionError", "Workload"]
@@ -27,6 +28,7 @@ KINDS: Mapping[str, type[Workload]] = MappingProxyType(
         "register": Register,
         "set": Elements,
         "scan": Scan,
+        "versions": Versions,
         "script": Script,
         "pgbench": Pgbench,
     }

@@ -233,7 +233,9 @@ def test_the_engine_comes_from_the_file_unless_another_is_asked_for() -> None:
     assert "--engine postgres" in unsupported(_with_faults("[]", "{engine: mysql}"), "postgres")
 
 
-@pytest.mark.parametrize("name", builtin_experiments.names())
+@pytest.mark.parametrize(
+    "name", [name for name in builtin_experiments.names() if not name.startswith("cold-")]
+)
 def test_builtin_experiments_run_on_mysql(name: str) -> None:
     assert builtin_experiments.read(name, "mysql").engine == "mysql"
 
@@ -242,6 +244,7 @@ def test_builtin_experiments_run_on_mysql(name: str) -> None:
     ("load", "told"),
     [
         ("pgbench: {options: {file: mine.yaml}}", "needs PostgreSQL"),
+        ("versions:", "needs PostgreSQL"),
         ("append: {options: {isolation: repeatable read}}", "not snapshot isolation"),
     ],
 )

@@ -1,0 +1,212 @@
+"""The versions workload: reads that expose a stale page, or one from the future, on any instance.
+
+A group is four rows on different pages of a large table. A write raises the version of all four in
+one transaction. A read sums the versions of a range of groups by a forced plan, and records how far
+the instance had replayed before it began.
+
+MVCC hides most of a page from the future, but not a row's `xmax`. Replay advances the next
+transaction id before it applies a record, so no correct page has an `xmax` at or beyond that id.
+
+A second table is filled, emptied and truncated by vacuum in turns. Its amounts always sum to zero.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping, Sequence
+from random import Random
+from types import MappingProxyType
+from typing import LiteralString
+
+from boreal.engines import POSTGRES
+from lab.history import Outcome
+from lab.sessions import Session, SqlError
+from lab.workloads.scan import EVERY_INSTANCE_OPTION
+from lab.workloads.workload import Step, TransactionError, Workload
+
+_MEMBERS = 4
+_GROUPS_PER_MB = 500
+_PADDING = 360
+_RANGE_GROUPS = 100
+_TAIL_ROWS = 1000
+_SLOW_S = 30.0
+"""Added to the deadline of statements that read a whole table."""
+
+_CHANGE_SHARE = 0.8
+"""Of the operations on a writer."""
+_CHANGES = {"hot": 40, "indexed": 35, "moved": 15, "refill": 9, "vacuum": 1}
+_READS = {"point": 60, "index": 10, "bitmap": 8, "index-only": 15, "tail": 6.5, "table": 0.5}
+_WRITES: dict[str, LiteralString] = {
+    "hot": "update {0} set version = version + 1 where grp = %s returning version",
+    "indexed": """
+        update {0} set version = version + 1, indexed = version + 1 where grp = %s
+        returning version""",
+    "moved": """
+        with old as (delete from {0} where grp = %s returning *)
+        insert into {0} select grp, member, version + 1, version + 1, padding from old
+        returning version""",
+}
+_SCAN_TYPES = ("seqscan", "indexscan", "bitmapscan")
+_PLANS = {"bitmap": "bitmapscan", "table": "seqscan"}
+"""The scan type of a read, if it is not `indexscan`."""
+_SUM = """
+    select /* {plan} */ count(*) filter (where members = {members} and low = high),
+        coalesce(sum(low), 0), coalesce(max(xid), 0)
+    from (
+        select count(*) as members, min({column}) as low, max({column}) as high, {xid} as xid
+        from {table} where grp >= %s and grp < %s group by grp
+    ) groups"""
+_REPLAYED = "select case when pg_is_in_recovery() then pg_last_wal_replay_lsn() - '0/0' end::bigint"
+
+_SKIPPED = """
+    select pg_postmaster_start_time()::text,
+        coalesce(current_setting('boreal.skipped_records', true)::bigint, 0)"""
+
+
+class Versions(Workload):
+    """Steps, where a column is `version`, or `indexed`, which a HOT update does not change:
+
+    - ("raise", group, columns, version or None if its rows disagreed, an LSN after the commit)
+    - ("sum", plan, column, first group, groups, those that were whole, their sum, the replay LSN
+      before or None on a writer, an xmax from the future or None)
+    - ("skipped", the server's start time, the WAL records that it has skipped), after each "sum"
+    - ("tail", sum), ("refill", rows added), ("vacuum", bytes truncated)
+    """
+
+    OPTIONS = MappingProxyType({"megabytes": 1, EVERY_INSTANCE_OPTION: False})
+    SUFFIX_BYTES = len("_tail")
+
+    def __init__(self, *, name: str, options: Mapping[str, object], seed: int) -> None:
+        super().__init__(name=name, options=options, seed=seed)
+        self._groups: int = self.options["megabytes"] * _GROUPS_PER_MB
+        self._recent = deque([0], maxlen=8)
+        """The groups being written. Reads prefer them, to race with their replay."""
+
+    def unsupported(self, engine: str) -> str:
+        """See `Workload`."""
+        return "" if engine == POSTGRES else "it needs PostgreSQL; use the kind `scan`"
+
+    def drop(self, session: Session) -> None:
+        """Drop both tables."""
+        super().drop(session)
+        session.run(f"drop table if exists {self._tail(session)}")
+
+    def transaction(self, session: Session, client: int, random: Random) -> tuple[Step, ...]:
+        """A read; on a writer, more often a change."""
+        change, read = self._plan(client, random)
+        step = read
+        try:
+            if random.random() < _CHANGE_SHARE and session.is_writer():
+                step = change
+            done = self._do(session, step)
+            return (done, ("skipped", *session.run(_SKIPPED)[0])) if done[0] == "sum" else (done,)
+        except SqlError as error:
+            outcome = Outcome.FAILED if step is read else Outcome.UNKNOWN
+            raise TransactionError(outcome, (step,), error) from error
+
+    def _create(self, session: Session) -> None:
+        self._run(
+            session,
+            "create table {} (grp int, member int, version int, indexed int, padding text)"
+            " with (fillfactor = 80)",
+        )
+        self._run(
+            session,
+            "insert into {} select grp, member, 0, 0, repeat('x', %s)"
+            " from generate_series(1, %s::int) member, generate_series(0, %s::int) grp"
+            " order by member, grp",
+            *(_PADDING, _MEMBERS, self._groups - 1),
+        )
+        self._run(session, "create index on {} (grp, indexed)")
+        self._run(session, "vacuum analyze {}")
+        tail = self._tail(session)
+        session.run(f"create table {tail} (id int, amount int, padding text) with (fillfactor=50)")
+        session.run(f"insert into {tail} values (0, 0, '')")  # noqa: S608
+
+    def _plan(self, _client: int, random: Random) -> Sequence[Step]:
+        """A change and a read, of which one is done."""
+        change, read = (
+            random.choices(tuple(weights), tuple(weights.values()))[0]
+            for weights in (_CHANGES, _READS)
+        )
+        group = random.randrange(self._groups)
+        near = random.choice((group, self._recent[int(random.random() * len(self._recent))]))
+        return (change, group), (read, near)
+
+    def _do(self, session: Session, step: Step) -> Step:
+        match step:
+            case ("refill", group):
+                return self._refill(session, amount=group % 1000 + 1)
+            case ("vacuum", group):
+                session.deadline_s += _SLOW_S
+                freeze = "freeze" if group % 2 else "freeze false"
+                table = session.quote(self._table)
+                session.run(f"vacuum (skip_locked, index_cleanup on, {freeze}) {table}")
+                return "vacuum", 0
+            case ("tail", _):
+                ((total,),) = session.run(f"select sum(amount) from {self._tail(session)}")  # noqa: S608
+                return "tail", total
+            case (how, group) if how in _WRITES:
+                return self._raise(session, how, group)
+        plan, group = step
+        groups = {"point": 1, "table": self._groups}.get(plan, _RANGE_GROUPS)
+        return self._sum(session, plan, min(group, self._groups - groups), groups)
+
+    def _raise(self, session: Session, how: str, group: int) -> Step:
+        self._recent.append(group)
+        session.begin("read committed")
+        # Without it, an update would miss the rows that a concurrent transaction moves.
+        session.run("select pg_advisory_xact_lock(%s)", group)
+        found = [version for (version,) in self._run(session, _WRITES[how], group)]
+        session.commit()
+        ((lsn,),) = session.run("select (pg_current_wal_flush_lsn() - '0/0')::bigint")
+        columns = ["version"] if how == "hot" else ["version", "indexed"]
+        whole = len(found) == _MEMBERS and len(set(found)) == 1
+        return "raise", group, columns, found[0] if whole else None, lsn
+
+    def _sum(self, session: Session, plan: str, first: int, groups: int) -> Step:
+        if groups == self._groups:
+            session.deadline_s += _SLOW_S
+        column, xid = (
+            ("indexed", "0") if plan == "index-only" else ("version", "max(xmax::text::bigint)")
+        )
+        table = session.quote(self._table).replace("%", "%%")
+        statement = _SUM.format(plan=plan, members=_MEMBERS, column=column, xid=xid, table=table)
+        others = (each for each in _SCAN_TYPES if each != _PLANS.get(plan, "indexscan"))
+        settings = "".join(f"; set local enable_{each} = off" for each in others)
+        ((replayed,),) = session.run(_REPLAYED)
+        session.run(f"begin read only; set local jit = off{settings}")
+        ((whole, total, newest),) = session.run(statement, first, first + groups)
+        ((age,),) = session.run(f"select age('{newest}'::xid); commit")
+        future = newest if age <= 0 else None
+        return "sum", plan, column, first, groups, whole, int(total), replayed, future
+
+    def _refill(self, session: Session, amount: int) -> Step:
+        """Do the next of: fill the second table, empty it, vacuum it until it is truncated."""
+        tail = self._tail(session)
+        session.begin("read committed")
+        ((balance,),) = session.run(f"select amount from {tail} where id = 0 for update")  # noqa: S608
+        size_bytes = self._tail_bytes(session)
+        if not balance and size_bytes > _TAIL_ROWS * _PADDING:
+            session.commit()
+            session.run(f"vacuum (skip_locked) {tail}")
+            return "vacuum", max(0, size_bytes - self._tail_bytes(session))
+        rows = 0 if balance else _TAIL_ROWS
+        session.run(
+            f"update {tail} set amount = {-rows * amount} where id = 0;"  # noqa: S608
+            f"delete from {tail} where id > 0;"
+            f"insert into {tail} select id, {amount}, repeat('x', {_PADDING})"
+            f" from generate_series(1, {rows}) id; commit"
+        )
+        return "refill", rows
+
+    def _tail(self, session: Session) -> str:
+        return session.quote(f"{self._table}_tail")
+
+    def _tail_bytes(self, session: Session) -> int:
+        return int(session.run("select pg_relation_size(%s::text)", self._tail(session))[0][0])
+
+    def _state(self, session: Session) -> Sequence[Step]:
+        plans = ("index-only", "index", "table")
+        sums = [self._sum(session, plan, 0, self._groups) for plan in plans]
+        return [*sums, self._do(session, ("tail", None))]
