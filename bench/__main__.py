@@ -17,25 +17,47 @@ from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeEl
 
 from bench import accounting, bulk_report, machine, report
 from bench.factory import make_system
-from bench.harness import command_errors, dir_option, ignore_interrupts, results_option
+from bench.goals import table
+from bench.goals.plan import GoalsPlan, Part
+from bench.goals.run import Findings, GoalsRun
+from bench.harness import command_errors, console, dir_option, interrupts_ignored, results_option
 from bench.plan import BASELINE, BULK_SYSTEMS, BulkTask, Plan, Script, SystemName
 from bench.runner import BulkFailure, BulkOutcome, Failure, Outcome, Runner
 from bench.systems import System
 from bench.workspace import make_workspace, require_disk
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 
-_FILE_COLUMNS = 220
-"""The tables' width when standard output is not a terminal."""
 _MAX_CLIENTS = 80
 """PostgreSQL's default is 100 connections, and Boreal's agent needs some for itself."""
+_MAX_READERS = 15
 _ROWS, _ROWS_PER_CORE = 1_000_000, 250_000
 
 
 class _Table(StrEnum):
-    """The values of --only."""
+    """The values of --only, besides the parts of the goals."""
 
     PGBENCH = "pgbench"
     BULK = "bulk"
+    GOALS = "goals"
+    COMMITS = "commits"
+    """Those of pgbench's loads that have goals."""
+
+
+_COMMIT_SYSTEMS = (SystemName.BOREAL, SystemName.TCP, SystemName.QUORUM)
+
+
+def _selection(word: str) -> _Table | Part:
+    known: dict[str, _Table | Part] = {each.value: each for each in (*_Table, *Part)}
+    if word.lower() not in known:
+        raise ValueError(f"{word!r} is not one of {', '.join(known)}")
+    return known[word.lower()]
+
+
+def _reader_count(word: str) -> int:
+    number = int(word)
+    if not 1 <= number <= _MAX_READERS:
+        raise ValueError(f"{number} readers: must be from 1 to {_MAX_READERS}")
+    return number
 
 
 class _Choices(click.ParamType[tuple[Any, ...]]):
@@ -83,10 +105,19 @@ def _client_count(word: str) -> int:
     show_default=False,
 )
 @click.option(
+    "--goals-scale",
+    default=70,
+    type=click.IntRange(1, 1000),
+    help="pgbench's scale factor for the goals of readers and storage; 70 is 1 GB.",
+)
+@click.option("--readers", default="2,15", type=_Choices(_reader_count), help="Numbers of readers.")
+@click.option(
     "--only",
-    type=click.Choice(_Table, case_sensitive=False),
-    help="Just one of the two tables: pgbench's loads, or everyday bulk work (COPY, CREATE INDEX, "
-    "VACUUM, ...), for which only --rows, --rounds and --systems count.",
+    default="pgbench,bulk,goals",
+    type=_Choices(_selection),
+    help="The tables: `pgbench` for its loads; `bulk` for everyday bulk work (COPY, CREATE INDEX, "
+    "VACUUM, ...), for which only --rows, --rounds and --systems count; `goals`, or of its parts "
+    f"{', '.join((_Table.COMMITS, *Part))}.",
 )
 @dir_option
 @results_option
@@ -99,20 +130,38 @@ def main(
     scripts: tuple[Script, ...],
     systems: tuple[SystemName, ...],
     rows: int,
-    only: _Table | None,
+    goals_scale: int,
+    readers: tuple[int, ...],
+    only: tuple[_Table | Part, ...],
     directory: Path,
     results: Path,
 ) -> None:
     """Compare Boreal with stock PostgreSQL, with and without a quorum, side by side.
 
-    Prints tables for pgbench and for bulk operations, and writes every figure to a JSON file.
-    Removes everything else, also when interrupted.
+    Prints tables for pgbench, for bulk operations, and for the goals of readers and storage. Writes
+    every figure to a JSON file as it goes. Removes everything else, also when interrupted.
     """
-    if only is _Table.BULK:
-        scripts = ()
-        systems = tuple(name for name in systems if name in BULK_SYSTEMS)
-    if not systems:
-        raise click.UsageError(f"bulk work is done on {', '.join(BULK_SYSTEMS)} only")
+    wanted = {*only, *((_Table.COMMITS, *Part) if _Table.GOALS in only else ())}
+    goals = GoalsPlan(
+        parts=tuple(part for part in Part if part in wanted and SystemName.BOREAL in systems),
+        scale=goals_scale,
+        readers=tuple(sorted(readers)),
+        seconds=seconds,
+        rounds=rounds,
+        stock=bool({SystemName.QUORUM, SystemName.ALONE} & {*systems}),
+    )
+    if _Table.PGBENCH not in wanted:
+        scripts = (Script.SIMPLE_UPDATE,) if _Table.COMMITS in wanted else ()
+        needed = (
+            *(_COMMIT_SYSTEMS if scripts else ()),
+            *(BULK_SYSTEMS if _Table.BULK in wanted else ()),
+        )
+        systems = tuple(name for name in systems if name in needed)
+    if not systems and not goals.parts:
+        raise click.UsageError(
+            f"--systems has none that --only measures: bulk work is done on "
+            f"{', '.join(BULK_SYSTEMS)} only, and the goals need {SystemName.BOREAL}"
+        )
     plan = Plan(
         scripts=scripts,
         clients=clients,
@@ -120,58 +169,100 @@ def main(
         scale=scale,
         seconds=seconds,
         rounds=rounds,
-        chores=() if only is _Table.PGBENCH else tuple(BulkTask),
+        chores=tuple(BulkTask) if _Table.BULK in wanted else (),
         rows=rows,
     )
     with command_errors():
-        failed = _bench(plan, directory, results)
-    sys.exit(1 if failed else 0)
+        require_disk(directory)
+        bench = _Bench(plan, goals, directory, results)
+        try:
+            bench.run()
+        finally:
+            bench.print()
+    sys.exit(1 if bench.failed else 0)
 
 
-def _bench(plan: Plan, directory: Path, results: Path) -> bool:
-    """Run the plan, then print and write the report. True if any measurement failed."""
-    require_disk(directory)
-    date = datetime.now(UTC)
-    metadata: dict[str, object] = {
-        "date": date.isoformat(timespec="seconds"),
-        "plan": asdict(plan),
-        "baseline": BASELINE,
-        "machine": machine.describe_machine(directory),
-    }
-    with make_workspace(directory) as workspace, _display() as display:
-        display.log(
-            f"{plan.rounds} × ({len(plan.cells)} loads × {len(plan.systems)} systems × "
-            f"{plan.seconds} s + {len(plan.chores)} tasks × {len(plan.bulk_systems)} systems): "
-            f"about {plan.estimate_s() / 60:.0f} minutes, in {workspace}"
-        )
-        engine = find_binaries(workspace)
-        metadata["versions"] = machine.describe_versions(engine)
-        with _started(plan, engine, workspace, display) as systems:
-            runner = Runner(plan, systems, engine, display.show)
-            metadata["systems"] = {name: asdict(runner.prepare(name)) for name in plan.systems}
-            loads, chores = _measure(runner, display)
-            titles = {name: system.title for name, system in systems.items()}
-            path = results / f"{date:%Y%m%d-%H%M%S}.json"
-            metadata["bulk"] = bulk_report.records(chores)
-            report.write_json(report.as_json(loads, metadata), path)
-    console = Console(width=None if sys.stdout.isatty() else _FILE_COLUMNS)
-    if loads:
-        _print_loads(console, loads, titles)
-    if chores:
-        _print_bulk(console, chores, titles, plan.rows)
-    console.print(f"Written to {path}", highlight=False, soft_wrap=True)
-    return any(isinstance(outcome, Failure | BulkFailure) for outcome in (*loads, *chores))
+class _Bench:
+    """A run, with what it has measured so far."""
 
+    def __init__(self, plan: Plan, goals: GoalsPlan, directory: Path, results: Path) -> None:
+        self._plan, self._goals, self._directory = plan, goals, directory
+        date = datetime.now(UTC)
+        self._path = results / f"{date:%Y%m%d-%H%M%S}.json"
+        self._metadata: dict[str, object] = {
+            "date": date.isoformat(timespec="seconds"),
+            "plan": asdict(plan),
+            "goals_plan": asdict(goals),
+            "baseline": BASELINE,
+            "machine": machine.describe_machine(directory),
+            "systems": {},
+        }
+        self._loads: list[Outcome] = []
+        self._chores: list[BulkOutcome] = []
+        self._titles: dict[SystemName, str] = {}
+        self._findings = Findings(self._save)
 
-def _measure(runner: Runner, display: _Display) -> tuple[list[Outcome], list[BulkOutcome]]:
-    loads, chores = [], []
-    for outcome in runner.measurements():
-        display.log(report.line(outcome))
-        loads.append(outcome)
-    for done in runner.chores():
-        display.log(bulk_report.line(done))
-        chores.append(done)
-    return loads, chores
+    @property
+    def failed(self) -> bool:
+        """Whether any measurement failed."""
+        outcomes = (*self._loads, *self._chores)
+        failures = (isinstance(each, Failure | BulkFailure) for each in outcomes)
+        return bool(self._findings.failures) or any(failures)
+
+    def run(self) -> None:
+        """Measure everything."""
+        with make_workspace(self._directory) as workspace:
+            engine = find_binaries(workspace)
+            self._metadata["versions"] = machine.describe_versions(engine)
+            if self._plan.systems:
+                self._findings.attempt("side by side", lambda: self._side_by_side(engine))
+            GoalsRun(self._goals, engine, self._directory, self._findings).run()
+
+    def _side_by_side(self, engine: PostgresBinaries) -> None:
+        plan = self._plan
+        with make_workspace(self._directory) as workspace, _display() as display:
+            display.log(
+                f"{plan.rounds} × ({len(plan.cells)} loads × {len(plan.systems)} systems × "
+                f"{plan.seconds} s + {len(plan.chores)} tasks × {len(plan.bulk_systems)} systems): "
+                f"about {plan.estimate_s() / 60:.0f} minutes, in {workspace}"
+            )
+            with _started(plan, engine, workspace, display) as systems:
+                self._titles = {name: system.title for name, system in systems.items()}
+                runner = Runner(plan, systems, engine, display.show)
+                self._metadata["systems"] = {name: asdict(runner.prepare(name)) for name in systems}
+                for outcome in runner.measurements():
+                    display.log(report.line(outcome))
+                    self._loads.append(outcome)
+                    self._save()
+                for done in runner.chores():
+                    display.log(bulk_report.line(done))
+                    self._chores.append(done)
+                    self._save()
+
+    def _save(self) -> None:
+        rows = table.rows(self._findings.figures, self._loads)
+        content = {
+            **self._metadata,
+            "bulk": bulk_report.records(self._chores),
+            "goals": self._findings.figures,
+            "goals_table": [{**asdict(row), "verdict": row.verdict} for row in rows],
+            "failures": self._findings.failures,
+        }
+        report.write_json(report.as_json(self._loads, content), self._path)
+
+    def print(self) -> None:
+        """Print the tables of what was measured."""
+        output = console()
+        if self._loads:
+            _print_loads(output, self._loads, self._titles)
+        if self._chores:
+            _print_bulk(output, self._chores, self._titles, self._plan.rows)
+        if rows := table.rows(self._findings.figures, self._loads):
+            output.print(table.goals_table(rows))
+        for what, reason in self._findings.failures.items():
+            print(f"FAILED {what}: {reason}")
+        if self._path.exists():
+            print(f"Written to {self._path}")
 
 
 def _print_loads(
@@ -204,8 +295,8 @@ def _started(
         yield systems
     finally:
         display.show("stopping", 0)
-        ignore_interrupts()
-        with contextlib.ExitStack() as stops:  # stops the others even if one stop fails
+        # The stack stops the others even if one stop fails.
+        with interrupts_ignored(), contextlib.ExitStack() as stops:
             for system in systems.values():
                 stops.callback(system.stop)
 

@@ -8,6 +8,7 @@ exited in between, such as client backends.
 from __future__ import annotations
 
 import re
+import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
@@ -39,6 +40,7 @@ _REAPED_AS = {Kind.POSTGRES: Kind.BACKENDS, Kind.AGENT: Kind.POSTGRES}
 few autovacuum workers.
 """
 
+_IDLE_STEP_S = 0.5
 _TITLE = re.compile(r"postgres: (?:\S+: )?(?P<role>.+)")
 """A PostgreSQL process's title: `postgres: [cluster_name: ]role ...` (ps_status.c)."""
 _HELPERS = ("checkpointer", "background writer", "walwriter", "autovacuum", "logical replication",
@@ -165,6 +167,25 @@ def process_table() -> list[Process]:
             )
         )
     return table
+
+
+def usages(trees: Iterable[Tree]) -> Usages:
+    """A snapshot of the trees, now."""
+    return attribute(process_table(), trees)
+
+
+def await_idle(
+    trees: Callable[[], Iterable[Tree]], *, cores: float, timeout_s: float
+) -> tuple[float, bool]:
+    """Wait until the trees use less than `cores`; return the seconds, and whether they do."""
+    began, before = time.monotonic(), usages(trees())
+    while (waited_s := time.monotonic() - began) < timeout_s:
+        time.sleep(_IDLE_STEP_S)
+        after = usages(trees())
+        if sum(spent(before, after).values()) < cores * _IDLE_STEP_S:
+            return waited_s, True
+        before = after
+    return waited_s, False
 
 
 def machine_busy_s() -> float:

@@ -148,7 +148,7 @@ def measure(
     log("waiting for the pages to be materialized")
     settle_s = boreal.settle()
     done = [_round(engine, boreal) for _ in range(rounds)]
-    scan = sorted((each.scan for each in done), key=lambda each: each.seconds)[rounds // 2]
+    middle = sorted((each.scan for each in done), key=lambda each: each.seconds)[rounds // 2]
     by_tcp = [_fresh(engine, boreal, by_tcp=True) for _ in range(rounds)]
     aids, made = _make_chains(boreal, lookups, chain)
     drain(boreal)
@@ -167,7 +167,7 @@ def measure(
         fill_s=fill_s,
         drain_s=drain_s,
         settle_s=settle_s,
-        scan=scan,
+        scan=middle,
         rounds=done,
         by_tcp=by_tcp,
         chain=made,
@@ -189,10 +189,10 @@ def _fresh(engine: PostgresBinaries, boreal: Boreal, *, by_tcp: bool = False) ->
     _restart(boreal, by_tcp=by_tcp)
     cold_8 = _look_up(engine, boreal, 8)
     _restart(boreal, by_tcp=by_tcp)
-    scan = _scan(boreal)
+    scanned = scan(boreal.target)
     way = "by TCP" if by_tcp else "cold"
-    log(f"{way}: {cold_1} and {cold_8} lookups/s, scan {scan.mb_per_s:.0f} MB/s")
-    return ColdRound(scan=scan, cold_1=cold_1, cold_8=cold_8)
+    log(f"{way}: {cold_1} and {cold_8} lookups/s, scan {scanned.mb_per_s:.0f} MB/s")
+    return ColdRound(scan=scanned, cold_1=cold_1, cold_8=cold_8)
 
 
 def _round(engine: PostgresBinaries, boreal: Boreal) -> Round:
@@ -235,8 +235,9 @@ def _restart(boreal: Boreal, *, by_tcp: bool = False) -> None:
         raise ProcessFailed(f"the compute node began with {here} of {table} bytes: it is not cold")
 
 
-def _scan(boreal: Boreal) -> Scan:
-    with connected(boreal.target, _TIMEOUT_S) as connection:
+def scan(target: load.Target) -> Scan:
+    """Time a sequential scan of pgbench_accounts."""
+    with connected(target, _TIMEOUT_S) as connection:
         for path in ("indexscan", "indexonlyscan", "bitmapscan"):
             connection.execute(f"set enable_{path} = off".encode())
         table_bytes = _number(connection, "select pg_relation_size('pgbench_accounts')")

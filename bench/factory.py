@@ -24,6 +24,8 @@ def make_system(
     match name:
         case SystemName.BOREAL:
             return Boreal(directory, options=_OPTIONS)
+        case SystemName.TCP:
+            return Boreal(directory, by_tcp=True)
         case SystemName.PAGES_STOPPED:
             return Boreal(directory, options=_OPTIONS, pages_stopped=True)
         case SystemName.DIRECT:

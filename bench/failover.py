@@ -115,7 +115,8 @@ def _await_roles(deployment: LocalDeployment) -> tuple[str, int]:
     return wait_until(writer, timeout_s=_REJOIN_TIMEOUT_S, otherwise=lambda: failure, poll_s=0.05)
 
 
-def _round(deployment: LocalDeployment, ledger: LedgerRun, number: int, kind: str) -> Round:
+def run_round(deployment: LocalDeployment, ledger: LedgerRun, number: int, kind: str) -> Round:
+    """Fail over in this way, and wait until the former writer is a reader."""
     old_writer, old_epoch = _await_roles(deployment)
     seen = max((event.id for event in deployment.events()), default=0)
     began_s, began_unix_s = time.monotonic(), time.time()
@@ -186,7 +187,7 @@ def _measure(
             for number, kind in enumerate(plan["kinds"], start=1):
                 ledger.progress()
                 time.sleep(plan["pause_s"])
-                rounds.append(_round(deployment, ledger, number, kind))
+                rounds.append(run_round(deployment, ledger, number, kind))
                 print(rounds[-1], flush=True)
             violations = ledger.violations()
         except BorealError as error:

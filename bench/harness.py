@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 import click
+from rich.console import Console
 
 from bench import machine, report
 from bench.systems import Boreal, await_indexed
@@ -24,6 +25,8 @@ from boreal.errors import BorealError, ProcessFailed
 
 _INTERRUPTS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _DRAIN_S = 1800.0
+_FILE_COLUMNS = 220
+"""The tables' width when standard output is not a terminal."""
 _Binaries = TypeVar("_Binaries", PostgresBinaries, MysqlBinaries)
 
 dir_option = click.option(
@@ -75,14 +78,19 @@ def _fresh(
             boreal.start()
             yield engine, boreal, metadata
         finally:
-            ignore_interrupts()
-            boreal.stop()
+            with interrupts_ignored():
+                boreal.stop()
 
 
-def ignore_interrupts() -> None:
-    """Call before cleaning up: a second Ctrl-C must not leave servers running."""
-    for number in _INTERRUPTS:
-        signal.signal(number, signal.SIG_IGN)
+@contextlib.contextmanager
+def interrupts_ignored() -> Iterator[None]:
+    """For cleaning up: a second Ctrl-C must not leave servers running."""
+    handlers = {number: signal.signal(number, signal.SIG_IGN) for number in _INTERRUPTS}
+    try:
+        yield
+    finally:
+        for number, handler in handlers.items():
+            signal.signal(number, handler)
 
 
 @contextlib.contextmanager
@@ -113,5 +121,15 @@ def drain(boreal: Boreal) -> float:
 def write_result(results: Path, name: str, content: Mapping[str, object]) -> Path:
     """Write a timestamped JSON file, which git ignores, and return its path."""
     path = results / f"{name}-{datetime.now(UTC):%Y%m%d-%H%M%S}.json"
-    report.write_json(json.dumps(content, indent=2, allow_nan=False) + "\n", path)
+    write_json(path, content)
     return path
+
+
+def write_json(path: Path, content: Mapping[str, object]) -> None:
+    """Write or replace a JSON file."""
+    report.write_json(json.dumps(content, indent=2, allow_nan=False) + "\n", path)
+
+
+def console() -> Console:
+    """Standard output, for tables."""
+    return Console(width=None if sys.stdout.isatty() else _FILE_COLUMNS)

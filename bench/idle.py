@@ -34,9 +34,9 @@ def main(*, seconds: int, directory: Path) -> None:
         log(f"doing nothing for {_WARM_UP_S} + {seconds} s")
         time.sleep(_WARM_UP_S)
         trees = boreal.trees()
-        before = accounting.attribute(accounting.process_table(), trees)
+        before = accounting.usages(trees)
         time.sleep(seconds)
-        after = accounting.attribute(accounting.process_table(), trees)
+        after = accounting.usages(trees)
         memory_bytes = _memory_bytes(after)
     spent = accounting.spent(before, after)
     for kind, cpu_s in (*spent.items(), ("all", sum(spent.values()))):

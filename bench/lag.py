@@ -1,27 +1,33 @@
 """`make lag`: replication lag, from an insert on the writer until a reader shows it.
 
-pgbench inserts rows with the writer's clock_timestamp() at a fixed rate. A client polls each reader
-in a tight loop, and subtracts that from the reader's clock_timestamp() (same machine). So the lag
-includes the commit latency, which pgbench reports. The warm-up is not counted.
+pgbench commits at a fixed rate, and each transaction stores the writer's clock_timestamp(). A
+hundred times a second, one reader is asked for the time of the last commit that it has replayed.
+Its lag is the age of the next commit, or zero if there was none yet (one machine, one clock). So
+the lag includes the commit latency, which pgbench reports, and measuring costs the same with any
+number of readers. The warm-up is not counted.
 
 The exit code is 1 if a reader missed a commit. The output says whether pgbench kept the rate.
 """
 
 from __future__ import annotations
 
-import contextlib
 import re
 import sys
-import threading
+import tempfile
 import time
-from collections.abc import Iterable, Sequence
+from bisect import bisect_right
+from collections.abc import Iterable, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
 from dataclasses import asdict, dataclass
+from itertools import cycle
 from pathlib import Path
-from typing import Any, Self
+from random import Random
+from typing import NamedTuple
 
 import click
-import psycopg
 
+from bench.goals.deployments import BorealDeployment
 from bench.harness import (
     command_errors,
     dir_option,
@@ -31,21 +37,18 @@ from bench.harness import (
     write_result,
 )
 from bench.load import Target, parse_summary, percentile, pgbench
-from bench.postgres import query
-from bench.systems import Boreal
+from bench.postgres import Session, connected, query
 from boreal.engines.postgres.binaries import PostgresBinaries
-from boreal.errors import BorealError, Internal, ProcessFailed
-from boreal.local import cluster
-from lab.sessions import retrying
+from boreal.errors import Internal, ProcessFailed
+from lab.sessions import once_applied
 
-_SCHEMA = "create table beats (id bigserial primary key, at timestamptz not null)"
-_WRITE = "insert into beats (at) values (clock_timestamp());\n"
-_READ = """
-    select id, extract(epoch from clock_timestamp() - at)::float8
-    from beats where id > %s
-"""
-_WINDOW = 500
-"""The most by which commit order can differ from id order."""
+BEAT = "insert into beats values (clock_timestamp())"
+"""The last statement of each transaction."""
+_SCHEMA = "create table if not exists beats (at timestamptz not null); truncate beats"
+_LOOK = """
+    select coalesce(extract(epoch from pg_last_xact_replay_timestamp()), 0)::float8,
+        extract(epoch from clock_timestamp())::float8"""
+_LOOKS_PER_S = 100
 _TIMEOUT_S = 30.0
 _MIN_RATE_SHARE = 0.97
 
@@ -55,16 +58,16 @@ class Lag:
     """One reader's lag, in milliseconds."""
 
     commits: int
+    """The number of samples."""
     p50_ms: float
     p95_ms: float
     p99_ms: float
     worst_ms: float
     looks_per_s: float
-    """The polling rate: a lag is overestimated by up to one interval."""
 
     @classmethod
     def of(cls, lags_s: Iterable[float], looks_per_s: float) -> Lag:
-        """Summarize at least one commit."""
+        """Summarize at least one sample."""
         ordered = sorted(1000 * each for each in lags_s)
         return cls(
             commits=len(ordered),
@@ -78,86 +81,22 @@ class Lag:
     def __str__(self) -> str:
         return (
             f"p50 {self.p50_ms:.1f} ms, p95 {self.p95_ms:.1f}, p99 {self.p99_ms:.1f}, worst "
-            f"{self.worst_ms:.1f}; {self.commits:,} commits, {self.looks_per_s:,.0f} polls/s"
+            f"{self.worst_ms:.1f}; {self.commits:,} samples, {self.looks_per_s:,.0f} a second"
         )
 
 
-class ReaderPoller:
-    """A thread that polls one reader for new rows, within `with`."""
+class Look(NamedTuple):
+    """A reader's state, in seconds since the epoch."""
 
-    def __init__(self, dsn: str, warm_up_s: float) -> None:
-        self._dsn = dsn
-        self._warm_up_s = warm_up_s
-        self._lags_s: list[float] = []
-        self._looks = 0
-        self._counted_s = 0.0
-        self._failure: BorealError | None = None
-        self._stopping = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="follower", daemon=True)
-        self.seen = 0
-        """Rows seen, including the warm-up."""
-
-    def __enter__(self) -> Self:
-        self._thread.start()
-        return self
-
-    def __exit__(self, *exc: object) -> None:
-        self._stopping.set()
-        self._thread.join(_TIMEOUT_S)
-
-    def check(self) -> None:
-        """Raise the error that ended the thread, if any."""
-        if self._failure is not None:
-            raise self._failure
-
-    def lag(self) -> Lag:
-        """The measured lag. ProcessFailed if no row was seen."""
-        self.check()
-        if not self._lags_s:
-            raise ProcessFailed("the reader showed no row")
-        return Lag.of(self._lags_s, self._looks / self._counted_s)
-
-    def _run(self) -> None:
-        try:
-            with psycopg.connect(self._dsn, autocommit=True, prepare_threshold=None) as session:
-                self._poll(session)
-        except psycopg.Error as error:
-            self._failure = ProcessFailed(f"polling a reader failed: {error}")
-
-    def _poll(self, session: psycopg.Connection[tuple[Any, ...]]) -> None:
-        unseen = NewRowFilter()
-        began = time.monotonic()
-        while not self._stopping.is_set():
-            rows = session.execute(_READ, (unseen.below,)).fetchall()
-            fresh = unseen.take(row for row, _ in rows)
-            self.seen += len(fresh)
-            counted_s = time.monotonic() - began - self._warm_up_s
-            if counted_s > 0:
-                self._looks += 1
-                self._counted_s = counted_s
-                self._lags_s += [lag_s for row, lag_s in rows if row in fresh]
+    replayed_s: float
+    """The time of the last commit that it has replayed."""
+    now_s: float
 
 
-class NewRowFilter:
-    """Filters rows that were already seen. Rows appear roughly in id order.
-
-    Invariant: every id up to `below` was seen, or lies more than _WINDOW rows back and is unused.
-    """
-
-    def __init__(self) -> None:
-        self.below = 0
-        self._seen: set[int] = set()
-
-    def take(self, shown: Iterable[int]) -> set[int]:
-        """Return the new ids among those above `below`, and mark them as seen."""
-        fresh = set(shown) - self._seen
-        self._seen |= fresh
-        if len(self._seen) > _WINDOW:
-            self.below = min(self._seen) - 1
-        while self.below + 1 in self._seen:
-            self.below += 1
-            self._seen.remove(self.below)
-        return fresh
+def lag_s(look: Look, commits_s: Sequence[float]) -> float:
+    """The age of the oldest commit that the reader lacked. `commits_s` ascend."""
+    missing = bisect_right(commits_s, look.replayed_s)
+    return max(0.0, look.now_s - commits_s[missing]) if missing < len(commits_s) else 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -187,21 +126,37 @@ def parse_written(output: str) -> PgbenchSummary:
     )
 
 
-def write_steadily(
+def _write_steadily(
     engine: PostgresBinaries,
     target: Target,
-    directory: Path,
+    script: str,
     *,
     rate: int,
     clients: int,
     seconds: float,
 ) -> PgbenchSummary:
-    """Run pgbench at `rate` commits a second."""
-    script = directory / "beat.sql"
-    script.write_text(_WRITE)
-    options = (f"--rate={rate}", f"--client={clients}", "--jobs=1", f"--time={seconds:.0f}")
-    arguments = ("--no-vacuum", f"--file={script}", "--protocol=prepared", *options)
-    return parse_written(pgbench(engine, target, arguments, seconds + _TIMEOUT_S))
+    with tempfile.NamedTemporaryFile("w", suffix=".sql") as file:
+        file.write(script)
+        file.flush()
+        options = (f"--rate={rate}", f"--client={clients}", "--jobs=1", f"--time={seconds:.0f}")
+        arguments = ("--no-vacuum", f"--file={file.name}", *options)
+        return parse_written(pgbench(engine, target, arguments, seconds + _TIMEOUT_S))
+
+
+def _look(
+    sessions: Mapping[str, Session], writing: Future[PgbenchSummary], warm_up_s: float
+) -> dict[str, list[Look]]:
+    """Ask the readers in turns, at random intervals so as not to keep step with their batches."""
+    looks: dict[str, list[Look]] = {name: [] for name in sessions}
+    chance, counted_from_s = Random(1), time.monotonic() + warm_up_s
+    for name, session in cycle(sessions.items()):
+        if writing.done():
+            break
+        (row,) = session.execute(_LOOK, prepare=True).fetchall()
+        if time.monotonic() >= counted_from_s:
+            looks[name].append(Look(*row))
+        time.sleep(chance.uniform(0, 2 / _LOOKS_PER_S))
+    return looks
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -209,6 +164,7 @@ class Measured:
     """The result of a run."""
 
     written: PgbenchSummary
+    overall: Lag
     lags: dict[str, Lag]
     """By reader."""
     unseen: dict[str, int]
@@ -217,42 +173,40 @@ class Measured:
 
 def measure(
     engine: PostgresBinaries,
-    boreal: Boreal,
+    writer: Target,
+    readers: Mapping[str, Target],
     *,
+    script: str = BEAT,
     rate: int,
     clients: int,
     seconds: float,
     warm_up_s: float,
 ) -> Measured:
-    """Write at a fixed rate while polling every reader."""
-    config = cluster.load(boreal.directory)
-    readers = [name for name in config.instance_names if name != boreal.writer()["name"]]
-    query(boreal.target, _SCHEMA)
-    for name in readers:
-        retrying(config.instance_dsn(name), lambda session: session.run("table beats"))
-    pollers = {name: ReaderPoller(config.instance_dsn(name), warm_up_s) for name in readers}
-    with contextlib.ExitStack() as running:
-        for poller in pollers.values():
-            running.enter_context(poller)
+    """Run a pgbench script that ends with BEAT at a fixed rate, and sample the readers' lag."""
+    query(writer, _SCHEMA)
+    with ExitStack() as stack, ThreadPoolExecutor(1) as pool:
+        sessions = {name: stack.enter_context(connected(its)) for name, its in readers.items()}
         log(f"{rate} commits a second for {seconds + warm_up_s:.0f} s")
-        written = write_steadily(
-            engine, boreal.target, boreal.directory, rate=rate, clients=clients,
+        writing = pool.submit(
+            _write_steadily, engine, writer, script, rate=rate, clients=clients,
             seconds=seconds + warm_up_s,
         )  # fmt: skip
-        _await_all_seen(list(pollers.values()), written.commits)
+        looks = _look(sessions, writing, warm_up_s)
+        written = writing.result()
+    if not all(looks.values()):
+        raise ProcessFailed("a reader was never sampled; measure for longer")
+    beats = query(writer, "select extract(epoch from at)::float8 from beats order by at")
+    commits_s = [at_s for (at_s,) in beats]
+    lags_s = {name: [lag_s(each, commits_s) for each in its] for name, its in looks.items()}
+    every_s = [each for its in lags_s.values() for each in its]
+    dsns = {name: its.dsn for name, its in readers.items()}
+    shown = once_applied(writer.dsn, dsns, lambda it: it.run("select count(*) from beats")[0][0])
     return Measured(
         written=written,
-        lags={name: poller.lag() for name, poller in pollers.items()},
-        unseen={name: written.commits - each.seen for name, each in pollers.items()},
+        overall=Lag.of(every_s, len(every_s) / seconds),
+        lags={name: Lag.of(its, len(its) / seconds) for name, its in lags_s.items()},
+        unseen={name: len(commits_s) - count for name, count in shown.items()},
     )
-
-
-def _await_all_seen(pollers: Sequence[ReaderPoller], written: int) -> None:
-    deadline = time.monotonic() + _TIMEOUT_S
-    while any(each.seen < written for each in pollers) and time.monotonic() < deadline:
-        for each in pollers:
-            each.check()
-        time.sleep(0.05)
 
 
 @click.command(context_settings={"show_default": True})
@@ -277,7 +231,7 @@ def main(
     options = ["--readers", str(readers)]
     with command_errors(), fresh_cluster(directory, options) as (engine, boreal, metadata):
         done = measure(
-            engine, boreal, rate=rate, clients=clients,
+            engine, boreal.target, BorealDeployment(boreal).readers(), rate=rate, clients=clients,
             seconds=seconds, warm_up_s=warm_up_s,
         )  # fmt: skip
         plan = {"rate": rate, "seconds": seconds, "clients": clients, "readers": readers}

@@ -132,9 +132,15 @@ def percentile(ordered: Sequence[float], percent: int) -> float:
     return float("nan") if found is None else found
 
 
-def fill(engine: PostgresBinaries, target: Target, scale: int, deadline_s: float) -> None:
+def fill(
+    engine: PostgresBinaries,
+    target: Target,
+    scale: int,
+    deadline_s: float,
+    on_tick: Callable[[], None] = lambda: None,
+) -> None:
     """Create and load pgbench's tables."""
-    pgbench(engine, target, ("--initialize", "--quiet", f"--scale={scale}"), deadline_s)
+    pgbench(engine, target, ("--initialize", "--quiet", f"--scale={scale}"), deadline_s, on_tick)
 
 
 def run(

@@ -44,6 +44,7 @@ class SystemName(StrEnum):
     """The systems that can be compared."""
 
     BOREAL = "boreal"
+    TCP = "boreal-tcp"
     PAGES_STOPPED = "boreal-pages-stopped"
     DIRECT = "boreal-direct"
     QUORUM = "stock-quorum"

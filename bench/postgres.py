@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
+import shutil
 import signal
 import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any, LiteralString
 
 import psutil
@@ -16,6 +19,7 @@ from bench.load import Target
 from boreal import certificates
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
+from boreal.local import process_tree
 from boreal.rpc.identity import PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.waiting import wait_until
 from compute_node.engines.postgres.server.configuration import shared_buffers_mib
@@ -49,8 +53,16 @@ class PostgresServer:
     """A postmaster and its data directory, which the caller removes."""
 
     def __init__(
-        self, engine: PostgresBinaries, directory: Path, *, port: int, password: str
+        self,
+        engine: PostgresBinaries,
+        directory: Path,
+        *,
+        port: int,
+        password: str,
+        settings: Mapping[str, str] = MappingProxyType({}),
     ) -> None:
+        """`settings` override SETTINGS."""
+        self._settings = settings
         self._engine = engine
         self._directory = directory
         self._process: subprocess.Popen[bytes] | None = None
@@ -91,25 +103,34 @@ class PostgresServer:
         for name in (PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE):  # PostgreSQL's default names
             self._engine.account.own((issued / "stock" / name).rename(self.data / name))
 
-    def copy_from(self, primary: PostgresServer, name: str) -> None:
-        """Make the data directory of a streaming standby of that name, and its slot."""
+    def copy_from(self, primary: PostgresServer, name: str, *, slot: bool = True) -> None:
+        """Make the data directory of a streaming standby of that name, and its slot if wanted."""
         self._engine.run(
             "pg_basebackup",
             f"--pgdata={self.data}",
             "--checkpoint=fast",
             "--no-sync",
-            "--create-slot",
-            f"--slot={name}",
+            *(("--create-slot", f"--slot={name}") if slot else ()),
             "--write-recovery-conf",
             # Boreal's WAL is not encrypted within one machine either.
             f"--dbname=application_name={name} sslmode=disable",
             env=primary.target.environment(),
         )
 
+    def copy_files(self, standby: PostgresServer, name: str) -> None:
+        """Become a standby of that name, by copying one that has no slot and was never started."""
+        shutil.copytree(standby.data, self.data)
+        settings = self.data / "postgresql.auto.conf"
+        named = re.sub(r"\bapplication_name=\w+", f"application_name={name}", settings.read_text())
+        settings.write_text(named)
+        for path in (self.data, *self.data.rglob("*")):
+            self._engine.account.own(path)
+
     def start(self) -> None:
         """Start and wait until it serves SQL. ProcessFailed, with the server log's tail, if not."""
         settings = {
             **SETTINGS,
+            **self._settings,
             "port": str(self.target.port),
             "unix_socket_directories": str(self._directory),
         }
@@ -147,14 +168,28 @@ class PostgresServer:
             return False
         return True
 
-    def query(self, sql: LiteralString) -> list[tuple[Any, ...]]:
+    def query(self, sql: LiteralString, *values: object) -> list[tuple[Any, ...]]:
         """Run one statement on a connection of its own."""
-        return query(self.target, sql)
+        return query(self.target, sql, *values)
+
+    def pause(self) -> None:
+        """Freeze its processes, if it runs."""
+        self._signal(signal.SIGSTOP)
+
+    def resume(self) -> None:
+        """Undo `pause`."""
+        self._signal(signal.SIGCONT)
+
+    def _signal(self, number: signal.Signals) -> None:
+        if not self._ended():
+            for process in process_tree.tree(psutil.Process(self.pid)):
+                process_tree.send(process, number)
 
     def stop(self) -> None:
         """Immediate shutdown: the data is discarded anyway."""
         if self._process is None:
             return
+        self.resume()
         for number in (signal.SIGQUIT, signal.SIGKILL):
             if self._process.poll() is None:
                 self._process.send_signal(number)
@@ -183,8 +218,8 @@ def connected(target: Target, timeout_s: int = 60) -> Iterator[Session]:
         raise ProcessFailed(f"PostgreSQL reported an error: {error}") from error
 
 
-def query(target: Target, sql: LiteralString) -> list[tuple[Any, ...]]:
+def query(target: Target, sql: LiteralString, *values: object) -> list[tuple[Any, ...]]:
     """Run one statement, outside a transaction, on a connection of its own."""
     with connected(target) as session:
-        cursor = session.execute(sql)
+        cursor = session.execute(sql, values or None)
         return cursor.fetchall() if cursor.description else []

@@ -21,7 +21,6 @@ from boreal.types import parse_lsn
 _IDLE_CORES = 0.25
 """A system that uses less of a core counts as idle; heartbeats always use some."""
 _SETTLE_S = 30.0
-_SETTLE_STEP_S = 0.5
 _DRAIN_S = 120.0
 _WARM_UP_S = 2
 _SETTINGS: LiteralString = (
@@ -245,15 +244,7 @@ class Runner:
 
     def _settle(self, system: System) -> tuple[float, bool]:
         """Wait until the system is idle; return the seconds waited, and whether it is."""
-        began = time.monotonic()
-        before = _usages(system)
-        while (waited_s := time.monotonic() - began) < _SETTLE_S:
-            time.sleep(_SETTLE_STEP_S)
-            after = _usages(system)
-            if sum(accounting.spent(before, after).values()) < _IDLE_CORES * _SETTLE_STEP_S:
-                return waited_s, True
-            before = after
-        return waited_s, False
+        return accounting.await_idle(system.trees, cores=_IDLE_CORES, timeout_s=_SETTLE_S)
 
 
 def _vacuum(system: System) -> None:
@@ -269,7 +260,7 @@ def _client_s() -> float:
 
 
 def _usages(system: System) -> Usages:
-    return accounting.attribute(accounting.process_table(), system.trees())
+    return accounting.usages(system.trees())
 
 
 def _log_position(system: System) -> int:

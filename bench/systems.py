@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import secrets
 import signal
 import time
@@ -35,6 +34,7 @@ from boreal.rpc.identity import Identity
 from boreal.waiting import wait_until
 from boreal_cli import status
 from lab import command
+from lab.cluster_fixture import discard
 
 _DRAINED_BYTES = 64 * 1024
 """Not a backlog: what an idle system writes, and the start of an incomplete record."""
@@ -223,12 +223,14 @@ class Boreal:
         directory: Path,
         *,
         pages_stopped: bool = False,
+        by_tcp: bool = False,
         options: Sequence[str] = (),
     ) -> None:
-        """`options` are passed to `boreal up`."""
+        """`options` are passed to `boreal up`. `by_tcp`: the writer uses no Unix sockets."""
         self._directory = directory
         self._options = options
         self._pages_stopped = pages_stopped
+        self._by_tcp = by_tcp
         self._target: Target | None = None
         self._direct_target: Target | None = None
         self._processes = LocalProcesses(directory)
@@ -243,6 +245,8 @@ class Boreal:
     def title(self) -> str:
         if self._pages_stopped:
             return "Boreal, its six page processes STOPPED during the load: nothing is indexed"
+        if self._by_tcp:
+            return "Boreal, its writer connected to storage by TCP with TLS, as between containers"
         return "Boreal"
 
     @property
@@ -255,6 +259,8 @@ class Boreal:
         if self._target is not None:  # two systems may be one cluster
             return
         self.command("up", "--port", str(free_ports(1)[0]), *self._options)
+        if self._by_tcp:
+            self.restart_by_tcp(self.writer()["name"])
         config = cluster.load(self._directory)
         self._target = Target.parse(config.dsn)
         self._direct_target = Target.parse(config.instance_dsn(self.writer()["name"]))
@@ -275,6 +281,10 @@ class Boreal:
         if self._processes.names():
             self._unfreeze()  # a clean shutdown needs the storage nodes
             self.command("down")
+
+    def discard(self) -> None:
+        """Kill its processes and delete it, which is quicker than `stop` and needs no disk."""
+        discard(self._directory)
 
     def pause(self) -> None:
         # Heartbeats use a few percent of a core, which would disturb the other systems.
@@ -319,9 +329,7 @@ class Boreal:
         return shipped
 
     def storage_state(self) -> StorageState | None:
-        # In-process: starting the command would disturb the measurement.
-        found = status.to_json(asyncio.run(status.gather(cluster.load(self._directory))))
-        return read_storage_state(found)
+        return read_storage_state(self.status())
 
     def unsettled_layers(self, name: str = "") -> int | None:
         """The most index layers that await materialization on any node.
@@ -383,11 +391,12 @@ class Boreal:
 
     def writer(self) -> Any:
         """The writer's entry in the status."""
-        found = self._status()
+        found = self.status()
         return next(row for row in found["compute"] if row["name"] == found["writer"])
 
-    def _status(self) -> Any:
-        return json.loads(self.command("status", "--json"))
+    def status(self) -> Any:
+        """As `boreal status --json`, in this process: the command would disturb a measurement."""
+        return status.to_json(asyncio.run(status.gather(cluster.load(self._directory))))
 
     def command(self, verb: str, *arguments: str) -> str:
         """Run a `boreal` verb on the cluster, and return its output. ProcessFailed."""

@@ -12,11 +12,12 @@ from pathlib import Path
 
 import psutil
 
-from boreal.errors import BadUsage
+from boreal.errors import BadUsage, ProcessFailed
 from boreal.local import process_tree
 
 _IN_MEMORY = ("tmpfs", "ramfs")
 _TIMEOUT_S = 10.0
+_RESERVE_BYTES = 5 * 2**30
 
 
 def filesystem(path: Path) -> str:
@@ -34,6 +35,16 @@ def require_disk(path: Path) -> None:
     found = filesystem(path)
     if found in _IN_MEMORY:
         raise BadUsage(f"{path} is a {found}, where fsync is free. Use --dir with a real disk")
+
+
+def require_space(path: Path, needed_bytes: int, reserve_bytes: int = _RESERVE_BYTES) -> None:
+    """ProcessFailed unless the disk has room for `needed_bytes` besides the reserve."""
+    free_bytes = shutil.disk_usage(path).free
+    if free_bytes < needed_bytes + reserve_bytes:
+        raise ProcessFailed(
+            f"the disk of {path} has {free_bytes / 2**30:.1f} GiB free, and the benchmark needs "
+            f"{(needed_bytes + reserve_bytes) / 2**30:.1f} to go on. Use a smaller scale, or --dir"
+        )
 
 
 def stored_bytes(directory: Path) -> int:

@@ -1,37 +1,16 @@
-"""Goal: each commit's lag counts once. Method: hand-written ids; polling a stock PostgreSQL."""
+"""Goal: lag is the age of the oldest commit that a reader lacks. Method: hand-written times."""
 
 from __future__ import annotations
 
-import random
-
-import pytest
-
-from bench.lag import Lag, NewRowFilter, PgbenchSummary, ReaderPoller, parse_written
-from boreal.errors import ProcessFailed
-from boreal.waiting import wait_until
-from tests.support.stock_postgres import stock_postgres
-from tests.support.waiting import TIMEOUT_S
+from bench.lag import Lag, Look, PgbenchSummary, lag_s, parse_written
 
 
-def test_every_row_is_new_once_whatever_the_order() -> None:
-    ids = list(range(1, 3001))
-    pace = random.Random(1)
-    shown = sorted(ids, key=lambda row: row + pace.uniform(0, 20))
-    unseen = NewRowFilter()
-    new: list[int] = []
-    for at in range(0, len(shown), 7):
-        visible = [row for row in shown[: at + 7] if row > unseen.below]
-        assert len(visible) < 40
-        new += unseen.take(visible)
-    assert sorted(new) == ids
-    assert unseen.below == 3000
-
-
-def test_ids_that_were_never_used_do_not_stop_it() -> None:
-    unseen = NewRowFilter()
-    assert unseen.take([1, 2]) == {1, 2}
-    assert unseen.take(range(40, 600)) == set(range(40, 600))
-    assert unseen.below == 599
+def test_the_gaps_between_commits_are_not_lag() -> None:
+    commits_s = [10.0, 20.0, 30.0]
+    assert lag_s(Look(replayed_s=10.1, now_s=19), commits_s) == 0
+    assert lag_s(Look(replayed_s=10.1, now_s=35), commits_s) == 15
+    assert lag_s(Look(replayed_s=0, now_s=12), commits_s) == 2
+    assert lag_s(Look(replayed_s=30.1, now_s=99), commits_s) == 0
 
 
 def test_lag_of_commits() -> None:
@@ -48,26 +27,3 @@ def test_what_pgbench_says_at_a_rate() -> None:
         "tps = 998.5 (without initial connection time)\n"
     )
     assert written == PgbenchSummary(commits=3000, tps=998.5, commit_ms=4.0, late_ms=3.25)
-
-
-def test_a_poller_sees_what_is_written() -> None:
-    with stock_postgres() as postgres:
-        postgres.run("create table beats (id bigserial primary key, at timestamptz not null)")
-        dsn = f"host={postgres.socket_directory} port=5432 user=postgres dbname=postgres"
-        with ReaderPoller(dsn, warm_up_s=0) as poller:
-            for _ in range(20):
-                postgres.run(
-                    "insert into beats (at) select clock_timestamp() from (values (1), (2)) v"
-                )
-            wait_until(
-                lambda: poller.seen == 40,
-                timeout_s=TIMEOUT_S,
-                otherwise=lambda: AssertionError(f"{poller.seen} of 40 seen"),
-            )
-        lag = poller.lag()
-        assert lag.commits == 40
-        assert 0 < lag.p50_ms <= lag.worst_ms
-    with ReaderPoller(dsn, warm_up_s=0) as nobody:
-        pass
-    with pytest.raises(ProcessFailed):
-        nobody.lag()

@@ -27,7 +27,7 @@ def plan() -> Plan:
 def test_every_system_gets_every_load_once_a_round(plan: Plan) -> None:
     counts = Counter(plan.turns())
     assert set(counts.values()) == {1}
-    assert len(counts) == 2 * 4 * 3 * 5
+    assert len(counts) == 2 * 4 * 3 * 6
 
 
 def test_the_systems_take_turns_within_a_load(plan: Plan) -> None:
