@@ -20,6 +20,7 @@ from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
 from boreal.waiting import until_beat_s
+from compute_node.engines.live_wal.pacing import Pacing
 from compute_node.engines.live_wal.remote_apply import RemoteApply
 from compute_node.shipping.durable_wal import Cursor, DurableWal
 from compute_node.shipping.wal_buffer import WalBuffer
@@ -30,11 +31,6 @@ REPORT_TTL_S = 30.0
 """A reader's last report counts for this long: it keeps reading pages while its agent restarts."""
 HEARTBEAT_S = 1.0
 """The keepalive interval of an idle writer."""
-_PAUSE_S = 0.006
-_PAUSE_PER_FOLLOWER_S = 0.0016
-"""The pause after a batch is 9 ms with two followers, and 30 ms with fifteen. A batch costs each
-reader about the same CPU time whatever its size, so this bounds the cost per second.
-"""
 _FIRST_REPORT_S = 5.0
 
 _log = logs.Log()
@@ -88,7 +84,7 @@ class Publisher:
     from storage.
 
     WAL goes out in batches, the same for all followers: at once if there was none for a pause, or
-    while a commit waits for the readers; else at the end of the pause.
+    while a commit waits for the readers; else at the end of the pause (`pacing`).
 
     Invariant: every piece's `durable_lsn` is a record end at or below the VDL. Such records are in
     every later writer's WAL (`boreal.quorum`), so a reader never replays WAL that is lost.
@@ -118,6 +114,7 @@ class Publisher:
         self._timer: asyncio.TimerHandle | None = None
         """Ends the pause, or else sends the next keepalives."""
         self._pauses = False
+        self._pacing = Pacing()
         self._commit_waits = commit_waits
         self._on_report = on_report
         self._clock = clock
@@ -143,7 +140,9 @@ class Publisher:
     def durable(self, vdl: Lsn) -> None:
         """Record a new VDL. On the commit path."""
         self._vdl = vdl
-        if self._streams and (not self._pauses or self._commit_waits()):
+        if not self._streams:
+            self._wal.vdl = vdl
+        elif not self._pauses or self._commit_waits():
             self._send_batch()
 
     @property
@@ -207,26 +206,28 @@ class Publisher:
 
     def _send_batch(self) -> None:
         """Wake every stream to send what is durable, or a keepalive if that is nothing new."""
-        is_new, self._wal.vdl = self._vdl > self._wal.vdl, self._vdl
+        size_bytes, self._wal.vdl = self._vdl - self._wal.vdl, self._vdl
         for stream in self._streams.values():
             stream.wake.set()
-        self._set_timer(pause=is_new)
+        self._set_timer(size_bytes)
 
     def _end_pause(self) -> None:
         if self._vdl > self._wal.vdl:
             self._send_batch()
         else:
-            self._set_timer(pause=False)
+            self._set_timer(0)
 
-    def _set_timer(self, *, pause: bool) -> None:
+    def _set_timer(self, batch_bytes: int) -> None:
+        """Pause after a batch. Without one, wait for the next keepalives."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer, self._pauses = None, False
         if self._closed or not self._streams:
             return
-        loop, self._pauses = asyncio.get_running_loop(), pause
-        if pause:
-            pause_s = _PAUSE_S + _PAUSE_PER_FOLLOWER_S * len(self._streams)
+        loop, self._pauses = asyncio.get_running_loop(), batch_bytes > 0
+        if self._pauses:
+            readers = len(self._streams)
+            pause_s = self._pacing.pause_after(batch_bytes, readers=readers, now=self._clock())
             self._timer = loop.call_later(pause_s, self._end_pause)
         else:
             self._timer = loop.call_later(until_beat_s(HEARTBEAT_S), self._send_batch)
@@ -295,7 +296,7 @@ class Publisher:
             former.wake.set()
         self._streams[stream.instance] = stream
         if self._timer is None:
-            self._send_batch()
+            self._set_timer(0)
         self._record_report(stream, first)
         _log.info("follower connected", reader=stream.instance, start=format_lsn(stream.sent))
         return stream

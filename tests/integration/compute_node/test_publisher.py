@@ -18,7 +18,7 @@ from boreal.errors import BorealError, MalformedRequest, NotWriter, StaleEpoch, 
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import Lsn, VolumeId
-from compute_node.engines.live_wal import publisher as publishing
+from compute_node.engines.live_wal.pacing import Pacing
 from compute_node.engines.live_wal.publisher import REPORT_TTL_S, Publisher
 from compute_node.engines.live_wal.remote_apply import SILENT_S
 from compute_node.shipping.durable_wal import BACKLOG_BYTES, MAX_PIECE_BYTES
@@ -239,7 +239,7 @@ async def test_an_idle_writer_gives_keepalives() -> None:
 
 
 async def test_wal_waits_for_the_pause_unless_a_commit_waits_or_the_writer_ends(monkeypatch):
-    monkeypatch.setattr(publishing, "_PAUSE_S", 3600.0)
+    monkeypatch.setattr(Pacing, "pause_after", lambda *_, **__: 3600.0)
     waits = False
     writer = LiveWriter(WrittenLog(), commit_waits=lambda: waits, clock=Clock())
 

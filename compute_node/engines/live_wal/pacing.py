@@ -1,0 +1,39 @@
+"""The pause between two batches of live WAL. Pure; times are monotonic seconds.
+
+A batch costs the writer and a reader about a millisecond of CPU together, whatever its size. So the
+pause bounds the cost per second, and is most of a reader's lag.
+"""
+
+from __future__ import annotations
+
+import math
+
+_BASE_S = 0.003
+_PER_READER_S = 0.0014
+_BUSY_BYTES_PER_S = 256 * 1024
+"""About 800 small transactions a second. Above it the pause grows with the rate, because the
+writer's agent then needs its time for commits.
+"""
+_MAX_STRETCH = 4.0
+MAX_PAUSE_S = 0.04
+_AVERAGE_OVER_S = 0.5
+
+
+class Pacing:
+    """Tracks the rate of the WAL.
+
+    The pause is 6 ms with two readers and 24 ms with fifteen; under heavy load, 23 and 40 ms.
+    """
+
+    def __init__(self) -> None:
+        self._bytes_per_s = 0.0
+        """An exponential moving average, as of `_sent_at`."""
+        self._sent_at = -math.inf
+
+    def pause_after(self, size_bytes: int, *, readers: int, now: float) -> float:
+        """Record a batch, and return the pause that follows it, in seconds."""
+        decay = math.exp((self._sent_at - now) / _AVERAGE_OVER_S)
+        self._bytes_per_s = decay * self._bytes_per_s + size_bytes / _AVERAGE_OVER_S
+        self._sent_at = now
+        stretch = min(max(self._bytes_per_s / _BUSY_BYTES_PER_S, 1.0), _MAX_STRETCH)
+        return min((_BASE_S + _PER_READER_S * readers) * stretch, MAX_PAUSE_S)
