@@ -72,7 +72,7 @@ class Heartbeats:
 
     async def run(self) -> NoReturn:
         """Send heartbeats until cancelled."""
-        async with open_channel(self._control) as channel:
+        async with open_channel(self._control, bulk=False) as channel:
             await self._report_on(control_pb2_grpc.ControlStub(channel))
 
     async def _report_on(self, control: control_pb2_grpc.ControlAsyncStub) -> NoReturn:

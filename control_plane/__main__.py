@@ -176,7 +176,7 @@ async def _serve(
                 if entry := catalog.find(name):
                     entry.service.changed.notify()
 
-            server = make_server()
+            server = make_server(bulk=False)
             replication, regions = add_services(
                 server, catalog, runtime, nodes, fleet, region=config.region
             )

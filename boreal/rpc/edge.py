@@ -211,14 +211,18 @@ class _ErrorInterceptor(Interceptor):
         )
 
 
-def connection_options(keepalive: Keepalive) -> list[tuple[str, int | str]]:
+def connection_options(keepalive: Keepalive, *, bulk: bool = True) -> list[tuple[str, int | str]]:
     """Options of servers and channels. Both ends send keepalive pings.
 
     A broken network closes no connection. The kernel would retransmit for 15 minutes with growing
     pauses, even after the network is repaired.
+
+    With `bulk`, gRPC adapts its window to the link. For that it answers messages with pings, which
+    add a third to the CPU time of a heartbeat.
     """
     return [
         *_OPTIONS,
+        ("grpc.http2.bdp_probe", int(bulk)),
         ("grpc.keepalive_time_ms", keepalive.ask_after_ms),
         ("grpc.keepalive_timeout_ms", _UNANSWERED_MS),
         # Ends a connection to a frozen process; the default is a minute.
@@ -231,7 +235,7 @@ def connection_options(keepalive: Keepalive) -> list[tuple[str, int | str]]:
 
 
 def make_server(
-    keepalive: Keepalive = DEFAULT_KEEPALIVE, guard: Interceptor | None = None
+    keepalive: Keepalive = DEFAULT_KEEPALIVE, guard: Interceptor | None = None, *, bulk: bool = True
 ) -> aio.Server:
     """A gRPC server with Boreal's limits, whose handlers may raise BorealError.
 
@@ -240,7 +244,7 @@ def make_server(
     """
     keep_freed()
     interceptors = [_ErrorInterceptor()] if guard is None else [guard, _ErrorInterceptor()]
-    return aio.server(interceptors=interceptors, options=connection_options(keepalive))
+    return aio.server(interceptors=interceptors, options=connection_options(keepalive, bulk=bulk))
 
 
 @dataclass(slots=True)
@@ -288,7 +292,11 @@ def listen(server: aio.Server, address: str) -> int:
 
 
 def open_channel(
-    address: str, identity: Identity | None = None, keepalive: Keepalive = DEFAULT_KEEPALIVE
+    address: str,
+    identity: Identity | None = None,
+    keepalive: Keepalive = DEFAULT_KEEPALIVE,
+    *,
+    bulk: bool = True,
 ) -> aio.Channel:
     """A channel with Boreal's limits. It reconnects by itself; close it when done.
 
@@ -297,7 +305,7 @@ def open_channel(
     """
     identity = identity or _process.identity
     address = f"ipv4:{address}" if "," in address else address_for(address)
-    options = connection_options(keepalive)
+    options = connection_options(keepalive, bulk=bulk)
     if identity is None:
         return aio.insecure_channel(address, options=options)
     options.append(("grpc.ssl_target_name_override", PEER_NAME))

@@ -1,6 +1,7 @@
 """A reader's check that it can reach a write quorum, which it needs to become the writer.
 
-The probe runs as a task of its own, so it neither delays other work nor is delayed by it.
+It sends empty requests on each node's append stream, which the writer would use. They name no
+volume, so the node refuses them and does nothing. A gRPC call would take ten times the CPU.
 """
 
 from __future__ import annotations
@@ -8,44 +9,93 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from time import monotonic
-from typing import NoReturn
+from typing import NoReturn, cast
 
-from boreal.errors import StaleEpoch
+from boreal.errors import Internal
+from boreal.frames import frame
 from boreal.quorum import SIX_WAY
+from boreal.rpc import framed_streams
+from boreal.waiting import until_beat_s
 from compute_node.storage.volume_client import VolumeClient
 
-_TIMEOUT_S = 1.0
-"""The timeout of a probe, and the interval while probes fail. A node that syncs to a busy disk can
-take tenths of a second.
+_INTERVAL_S = 2.0
+_CUT_OFF_AFTER = 2.0
+"""In intervals. This is less than it takes to replace a writer that lost its nodes at the same
+moment (LEASE_S plus the control plane's CUT_OFF_S).
 """
-_HEALTHY_INTERVAL = 2.0
-"""The interval after a successful probe, in timeouts."""
-_CUT_OFF_AFTER = 4.0
-"""In timeouts: two probes in a row may fail. This is less than it takes to replace a writer that
-lost its nodes at the same moment (LEASE_S plus the control plane's CUT_OFF_S).
-"""
+_PING = frame(b"")
+
+
+class _Connection(asyncio.Protocol):
+    """One node's append stream."""
+
+    transport: asyncio.Transport
+
+    def __init__(self) -> None:
+        self._answered = asyncio.Event()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast("asyncio.Transport", transport)
+
+    def data_received(self, data: bytes) -> None:  # noqa: ARG002 - any answer will do
+        self._answered.set()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
+        self._answered.set()
+
+    async def ping(self) -> None:
+        """Return once the node has answered. Raises OSError."""
+        if not self.transport.is_closing():
+            self._answered.clear()
+            self.transport.write(_PING)
+            await self._answered.wait()
+        if self.transport.is_closing():
+            raise ConnectionResetError
 
 
 class QuorumProbe:
-    """Polls the storage nodes' positions while `run` runs."""
+    """Pings the storage nodes while `run` runs."""
 
-    def __init__(self, storage: VolumeClient, *, timeout_s: float = _TIMEOUT_S) -> None:
+    def __init__(self, storage: VolumeClient, *, interval_s: float = _INTERVAL_S) -> None:
         self._storage = storage
-        self._timeout_s = timeout_s
-        self._reached_at = monotonic()
+        self._interval_s = interval_s
+        self._silence_s = _CUT_OFF_AFTER * interval_s
+        self._reached_at = [monotonic()] * SIX_WAY.copies
 
     @property
     def cut_off(self) -> bool:
-        """Whether no recent probe reached a write quorum. Valid while `run` runs."""
-        return monotonic() - self._reached_at > _CUT_OFF_AFTER * self._timeout_s
+        """Whether fewer nodes than a write quorum have answered lately. Valid while `run` runs."""
+        return monotonic() - sorted(self._reached_at)[-SIX_WAY.write] > self._silence_s
 
     async def run(self) -> NoReturn:
         """Probe until cancelled."""
-        self._reached_at = monotonic()
+        self._reached_at = [monotonic()] * SIX_WAY.copies
+        async with asyncio.TaskGroup() as group:
+            for index in range(SIX_WAY.copies):
+                group.create_task(self._probe(index), name="quorum probe")
+        raise Internal("the quorum probe ended unexpectedly")
+
+    async def _probe(self, index: int) -> NoReturn:
         while True:
-            asked_at, pause_s = monotonic(), self._timeout_s
-            with suppress(StaleEpoch):  # LogSource handles a newer epoch
-                if len(await self._storage.positions(within_s=self._timeout_s)) >= SIX_WAY.write:
-                    self._reached_at = asked_at  # not now: a hung node delays the whole result
-                    pause_s *= _HEALTHY_INTERVAL
-            await asyncio.sleep(asked_at + pause_s - monotonic())
+            if address := self._address(index):
+                with suppress(OSError):  # a timeout too
+                    await self._keep_pinging(index, address)
+            await asyncio.sleep(until_beat_s(self._interval_s / 2))
+
+    async def _keep_pinging(self, index: int, address: str) -> None:
+        """Returns when the node has another address."""
+        host, _, port = address.rpartition(":")
+        async with asyncio.timeout(self._interval_s):
+            connection = await framed_streams.connect(_Connection, host, int(port))
+        try:
+            while address == self._address(index):
+                async with asyncio.timeout(self._silence_s):
+                    await connection.ping()
+                self._reached_at[index] = monotonic()
+                await asyncio.sleep(until_beat_s(self._interval_s))
+        finally:
+            connection.transport.abort()
+
+    def _address(self, index: int) -> str:
+        nodes = self._storage.nodes
+        return nodes[index].addresses.frames if index < len(nodes) else ""

@@ -105,7 +105,7 @@ class Heartbeat:
 
     async def run(self) -> NoReturn:
         """Send heartbeats until cancelled."""
-        async with open_channel(self._config.control) as channel:
+        async with open_channel(self._config.control, bulk=False) as channel:
             await self._beat_on(control_pb2_grpc.ControlStub(channel))
 
     async def _beat_on(self, control: control_pb2_grpc.ControlAsyncStub) -> NoReturn:

@@ -18,19 +18,19 @@ async def test_a_reader_knows_whether_storage_answers_as_many_as_a_writer_needs(
     client = VolumeClient(VolumeId("v"), Epoch(1))
     async with running(*nodes) as members:
         await client.set_members(members)
-        probe = QuorumProbe(client, timeout_s=_ASK_S)
+        probe = QuorumProbe(client, interval_s=_ASK_S)
         keeping = asyncio.create_task(probe.run())
         try:
-            await until_async(lambda: "GetPosition" in nodes[0].calls, "the first question")
-            assert not probe.cut_off
-            nodes[0].hanging = True
+            await until_async(lambda: all(node.append_streams for node in nodes), "connections")
+            await until_async(lambda: not probe.cut_off, "four answers")
+            nodes[0].pause()
             await until_async(lambda: probe.cut_off, "three of four to be too few")
-            nodes[0].hanging = False
+            nodes[0].resume()
             await until_async(lambda: not probe.cut_off, "the fourth to be heard again")
-            for node in nodes:  # they answer, and what they say is another's business
-                node.state = node.state.fence(Epoch(2))
-            asked = len(nodes[0].calls)
-            await until_async(lambda: len(nodes[0].calls) > asked + 2, "more questions")
+            await nodes[1].kill()
+            await until_async(lambda: probe.cut_off, "a dead node to be missed")
+            await nodes[1].start()
+            await until_async(lambda: not probe.cut_off, "a new connection")
         finally:
             keeping.cancel()
             await asyncio.gather(keeping, return_exceptions=True)
