@@ -63,7 +63,7 @@ def cache_metrics(limit_bytes: int, evicted_bytes: int) -> Iterator[Metric]:
 
 
 def statistics_metrics(latest: DatabaseStatistics) -> Iterator[Metric]:
-    """Counters from pg_stat_database."""
+    """Counters from pg_stat_database and from the extension."""
     yield counters(
         "boreal_postgres_transactions_total",
         "Transactions that ended, read-only ones and the agent's own included.",
@@ -85,6 +85,12 @@ def statistics_metrics(latest: DatabaseStatistics) -> Iterator[Metric]:
         "boreal_postgres_oldest_xid_age",
         "The age of the oldest transaction id that is not frozen.",
         latest.oldest_xid_age,
+    )
+    yield counters(
+        "boreal_redo_records_total",
+        "WAL records that change pages; skipped: the instance held none of those pages.",
+        ("outcome",),
+        [(("skipped",), latest.skipped_records), (("replayed",), latest.replayed_records)],
     )
     yield from client_metrics(latest.clients, latest.deadlocks, latest.uptime_s)
 

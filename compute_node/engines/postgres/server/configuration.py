@@ -160,6 +160,7 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         "wal_retrieve_retry_interval": "100ms",
         "recovery_target_timeline": "latest",
         "recovery_end_command": PLACE_COMMAND,
+        "boreal.skip_redo": "on",
         # Prefetch: scans announce their reads. Recovery would announce the pages that it skips.
         "effective_io_concurrency": "32",
         "maintenance_io_concurrency": "64",

@@ -22,7 +22,9 @@ _QUERY: LiteralString = """
         count(datid),
         count(*) filter (where backend_type = 'client backend' and usename <> %s),
         (select max(age(datfrozenxid)) from pg_database where datconnlimit <> -2),
-        extract(epoch from now() - pg_postmaster_start_time())::float8
+        extract(epoch from now() - pg_postmaster_start_time())::float8,
+        current_setting('boreal.skipped_records')::int8,
+        current_setting('boreal.replayed_records')::int8
     from pg_stat_activity"""
 """A datconnlimit of -2 marks an interrupted DROP DATABASE."""
 
@@ -43,6 +45,9 @@ class DatabaseStatistics:
     """The sessions that are not the agent's or PostgreSQL's own."""
     oldest_xid_age: int
     uptime_s: float
+    skipped_records: int
+    replayed_records: int
+    """Both count the WAL records that change pages, since the server started."""
 
 
 class Totals:
@@ -98,8 +103,8 @@ class Statistics(Poller[DatabaseStatistics]):
             self._connection = None
             await self._stack.aclose()
             return None
-        rows, sessions, clients, age, uptime_s = cast(
-            "tuple[list[list[int]], int, int, int, float]", row
+        rows, sessions, clients, age, uptime_s, skipped, replayed = cast(
+            "tuple[list[list[int]], int, int, int, float, int, int]", row
         )
         commits, rollbacks, hit, read, deadlocks = self._totals.add(rows)
         return DatabaseStatistics(
@@ -112,4 +117,6 @@ class Statistics(Poller[DatabaseStatistics]):
             clients=clients,
             oldest_xid_age=age,
             uptime_s=uptime_s,
+            skipped_records=skipped,
+            replayed_records=replayed,
         )
