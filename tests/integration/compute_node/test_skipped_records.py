@@ -2,7 +2,7 @@
 the other prefetched pages stay in use.
 
 Method: `shim_driver` and `direct_rig`, whose pages show the LSN that they were read at. The program
-skips records between its reads, while its replay LSN stays where it is.
+skips records between its reads.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ async def test_hinted_pages_are_checked(rig: Rig) -> None:
     hinted = [n * 311 % 5000 for n in range(1, 9)]
     by_agent, batched = await rig.run(f"""
 hint([4000, 4500]); skip(20000, [4500], {SKIPPED})
-result = [pages([4000, 4500])]
+result = [pages([4000, 4500])]; replay({SKIPPED})
 pages({SCATTERED[:10]}); hint({hinted}); pages({hinted[:1]})
 skip(20000, [{hinted[2]}], {SKIPPED + 8})
 result.append(pages({hinted[1:4]}))""")
@@ -68,6 +68,16 @@ result.append(pages({hinted[1:4]}))""")
         [AGENT, hinted[2], SKIPPED + 8],
         [NODE, hinted[3], SKIPPED],
     ]
+
+
+async def test_a_direct_read_asks_for_no_newer_lsn_than_it_needs(rig: Rig) -> None:
+    """The first one noted the record being replayed, which ends 40 bytes past the replay LSN."""
+    found = await rig.run(f"""
+pages({SCATTERED[:10]})
+replay(3000); result = pages([4000])
+skip(20000, [3000], 3500); replay(4000); result += pages([3000])
+libc.unlink(b'base/5/100'); replay(5000); result += pages([2000])""")
+    assert found == [[NODE, 4000, REPLAYED + 40], [NODE, 3000, 3500], [NODE, 2000, 5000]]
 
 
 async def test_the_shared_cache_is_checked_also_where_it_has_zeros(rig: Rig) -> None:

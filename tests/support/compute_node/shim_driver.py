@@ -36,8 +36,9 @@ int NBuffers = 16;
 bool in_recovery = true, in_parallel_mode = false;
 bool IsInParallelMode(void) { return in_parallel_mode; }
 bool RecoveryInProgress(void) { return in_recovery; }
-uint64_t GetXLogReplayRecPtr(uint32_t *timeline) { (void) timeline; return 1000; }
-uint64_t GetCurrentReplayRecPtr(uint32_t *timeline) { (void) timeline; return 1040; }
+uint64_t replayed = 1000;
+uint64_t GetXLogReplayRecPtr(uint32_t *timeline) { (void) timeline; return replayed; }
+uint64_t GetCurrentReplayRecPtr(uint32_t *timeline) { (void) timeline; return replayed + 40; }
 uint64_t GetXLogInsertRecPtr(void) { return 2000; }
 uint64_t GetFlushRecPtr(uint32_t *timeline) { (void) timeline; return 0x203000100; }
 bool am_walsender, am_db_walsender;
@@ -81,6 +82,8 @@ def read(fd, length):
     return ctypes.get_errno() if got < 0 else buffer.raw[:got].hex()
 def become_writer():
     ctypes.c_bool.in_dll(libc, "in_recovery").value = False
+def replay(lsn):
+    ctypes.c_uint64.in_dll(libc, "replayed").value = lsn
 def skip(relation, blocks, end):
     for block in blocks:
         libc.skip_record(ctypes.c_void_p.in_dll(libc, "boreal_last_written"), relation, block, end)

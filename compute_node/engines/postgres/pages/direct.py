@@ -3,12 +3,16 @@
 The detour through the agent costs more than the node's own work. So a process that keeps missing
 gets a connection (`boreal.rpc.direct`). The agent chooses the node, and publishes in shared memory
 what `StorageReads` would apply:
-- the writer's read point; a reader reads at its replay LSN;
+- the writer's read point;
 - the relations that may have been truncated since. Their pages are requested from the agent.
 
 A truncation is published before it is acknowledged, and cleared after the read point has passed it.
 A process checks the flag before it reads the read point, so it never reads a relation as of before
 its truncation. Whatever a node does not deliver at once is requested from the agent.
+
+A reader reads at a replay LSN of about half a second ago, which the node has indexed, or at the
+blocks' last-written LSN if that is later (`shim/direct_read.c`). That is a prefetch in the sense of
+`pages.service`. The GC horizon does not protect this LSN, but a node declines one that is too old.
 """
 
 from __future__ import annotations

@@ -10,7 +10,9 @@ enum {
 	MIN_BACKOFF = 2, /* connecting by Unix socket costs about one miss via the agent */
 	MAX_BACKOFF = 1024,
 	MIN_PARALLEL_TCP_PAGES = 16,
-	BREAK_EVEN_RESPONSES = 16 /* a connection that served fewer cost more than it saved */
+	BREAK_EVEN_RESPONSES = 16, /* a connection that served fewer cost more than it saved */
+	INDEXED_AFTER_MS = 250,	   /* a node indexes new WAL every 200 ms */
+	OUTDATED_AFTER_MS = 5000   /* a node may have garbage-collected older pages */
 };
 
 /* Shared with the agent (SharedState in pages/direct.py). */
@@ -58,6 +60,53 @@ would_read_directly(const struct page_tag *tag)
 	return direct_is_connected() && !misses_to_skip && is_eligible(tag);
 }
 
+/*
+ * A recent LSN that nodes have probably indexed, with no invalidation counted since. It is taken
+ * from the end of the record being replayed, which may be a truncation that was already counted.
+ */
+static uint64_t
+indexed_lsn(uint64_t invalidations_now)
+{
+	static uint64_t older, newer, newer_invalidations;
+	static int64_t newer_ms;
+	const int64_t age_ms = now_ms() - newer_ms;
+	const bool usable =
+		newer && newer_invalidations == invalidations_now && age_ms < OUTDATED_AFTER_MS;
+
+	if (!usable || age_ms >= INDEXED_AFTER_MS)
+	{
+		const uint64_t replaying = pg.GetCurrentReplayRecPtr(NULL);
+
+		older = usable ? newer : replaying;
+		newer = replaying;
+		newer_invalidations = invalidations_now;
+		newer_ms += age_ms;
+	}
+	return older;
+}
+
+/*
+ * The LSN for a reader's request. Under a write load a node would decline the newest, which it has
+ * yet to index. Pages as of an older one are as good as if they had been prefetched then.
+ */
+static uint64_t
+reader_lsn(const struct read_snapshot *now, const struct page_tag *first, const uint32_t *further,
+		   uint32_t count)
+{
+	uint64_t lsn = indexed_lsn(now->invalidations);
+	struct page_tag tag = *first;
+
+	for (uint32_t at = 0; at < count; at++)
+	{
+		uint64_t written;
+
+		tag.block = further && at ? further[at - 1] : first->block + at;
+		if ((written = last_written_lsn(&tag)) > lsn)
+			lsn = written;
+	}
+	return lsn < now->lsn ? lsn : now->lsn;
+}
+
 /* `further` is NULL for consecutive blocks. */
 static bool
 send_request(const struct page_tag *first, const uint32_t *further, uint32_t count)
@@ -70,6 +119,8 @@ send_request(const struct page_tag *first, const uint32_t *further, uint32_t cou
 		return false;
 	if (__atomic_load_n(&shared->read_point, __ATOMIC_SEQ_CST) || !now.in_recovery)
 		now.lsn = __atomic_load_n(&shared->read_point, __ATOMIC_SEQ_CST);
+	else
+		now.lsn = reader_lsn(&now, first, further, count);
 	if (!now.lsn)
 		return false;
 	in_flight = (struct request){.first = *first, .count = count, .lsn = now.lsn};
