@@ -1,5 +1,5 @@
-"""Goal: an instance that has nothing gets the writer's hot pages unasked, and reads the others from
-storage directly, whatever becomes of the node it reads from."""
+"""Goal: an instance that has nothing gets the writer's hot pages once it is used or promoted, and
+reads the others from storage directly, whatever becomes of the node it reads from."""
 
 from __future__ import annotations
 
@@ -26,12 +26,13 @@ ROWS = 1500
 def cluster() -> Iterator[LocalCluster]:
     """Not the shared one: what other modules left in its buffers would count."""
     with local_cluster("--postgres=bundled") as cluster:
-        for table in ("hot", "cold"):
+        for table in ("hot", "cold", "used"):
             cluster.query(
                 f"create table {table} with (fillfactor = 10, autovacuum_enabled = off) as"
                 f" select n, repeat('x', 600) from generate_series(0, {ROWS - 1}) n"
             )
         cluster.query("vacuum full cold")  # which leaves none of it in shared buffers
+        cluster.query("vacuum full used")
         cluster.query("select count(*) from hot")
         cluster.query("create database latin template template0 encoding 'LATIN1' locale 'C'")
         with cluster.connect(dbname="latin") as session:
@@ -55,8 +56,13 @@ def metric(cluster: LocalCluster, instance: str, name: str) -> float:
         return float(answer.read().decode().partition(f"\n{name} ")[2].split()[0])
 
 
-def test_a_new_reader_fetches_what_is_hot_and_nothing_else(cluster: LocalCluster) -> None:
+def test_a_new_reader_fetches_what_is_hot_once_it_is_used(cluster: LocalCluster) -> None:
     (reader,) = cluster.reader_names()
+    until(lambda: metric(cluster, reader, "boreal_reader_hot_pages") >= ROWS or None, "a list")
+    assert local_share(cluster, reader, "hot") == 0
+    with cluster.connect(cluster.dsn_of(reader)) as session:
+        for n in range(600):
+            session.execute("select from used where ctid = %s", (f"({n * 617 % ROWS},1)",))
     until(lambda: local_share(cluster, reader, "hot") >= 1 or None, "the hot pages")
     assert local_share(cluster, reader, "cold") == 0
     log = cluster.directory / "logs" / f"{reader}.log"

@@ -39,7 +39,7 @@ _DIFFERENCES = {
     "wal_retrieve_retry_interval": _REPLAY,
     **dict.fromkeys(("synchronous_standby_names", "wal_sender_timeout"), "the quorum of storage"),
     **dict.fromkeys(("effective_io_concurrency", "maintenance_io_concurrency"), _READ_AHEAD),
-    "wal_decode_buffer_size": _READ_AHEAD,
+    "recovery_prefetch": "it would fetch the pages whose records a reader skips",
     "wal_level": "logical replication works at once",
     "max_standby_streaming_delay": "as Aurora has it",
     "max_prepared_transactions": "two-phase commit works",

@@ -141,7 +141,8 @@ class PostgresInstance(Instance):
         self._hot_pages = HotPages(
             self.postgres,
             spec.incarnation,
-            lambda: self._view.writer_address,
+            lambda: self._view,
+            lambda: self._context.pages.user_misses if self._context else 0,
             lambda: self._context.capacity.prewarm_pages() if self._context else None,
         )
         self._statistics = Statistics(self.postgres, regularly=config.metrics_port is not None)

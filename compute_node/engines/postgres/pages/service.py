@@ -45,6 +45,7 @@ from boreal.errors import (
 from boreal.observability import logs
 from boreal.observability.histogram import Durations
 from boreal.types import BlockNumber, Lsn, NodeName, Timeline, format_lsn
+from compute_node.engines.postgres.pages.catalog_prefetch import FIRST_NORMAL_OID
 from compute_node.engines.postgres.pages.direct import (
     DirectConnections,
     DirectCounters,
@@ -117,6 +118,8 @@ class PageCounters:
     zeros: int = 0
     ahead: int = 0
     """Requests served from the prefetch buffer."""
+    user_requests: int = 0
+    """Requests for pages of user relations, other than replay's."""
     cuts: int = 0
     failures: int = 0
     busy_us: int = 0
@@ -171,6 +174,11 @@ class PageService:
         self.decoding: DecodingStore | None = None
         """Only on a writer: a reader's slots are not persisted."""
         self.counters = PageCounters()
+
+    @property
+    def user_misses(self) -> int:
+        """How often queries have requested pages of user relations, by any path."""
+        return self.counters.user_requests + sum(self.direct.took)
 
     async def close(self) -> None:
         """Stop listening and drop the connections; pending reads fail with EIO."""
@@ -238,6 +246,8 @@ class PageService:
         counters = self.counters
         zeros = pages.count(None)
         counters.requests += 1
+        if not request.replays and request.key.relation.relation >= FIRST_NORMAL_OID:
+            counters.user_requests += 1
         counters.busy_us += took_us
         counters.slowest_us = max(counters.slowest_us, took_us)
         counters.took[path].observe(took_us / 1e6)

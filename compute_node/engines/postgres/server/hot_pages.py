@@ -1,8 +1,9 @@
-"""Prewarms a reader with the pages in the writer's shared buffers.
+"""Prewarms an instance with the pages in the writer's shared buffers.
 
-A reader loads them when it starts serving. It refreshes the list regularly and loads them again
-after a promotion, when the old writer may be gone. PostgreSQL reads the pages itself
-(`extension/hot_pages.c`), so a stale list only costs time.
+A reader must replay every WAL record of the pages that it holds. So it loads them only once its own
+queries keep missing pages, and after its promotion. The old writer may be gone by then, so every
+reader keeps a recent list. PostgreSQL reads the pages itself (`extension/hot_pages.c`), so a stale
+list only costs time.
 """
 
 from __future__ import annotations
@@ -21,16 +22,24 @@ from boreal.errors import BorealError, NotNow
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
+from boreal.waiting import until_beat_s
+from compute_node.cluster_view import ClusterView
 from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server.admin_session import Connection
 from compute_node.engines.postgres.server.server import Postgres
 from compute_node.incarnation import Incarnation, IncarnationState
 
 _REFRESH_S: Final = 15.0
+"""The writer lists its pages about this often, however many readers it has."""
+_BUSY_MISSES: Final = 500
+"""A reader whose queries have missed this often is in use. Health checks and monitoring miss less.
+"""
+_CHECK_S: Final = 1.0
 _CALL_S: Final = 5.0
 _SLICE_S: Final = 0.5
-"""A session reads for this long, then disconnects for as long. Clients come first, and a database
-with a session cannot be renamed or copied.
+_PAUSE_S: Final = 0.15
+"""A session reads for a slice, then disconnects for a pause. A database with a session cannot be
+renamed or copied, and PostgreSQL checks for sessions every 0.1 s (CountOtherDBBackends).
 """
 _SERVING: Final = (IncarnationState.READER, IncarnationState.WRITER)
 _APPLICATION: Final = "boreal_hot_pages"
@@ -52,10 +61,11 @@ class HotPages:
         self,
         postgres: Postgres,
         incarnation: Incarnation,
-        writer: Callable[[], str | None],
-        most_pages: Callable[[], int | None] = lambda: None,
+        view: Callable[[], ClusterView],
+        misses: Callable[[], int],
+        most_pages: Callable[[], int | None],
     ) -> None:
-        """`writer` returns the address of the writer's agent.
+        """`misses` counts the requests of queries for user pages.
 
         Pages beyond `most_pages` reach the local files, but not shared buffers.
         """
@@ -63,7 +73,8 @@ class HotPages:
         self._loaded = 0
         self._postgres = postgres
         self._incarnation = incarnation
-        self._writer = writer
+        self._view = view
+        self._misses = misses
         self._lines = ""
         self._is_writer = False
         self._due = asyncio.Event()
@@ -90,19 +101,23 @@ class HotPages:
     async def run(self) -> None:
         """Refresh the list and prewarm. Returns once this is the writer and has prewarmed."""
         await self._due.wait()
-        fetched = False
+        fetched, refresh_at = False, 0.0
         while not self._is_writer:
             self._due.clear()
-            if await self._refresh() and not fetched:
+            wanted = not fetched and self._misses() >= _BUSY_MISSES
+            if wanted or time.monotonic() >= refresh_at:
+                readers = max(len(self._view().instances) - 1, 1) if await self._refresh() else 1
+                refresh_at = time.monotonic() + _REFRESH_S * readers
+            if wanted:
                 fetched = True
                 await self._fetch()
             with suppress(TimeoutError):
-                async with asyncio.timeout(_REFRESH_S):
+                async with asyncio.timeout(until_beat_s(_CHECK_S)):
                     await self._due.wait()
         await self._fetch()
 
     async def _refresh(self) -> bool:
-        if (address := self._writer()) is None:
+        if (address := self._view().writer_address) is None:
             return False
         try:
             async with open_channel(address) as channel:
@@ -131,7 +146,7 @@ class HotPages:
 
     async def _fetch_in(self, database: str, lines: deque[str]) -> None:
         role = self._incarnation.state
-        await asyncio.sleep(_SLICE_S)
+        await asyncio.sleep(_PAUSE_S)
         async with self._session() as session:
             found = await (await session.execute(_NAME, (database,))).fetchone()
 
@@ -144,7 +159,7 @@ class HotPages:
                 while goes_on() and time.monotonic() < until:
                     with suppress(psycopg.errors.SerializationFailure):  # replay wants the relation
                         await session.execute(self._statement(lines.popleft()))
-            await asyncio.sleep(_SLICE_S)
+            await asyncio.sleep(_PAUSE_S)
 
     def _statement(self, line: str) -> sql.Composed:
         most = self._most_pages()
