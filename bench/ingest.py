@@ -27,7 +27,6 @@ from boreal.types import (
     Epoch,
     Fork,
     Lsn,
-    PageKey,
     RelationFork,
     VolumeId,
     parse_lsn,
@@ -40,6 +39,8 @@ from storage_node.index.layer import LAYER_LOG_BYTES, OpenLayer
 from storage_node.index.page_index import PageIndex
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
+from storage_node.pages.garbage_collection import GarbageCollector
+from storage_node.pages.idle_materialization import IdleMaterializer
 from storage_node.pages.materialize import Materializer
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 from tests.support.storage_node.recorded_run import read_relation_files
@@ -186,45 +187,36 @@ async def _index(volume: _Volume, records: int) -> None:
     print(f"  {mb / total:.0f} MB/s in all")
 
 
-def _materialize(volume: _Volume, most_seconds: float) -> None:
-    """Every page that changed, as garbage collection would make it; as many as the time allows."""
+async def _materialize(volume: _Volume, *, collect: bool) -> None:
+    """Store an image of every page that changed, and collect all WAL if asked to."""
+    index = volume.index
     materializer = Materializer(
         initial=volume.store,
         record_at=volume.log.record,
         page_bytes=_ENGINE.pages.page_bytes,
         redo=_ENGINE.redo,
         redo_run=_ENGINE.redo.batch(volume.log.segment_at),
-        cached_pages=0,
     )
-    applied = pages = longest = 0
-    begin = time.thread_time()
-    with volume.index.view() as view:
-        lsn = volume.index.indexed
-        for fork, blocks in sorted(view.relations(lsn).items()):
-            for block in range(blocks):
-                page = PageKey(fork, block)  # type: ignore[arg-type]
-                if not view.entries(page, 0, lsn):
-                    continue
-                chain = materializer.chain(view, page, lsn)
-                materializer.replay(chain, chain.length)
-                applied += chain.length
-                longest = max(longest, chain.length)
-                pages += 1
-            if time.thread_time() - begin > most_seconds:
-                break
-    seconds = time.thread_time() - begin
-    _show("materialize", seconds, applied)
-    _show("", seconds, pages, "page")
-    print(f"  {pages} pages, {applied / max(pages, 1):.1f} records each, {longest} at most")
+    idle = IdleMaterializer(index=index, materializer=materializer, chain_records=16, quiet_s=0)
+    collector = GarbageCollector(
+        index=index, materializer=materializer, gc_horizon=lambda: index.indexed, retain_bytes=0
+    )
+    pages = len({page.key for layer in index.layers for page in layer.all()})
+    began, own = time.process_time(), time.thread_time()
+    while await collector.run() if collect else await idle.run():
+        pass
+    total, own = time.process_time() - began, time.thread_time() - own
+    _show("garbage collection" if collect else "idle materialization", total, pages, "page")
+    _show("  of which in the writing thread", total - own, pages, "page")
 
 
 @click.command()
 @click.option("--scale", default=20, show_default=True)
 @click.option("--clients", default=16, show_default=True)
 @click.option("--seconds", default=15, show_default=True, help="How long pgbench runs.")
-@click.option("--materialize-seconds", default=30.0, show_default=True)
+@click.option("--busy", is_flag=True, help="Collect garbage without idle materialization first.")
 @click.option("--load", is_flag=True, help="The log of `pgbench -i`, not of transactions.")
-def main(*, scale: int, clients: int, seconds: int, materialize_seconds: float, load: bool) -> None:
+def main(*, scale: int, clients: int, seconds: int, busy: bool, load: bool) -> None:
     """Measure."""
     logs.configure("bench", level=logging.ERROR)
     fill = ("-i", "-q", "-s", str(scale))
@@ -240,7 +232,9 @@ def main(*, scale: int, clients: int, seconds: int, materialize_seconds: float, 
         spare = OpenLayer(wal.import_lsn, lambda *_: 1 << 30, log_bytes=LAYER_LOG_BYTES, hot_at=32)
         _decode(wal, records, spare)
         asyncio.run(_index(volume, records))
-        _materialize(volume, materialize_seconds)
+        if not busy:
+            asyncio.run(_materialize(volume, collect=False))
+        asyncio.run(_materialize(volume, collect=True))
         volume.index.close()
     finally:
         shutil.rmtree(home, ignore_errors=True)

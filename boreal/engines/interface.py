@@ -8,11 +8,14 @@ which an engine maps its own files.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from enum import IntEnum
-from typing import Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from boreal.types import Lsn, PageKey, RelationFork, Timeline
+
+if TYPE_CHECKING:
+    from boreal.engines.native_redo import BatchRedo, SegmentAt
 
 ReadWal = Callable[[Lsn, Lsn], bytes]
 """Returns the WAL bytes [start, end)."""
@@ -166,15 +169,6 @@ class IndexWriter(Protocol):
         """Copy all forks of `source`, a tablespace and a database."""
 
 
-SegmentAt = Callable[[Sequence[int]], tuple[Lsn, int] | None]
-"""Given index entries, returns the start of the WAL segment that holds the first and a file
-descriptor for it, valid until the next call; None if the segment cannot be read that way."""
-
-BatchRedo = Callable[[bytearray, PageKey, Sequence[int], Lsn], tuple[int, Lsn]]
-"""Applies a prefix of a page's index entries whose records end at or below an LSN. Returns how
-many it applied, which may be none, and the end of the last. The rest is left to `Redo.apply`."""
-
-
 class Redo(Protocol):
     """Applies an engine's records to its pages. `record` comes from the engine's `LogFormat`."""
 
@@ -194,7 +188,7 @@ class Redo(Protocol):
         """Apply a MAP_CLEAR entry from the value that a `ScanBatch` gave for it."""
 
     def batch(self, segment_at: SegmentAt) -> BatchRedo | None:
-        """Return a faster way to apply many records to one page, if the engine has one."""
+        """Return the engine's redo in C, if it has one."""
 
 
 class SettingRules(Protocol):

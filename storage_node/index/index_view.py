@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 import google_crc32c
 
 from boreal.types import Lsn, PageKey, RelationFork
+from storage_node.index.chains import Chains, collect_chains
 from storage_node.index.entries import PAGE_KEY_BYTES, fork_key, page_key
 from storage_node.index.layer_file import SealedLayer
 from storage_node.index.map_clears import MapClears
@@ -199,6 +200,23 @@ class IndexView:
         if found and (found[0] < since or found[-1] >= until):
             found = found[bisect_left(found, since) : bisect_left(found, until)]
         return found
+
+    def chains(
+        self, fork: bytes, blocks: Sequence[int], since: Sequence[int], until: int
+    ) -> Chains:
+        """`entries` for ascending blocks of a fork's key, each with its own `since`.
+
+        A page's entries before its last BASE or UNKNOWN are left out.
+        """
+        return collect_chains(
+            fork,
+            blocks,
+            since,
+            until,
+            sealed=self._layers_within(min(since, default=until), until),
+            tables=[layer.pages for layer in self._memory],
+            last_written=self._last_written,
+        )
 
     def clears(self, page: PageKey, since: int = 0) -> tuple[MapClears, ...]:
         """The cached bits of the page's MAP_CLEAR entries, from memory; may be partial."""

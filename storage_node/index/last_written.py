@@ -23,14 +23,14 @@ from storage_node.shared_state import mapped_address
 
 _EXTENT_BLOCKS: Final = 256
 """The keys of an extent differ only in their last byte."""
-_EXTENTS: Final = 4093
+EXTENTS: Final = 4093
 """A prime. The table takes 8 MiB of address space per volume; untouched parts use no memory."""
 
 
 def _slot_of(key: bytes) -> int:
-    """The slot of a page key; must match boreal/engines/postgres/native/layer.c."""
+    """The slot of a page key; must match boreal/engines/postgres/native/table.h."""
     crc: int = google_crc32c.value(key[:-1])
-    return crc % _EXTENTS * _EXTENT_BLOCKS + key[-1]
+    return crc % EXTENTS * _EXTENT_BLOCKS + key[-1]
 
 
 class LastWrittenLsns:
@@ -38,16 +38,16 @@ class LastWrittenLsns:
 
     def __init__(self, unmarked_to: Lsn) -> None:
         """Layers that end at or below `unmarked_to` are not in the table yet."""
-        table = mmap.mmap(-1, 8 * _EXTENTS * _EXTENT_BLOCKS, mmap.MAP_PRIVATE)
+        table = mmap.mmap(-1, 8 * EXTENTS * _EXTENT_BLOCKS, mmap.MAP_PRIVATE)
         self._marks = memoryview(table).cast("Q")
-        self._address = ctypes.c_void_p(mapped_address(table))
+        self.address = mapped_address(table)
         self.unmarked_to = unmarked_to
 
     def mark(self, listed: bytes) -> None:
         """Add a layer's pages (LISTED) before the layer is read. One thread only."""
         count = ctypes.c_size_t(len(listed) // LISTED.size)
         libraries.load("boreal_native").boreal_mark(
-            self._address, ctypes.c_uint32(_EXTENTS), listed, count
+            ctypes.c_void_p(self.address), ctypes.c_uint32(EXTENTS), listed, count
         )
 
     def bound(self, key: bytes) -> int:

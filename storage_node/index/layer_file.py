@@ -26,7 +26,7 @@ from boreal.types import Lsn
 from storage_node.disk import sync_directory
 from storage_node.index.entries import PAGE_KEY_BYTES
 from storage_node.index.layer import OpenLayer
-from storage_node.index.page_table import LISTED
+from storage_node.index.page_table import LISTED, address_of
 
 _MAGIC = b"BORLAYR1"
 _HEAD = struct.Struct("<8sQQIIIII")
@@ -35,9 +35,12 @@ _CRC = struct.Struct("<I")
 _BLOCK_HEAD = struct.Struct("<II")
 """CRC of what follows, pages."""
 _ENTRY = struct.Struct("<Q")
+_KEY = struct.Struct(f"{PAGE_KEY_BYTES}s")
+_NATIVE = struct.Struct("QQPiIIII0Q")
+"""`struct sealed` (boreal/engines/postgres/native/chains.c)."""
 _MIN_RANGE_KEYS: Final = 4
 """From this many keys on, a range scan beats probing the filter for each."""
-_PAGES_PER_BLOCK: Final = 64  # as in boreal/engines/postgres/native/layer.c
+_PAGES_PER_BLOCK: Final = 64  # as in boreal/engines/postgres/native/table.h
 _FILTER_BITS_PER_PAGE = 8
 SUFFIX: Final = ".layer"
 
@@ -178,6 +181,13 @@ class SealedLayer:
                 key = block[at : at + PAGE_KEY_BYTES]
                 yield PageEntries(key, _entries_of(block, count, place))
 
+    def page_keys(self) -> Iterator[bytes]:
+        """Every page's key, in order."""
+        for number in range(len(self._firsts)):
+            block = self._block(number)
+            keys_end = _BLOCK_HEAD.size + int.from_bytes(block[4:8], "little") * PAGE_KEY_BYTES
+            yield from [key for (key,) in _KEY.iter_unpack(block[_BLOCK_HEAD.size : keys_end])]
+
     def counts(self) -> Iterator[tuple[bytes, int]]:
         """Every page's key, in order, and how many entries it has."""
         for number in range(len(self._firsts)):
@@ -201,7 +211,7 @@ class SealedLayer:
             _HEAD.unpack_from(head, _CRC.size)
         )
         if magic != _MAGIC or google_crc32c.value(head[4:]) != _CRC.unpack_from(head)[0]:
-            raise self._damaged("its head")
+            raise self.damaged("its head")
         self.begin, self.end = Lsn(begin), Lsn(end)
         self._data_at = len(head)
         index_at = len(head) + data_bytes
@@ -209,15 +219,21 @@ class SealedLayer:
         if len(index) != _CRC.size + blocks * (PAGE_KEY_BYTES + 4) + filter_bytes or (
             google_crc32c.value(index[4:]) != _CRC.unpack_from(index)[0]
         ):
-            raise self._damaged("its index")
+            raise self.damaged("its index")
         keys_end = _CRC.size + blocks * PAGE_KEY_BYTES
         self._firsts = [
             index[at : at + PAGE_KEY_BYTES] for at in range(_CRC.size, keys_end, PAGE_KEY_BYTES)
         ]
         self._offsets = array("I", index[keys_end : keys_end + 4 * blocks])
         self._offsets.append(data_bytes)
-        self._filter = index[keys_end + 4 * blocks :]
+        self._index = array("B", index[_CRC.size :])
+        self._filter = memoryview(self._index)[len(self._index) - filter_bytes :]
         self._filter_mask = filter_bytes * 8 - 1
+        self.native = _NATIVE.pack(
+            *(begin, end, address_of(self._index), self._descriptor),
+            *(blocks, self._data_at, data_bytes, self._filter_mask),
+        )
+        """The layer as C reads it, until it is closed."""
 
     def _block(self, number: int) -> bytes:
         cached, block = self._cached
@@ -226,7 +242,7 @@ class SealedLayer:
         begin, end = self._offsets[number], self._offsets[number + 1]
         block = self._read(self._data_at + begin, end - begin)
         if google_crc32c.value(block[4:]) != _CRC.unpack_from(block)[0]:
-            raise self._damaged(f"block {number}")
+            raise self.damaged(f"block {number}")
         self._cached = (number, block)
         return block
 
@@ -234,12 +250,13 @@ class SealedLayer:
         try:
             data = os.pread(self._descriptor, length, at)
         except OSError as error:
-            raise self._damaged(f"byte {at}, which cannot be read ({error.strerror})") from error
+            raise self.damaged(f"byte {at}, which cannot be read ({error.strerror})") from error
         if len(data) != length:
-            raise self._damaged(f"its end: it has fewer than {at + length} bytes")
+            raise self.damaged(f"its end: it has fewer than {at + length} bytes")
         return data
 
-    def _damaged(self, what: str) -> DamagedIndex:
+    def damaged(self, what: str) -> DamagedIndex:
+        """The error for damage at this part of the file."""
         return DamagedIndex(
             f"the page index in {self.path} is damaged at {what}; restart the storage node to have "
             "it rebuilt from the WAL"

@@ -118,6 +118,11 @@ def opened(rows: list[tuple[bytes, bytes]], cipher: VolumeCipher) -> list[tuple[
     return [(key, cipher.try_decrypt(value, image_aad(key)) or b"") for key, value in rows]
 
 
+def image_key(page_key: bytes, lsn: int) -> bytes:
+    """The key of a page's image at `lsn`."""
+    return page_key + _LSN.pack(lsn)
+
+
 def image_row(
     page_key: bytes, lsn: int, content: bytes, page_format: PageFormat
 ) -> tuple[bytes, bytes]:

@@ -83,6 +83,11 @@ class PageTable:
         return int(self._counts.pages)
 
     @property
+    def address(self) -> int:
+        """Of the `struct table`."""
+        return int(self._table)
+
+    @property
     def entry_count(self) -> int:
         """The number of entries of all pages."""
         return int(self._counts.entries)
@@ -121,7 +126,7 @@ class PageTable:
     def newest_of(self, fork: bytes, blocks: range) -> dict[bytes, int]:
         """`newest` by page key, for the blocks that have an entry. `fork` is a fork key."""
         newest = _words(len(blocks))
-        if not self._c.newest_of(self._table, fork, blocks.start, len(blocks), _at(newest)):
+        if not self._c.newest_of(self._table, fork, blocks.start, len(blocks), address_of(newest)):
             return {}
         pairs = zip(blocks, newest, strict=True)
         return {fork + block.to_bytes(4, "big"): entry for block, entry in pairs if entry}
@@ -131,7 +136,7 @@ class PageTable:
         capacity = _FIRST_CAPACITY
         while True:
             entries = _words(capacity)
-            count = self._c.entries(self._table, key, since, capacity, _at(entries), None)
+            count = self._c.entries(self._table, key, since, capacity, address_of(entries), None)
             if count <= capacity:
                 return entries[:count][::-1].tolist()
             capacity = count
@@ -143,7 +148,7 @@ class PageTable:
         count = self._c.entries(self._table, key, since, 0, None, (c_uint64 * 1)())
         starts, cleared = _words(count), _words(count)
         if count:
-            self._c.entries(self._table, key, since, count, _at(starts), _at(cleared))
+            self._c.entries(self._table, key, since, count, address_of(starts), address_of(cleared))
         return starts[::-1], cleared[::-1]
 
     def listed(self) -> bytes:
@@ -161,5 +166,6 @@ def _words(count: int) -> array[int]:
     return array("Q", bytes(8 * count))
 
 
-def _at(words: array[int]) -> int:
+def address_of(words: array[int]) -> int:
+    """Where an array is, for C. Valid while it exists and keeps its length."""
     return words.buffer_info()[0]

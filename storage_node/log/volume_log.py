@@ -483,7 +483,7 @@ class LogReader:
         return self._format.record_at(self.read, start, limit)
 
     def segment_at(self, starts: Sequence[int]) -> tuple[Lsn, int] | None:
-        """Implements `boreal.engines.interface.SegmentAt`. On None, `record` raises the reason.
+        """Implements `boreal.engines.native_redo.SegmentAt`. On None, `record` raises the reason.
 
         What is read through the descriptor is verified by the record CRCs alone.
         """

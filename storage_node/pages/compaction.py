@@ -17,21 +17,16 @@ from typing import Final
 
 import lmdb
 
-from boreal.errors import BorealError, CorruptData, NotMaterializable
+from boreal.errors import BorealError, CorruptData
 from boreal.observability import logs
 from boreal.types import Lsn, VolumeId
-from storage_node.index.entries import page_of_key
-from storage_node.index.page_images import image_row
 from storage_node.index.page_index import PageIndex
 from storage_node.pages.garbage_collection import GarbageCollector
 from storage_node.pages.idle_materialization import QUIET_S, IdleMaterializer
-from storage_node.pages.materialize import Materializer, RedoChain
-from storage_node.pages.throttle import Throttle
+from storage_node.pages.image_builder import IMAGES_PER_COMMIT, ImageBuilder, in_batches
+from storage_node.pages.materialize import Materializer
 from storage_node.shared_state import SharedState
 
-RECORDS_PER_SLICE: Final = 32
-IMAGES_PER_COMMIT: Final = 256
-"""2 MiB of 8 KiB pages."""
 CANDIDATES: Final = 100_000
 """The most pages queued for a chain check. Others are dropped and come up again."""
 BUSY_HITS: Final = 16
@@ -123,10 +118,12 @@ class Compaction:
             index=index, materializer=materializer, chain_records=self._long, quiet_s=quiet_s
         )
         collector.may_sleep = lambda: self._idle_materializer.quiet
+        self._builder = ImageBuilder(index, materializer, collector.may_sleep)
         self._idle_s = min(_IDLE_S, quiet_s)
         self._counts = ChainCounts(self._long)
         self._counted_to = Lsn(0)
         """The sealed layers up to here are in `_counts`."""
+        self._recount_at = Lsn(0)
         self._candidates: dict[bytes, int] = {}
         """The pages to check, and how often each was added."""
         self._urgent: list[bytes] = []
@@ -243,55 +240,36 @@ class Compaction:
             return
         urgent, self._urgent = self._urgent, []
         rows: list[tuple[bytes, bytes]] = []
-        throttle = Throttle(self._materializer.demand)
-        for key in keys:
+        self._builder.throttle.begin()
+        # An urgent page may have been handled while the volume was idle.
+        for batch in in_batches(sorted(self._candidates.keys() & keys)):
             if quiet and not self._idle_materializer.quiet:
                 self._urgent += urgent  # WAL is arriving again: keep only the urgent ones
                 break
-            if self._candidates.pop(key, None) is None:
-                continue  # already handled while the volume was idle
-            if (chain := await self._replay_in_slices(key, throttle, may_sleep=quiet)) is not None:
-                rows.append(image_row(chain.key, chain.end, chain.content, self._index.page_format))
-                self._counts.take(key, chain.length)
+            for key in batch:
+                del self._candidates[key]
+            rows += await self._images_of_long_chains(batch)
             if len(rows) >= IMAGES_PER_COMMIT:
                 await self._index.store(rows)
                 rows = []
-                throttle.begin()
+                self._builder.throttle.begin()
         if rows:
             await self._index.store(rows)
 
-    async def _replay_in_slices(
-        self, key: bytes, throttle: Throttle, *, may_sleep: bool
-    ) -> RedoChain | None:
-        """Replay a page's chain if it is long, yielding between slices, also after a short one."""
-        chain = self._long_chain(key)
-        while True:
-            if throttle.slice_expired:
-                await throttle.pause(may_sleep=may_sleep)
-            if chain is None or chain.complete:
-                return chain
-            chain = self._replay(chain)
-
-    def _long_chain(self, key: bytes) -> RedoChain | None:
-        """The redo chain to the page's current state, if it is long."""
-        page = page_of_key(key)
+    async def _images_of_long_chains(self, keys: list[bytes]) -> list[tuple[bytes, bytes]]:
         try:
-            with self._index.view() as view:
-                size = view.size(page.relation, view.indexed)
-                if size is None or page.block >= size:
-                    return None
-                chain = self._materializer.chain(view, page, view.indexed, cached=False)
-        except (NotMaterializable, CorruptData):
-            return None  # a reader of the page gets the error
-        return chain if chain.length >= self._long else None
-
-    def _replay(self, chain: RedoChain) -> RedoChain | None:
-        try:
-            self._materializer.replay(chain, RECORDS_PER_SLICE)
-        except BorealError as error:
-            _log.error("page cannot be materialized", page=str(chain.page), error=error.message)
-            return None
-        return chain
+            batch = self._builder.plan(keys, self._index.indexed)
+        except CorruptData:
+            await self._builder.pause()
+            return []  # a reader of these pages gets the error
+        lengths = batch.lengths
+        self._materializer.longest_chain = max([self._materializer.longest_chain, *lengths])
+        long = [place for place, length in enumerate(lengths) if length >= self._long]
+        built = await self._builder.build(keys, batch, long)
+        built.log_failures(batch)
+        for place in built.places:
+            self._counts.take(keys[place], lengths[place])
+        return built.rows
 
     async def _collect_garbage(self) -> None:
         if time.monotonic() < self._collect_at:
@@ -307,8 +285,11 @@ class Compaction:
         finally:  # even after an error, some layers may have been dropped
             self._shared.gc_cutoff = self._index.gc_cutoff
         self.held = ""
-        self._counts.clear()
-        self._counted_to = Lsn(0)
+        # The counts include records that now have images. Counting again after every pass would
+        # cost each pass all the retained layers, so it waits until those have turned over.
+        if self._index.gc_cutoff >= self._recount_at:
+            self._counts.clear()
+            self._counted_to, self._recount_at = Lsn(0), self._index.sealed_to
 
     async def _count(self) -> None:
         """Find the pages that have many records in the sealed layers."""

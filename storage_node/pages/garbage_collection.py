@@ -15,42 +15,28 @@ This order makes a crash harmless and lets reads go on meanwhile. Every step is 
 
 from __future__ import annotations
 
-import heapq
-from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import groupby
-from operator import attrgetter
-from typing import Final
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
-from boreal.errors import CorruptData, DamagedIndex, NotMaterializable, RedoFailed
+from boreal.errors import BorealError, CorruptData, DamagedIndex, NotMaterializable, RedoFailed
 from boreal.observability import logs
 from boreal.types import BlockNumber, Lsn, PageKey, format_lsn
-from storage_node.index.entries import page_key, page_of_key, start_of
-from storage_node.index.index_view import IndexView
-from storage_node.index.layer_file import PageEntries, SealedLayer
+from storage_node.index.entries import page_key
+from storage_node.index.layer_file import SealedLayer
 from storage_node.index.metadata_gc import finish_copy, trim
 from storage_node.index.page_images import Refusal, image_row, refusal_row
 from storage_node.index.page_index import PageIndex
-from storage_node.pages.materialize import Materializer, RedoChain
-from storage_node.pages.throttle import Throttle
-
-RECORDS_PER_SLICE: Final = 32
-IMAGES_PER_COMMIT: Final = 256
-"""2 MiB of 8 KiB pages."""
+from storage_node.pages.image_builder import IMAGES_PER_COMMIT, ImageBuilder, in_batches, merged
+from storage_node.pages.materialize import Materializer
 
 _log = logs.Log()
 
 
-class _Job:
-    """One pass: these layers, materialized at this LSN."""
+class _Job(NamedTuple):
+    """One pass: the pages of these layers, materialized at this LSN."""
 
-    def __init__(self, layers: Sequence[SealedLayer], gc_horizon: Lsn) -> None:
-        self.layers = layers
-        self.gc_horizon = gc_horizon
-        self.pages = _last_entries(layers, gc_horizon)
-        self.finished = False
-        self.pages_made = 0
-        self.refused = 0
+    layers: Sequence[SealedLayer]
+    gc_horizon: Lsn
 
 
 class GarbageCollector:
@@ -69,7 +55,7 @@ class GarbageCollector:
         self._materializer = materializer
         self._gc_horizon = gc_horizon
         self._retain_bytes = retain_bytes
-        self._throttle = Throttle(materializer.demand)
+        self._builder = ImageBuilder(index, materializer, lambda: self.may_sleep())  # noqa: PLW0108
         self._rows: list[tuple[bytes, bytes]] = []
         self._superseded: list[tuple[bytes, int]] = []
         self.may_sleep: Callable[[], bool] = lambda: False
@@ -87,23 +73,22 @@ class GarbageCollector:
         job = self._begin()
         if job is None:
             return False
-        self._rows, self._superseded = [], []
+        self._rows, self._superseded, refused_before = [], [], self.refused
         await self._index.raise_lowest(job.gc_horizon)
         await self._finish_copies(job.gc_horizon)
         for point in self._index.pinned_lsns:
             if self._index.gc_cutoff < point < job.gc_horizon:
                 await self._store_pages(_Job(job.layers, point))
-        await self._store_pages(job)
+        made = await self._store_pages(job)
         await self._index.drop_layers(len(job.layers))
         # Only now: the truncations hid entries in those layers.
         await trim(self._index, {fork for fork, _ in self._index.imported.forks})
-        self.refused += job.refused
         _log.info(
             "garbage collection finished",
             up_to=format_lsn(job.layers[-1].end),
             gc_horizon=format_lsn(job.gc_horizon),
-            pages=job.pages_made,
-            refused=job.refused,
+            pages=made,
+            refused=self.refused - refused_before,
         )
         return True
 
@@ -119,91 +104,36 @@ class GarbageCollector:
 
     # --- pages ---------------------------------------------------------------------------------
 
-    async def _store_pages(self, job: _Job) -> None:
-        """Store an image of every page that needs one."""
-        self._throttle.begin()
-        while not job.finished:
-            chain = self._run_slice(job)
-            while chain is not None:
-                await self._pause()
-                chain = self._replay(job, chain)
-            await self._pause()
+    async def _store_pages(self, job: _Job) -> int:
+        """Store an image of every page that needs one; return how many."""
+        made = 0
+        self._builder.throttle.begin()
+        layers = [layer.page_keys() for layer in job.layers if layer.begin < job.gc_horizon]
+        for keys in in_batches(merged(layers)):
+            made += await self._build(job, keys)
             await self._commit(IMAGES_PER_COMMIT)
         await self._commit(0)
+        return made
 
-    async def _pause(self) -> None:
-        if self._throttle.slice_expired:
-            await self._throttle.pause(may_sleep=self.may_sleep())
-
-    def _run_slice(self, job: _Job) -> RedoChain | None:
-        """Materialize pages for one time slice; return an unfinished chain, if any."""
-        with self._index.view() as view:
-            for key, entry in job.pages:
-                chain = self._plan(job, view, key, entry)
-                if chain is not None:
-                    chain = self._replay(job, chain)
-                if (
-                    chain is not None
-                    or self._throttle.slice_expired
-                    or self._full(IMAGES_PER_COMMIT)
-                ):
-                    return chain
-        job.finished = True
-        return None
-
-    def _plan(self, job: _Job, view: IndexView, key: bytes, entry: int) -> RedoChain | None:
-        """The redo chain of a page that needs an image. `entry` is its last entry to be dropped."""
-        page = page_of_key(key)
-        size = view.size(page.relation, job.gc_horizon)
-        if size is None or page.block >= size:
-            return None  # truncated or dropped: its old history is never needed again
-        start = start_of(entry)
-        origin = view.origin(page, job.gc_horizon)
-        if origin.since > start:
-            return None
-        image = view.image(key, job.gc_horizon)
-        if image is not None and image.lsn > start and image.valid:
-            self._superseded.append((key, image.lsn))
-            return None
-        try:
-            return self._materializer.chain(view, page, job.gc_horizon)
-        except NotMaterializable as error:
-            self._refuse(job, key, Refusal.UNKNOWN_RECORD, error.details.get("lsn", 0))
-        except (RedoFailed, DamagedIndex):
-            raise
-        except CorruptData as error:
-            self._refuse_damaged(job, page, key, error)
-        return None
-
-    def _replay(self, job: _Job, chain: RedoChain) -> RedoChain | None:
-        """Replay a few records; None once the chain is finished."""
-        try:
-            self._materializer.replay(chain, RECORDS_PER_SLICE)
-        except NotMaterializable as error:
-            self._refuse(job, chain.key, Refusal.UNKNOWN_RECORD, error.details.get("lsn", 0))
-        except RedoFailed:
-            raise  # the WAL is intact, and a fixed release may replay it
-        except CorruptData as error:
-            self._refuse_damaged(job, chain.page, chain.key, error)
-        else:
-            if not chain.complete:
-                return chain
-            self._rows.append(
-                image_row(chain.key, chain.end, chain.content, self._index.page_format)
-            )
-            self._superseded.append((chain.key, chain.end))
-            job.pages_made += 1
-        return None
-
-    def _refuse_damaged(self, job: _Job, page: PageKey, key: bytes, error: CorruptData) -> None:
-        # Waiting does not repair it; other nodes have the page.
-        _log.error("page is lost on this node", page=str(page), error=error.message)
-        self._refuse(job, key, Refusal.DAMAGED, error.details.get("lsn", 0))
-
-    def _refuse(self, job: _Job, key: bytes, reason: Refusal, about: int) -> None:
-        self._rows.append(refusal_row(key, job.gc_horizon, reason, about))
-        self._superseded.append((key, job.gc_horizon))
-        job.refused += 1
+    async def _build(self, job: _Job, keys: list[bytes]) -> int:
+        # Truncated and dropped pages are not in the batch: their history is never needed again.
+        batch = self._builder.plan(keys, job.gc_horizon)
+        dropped_to, places = job.layers[-1].end, []
+        for place, image_lsn in enumerate(batch.run.lsns):
+            if not batch.stands_without(place, dropped_to):
+                places.append(place)
+            elif batch.has_image(place):
+                self._superseded.append((keys[place], image_lsn))
+        built = await self._builder.build(keys, batch, places)
+        self._rows += built.rows
+        self._superseded += [
+            (keys[place], batch.ends[place]) for place in built.places if batch.run.lsns[place]
+        ]
+        for place, error in built.failures:
+            self._rows.append(_refusal(batch.page(place), job.gc_horizon, error))
+            self._superseded.append((keys[place], job.gc_horizon))
+            self.refused += 1
+        return len(built.places)
 
     def _full(self, commit: int) -> bool:
         return len(self._rows) + len(self._superseded) // 4 > commit
@@ -215,7 +145,7 @@ class GarbageCollector:
         superseded, self._superseded = self._superseded, []
         if rows or superseded:
             await self._index.store(rows, superseded)
-            self._throttle.begin()
+            self._builder.throttle.begin()
 
     # --- copied databases ----------------------------------------------------------------------
 
@@ -234,7 +164,7 @@ class GarbageCollector:
                         PageKey(copied, BlockNumber(block)),
                         Lsn(lsn),
                     )
-                    await self._pause()
+                    await self._builder.pause()
                     await self._commit(IMAGES_PER_COMMIT)
             await self._commit(0)
             await finish_copy(self._index, lsn, copy, sizes)
@@ -245,28 +175,21 @@ class GarbageCollector:
         try:
             with self._index.view() as view:
                 content = self._materializer.page(view, source, Lsn(lsn - 1))
-        except NotMaterializable as error:
-            about = error.details.get("lsn", 0)
-            self._rows.append(refusal_row(key, lsn, Refusal.UNKNOWN_RECORD, about))
-        except RedoFailed:
-            raise
-        except CorruptData as error:
-            _log.error("page is lost on this node", page=str(page), error=error.message)
-            self._rows.append(refusal_row(key, lsn, Refusal.DAMAGED, 0))
+        except BorealError as error:
+            self._rows.append(_refusal(page, lsn, error))
         else:
             if content is not None and content != bytes(len(content)):
                 self._rows.append(image_row(key, lsn, content, self._index.page_format))
 
 
-def _last_entries(layers: Sequence[SealedLayer], until: Lsn) -> Iterator[tuple[bytes, int]]:
-    """Each page with entries below `until` in these layers, in key order, and the last of them."""
-    pages: Iterable[PageEntries] = heapq.merge(
-        *(layer.all() for layer in layers), key=attrgetter("key")
-    )
-    for key, group in groupby(pages, key=attrgetter("key")):
-        last = 0
-        for page in group:
-            if count := bisect_left(page.entries, until):
-                last = max(last, page.entries[count - 1])
-        if last:
-            yield key, last
+def _refusal(page: PageKey, lsn: Lsn, error: BorealError) -> tuple[bytes, bytes]:
+    """The refusal of a page that can never be materialized. Raises any other error."""
+    if isinstance(error, NotMaterializable):
+        reason = Refusal.UNKNOWN_RECORD
+    elif isinstance(error, CorruptData) and not isinstance(error, RedoFailed | DamagedIndex):
+        # Waiting does not repair it; other nodes have the page.
+        _log.error("page is lost on this node", page=str(page), error=error.message)
+        reason = Refusal.DAMAGED
+    else:
+        raise error  # the WAL is intact, and a later attempt or a fixed release may replay it
+    return refusal_row(page_key(page), lsn, reason, error.details.get("lsn", 0))

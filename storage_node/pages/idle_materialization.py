@@ -1,9 +1,9 @@
 """Idle materialization: when no WAL arrives, changed pages get images so that reads need no redo.
 
 A bulk load leaves every page a few dozen records past its base: too few for chain shortening, but
-every reader pays for the redo. So when the volume is idle, the layers are scanned oldest first, in
-page order. A page gets its image with the last layer that has entries for it. The open layer counts
-only once enough WAL has been added to it.
+every reader pays for the redo. So when the volume is idle, the layers are scanned oldest first,
+several at a time, in page order. A page gets an image of its current state, so later layers find it
+done. The open layer counts only once enough WAL has been added to it.
 
 A page's image from an earlier idle period is deleted, unless the chain would get long without it.
 Otherwise a load that comes in bursts would leave one image per page and burst.
@@ -17,25 +17,25 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from typing import Final
+from itertools import pairwise
+from typing import Final, NamedTuple
 
-from boreal.errors import BorealError, CorruptData, NotMaterializable
+from boreal.errors import CorruptData
 from boreal.observability import logs
-from boreal.types import Lsn, PageKey
-from storage_node.index.entries import page_key, page_of_key, start_of
-from storage_node.index.index_view import IndexView
+from boreal.types import Lsn
+from storage_node.index.entries import fork_key
 from storage_node.index.layer_file import SealedLayer
-from storage_node.index.page_images import PageImage, image_row
+from storage_node.index.page_images import image_key
 from storage_node.index.page_index import PageIndex
 from storage_node.index.page_table import LISTED
-from storage_node.pages.materialize import Materializer, RedoChain
-from storage_node.pages.throttle import Throttle
+from storage_node.pages.batch import PageBatch
+from storage_node.pages.image_builder import IMAGES_PER_COMMIT, ImageBuilder, in_batches, merged
+from storage_node.pages.materialize import Materializer
 
 QUIET_S: Final = 1.0
 """A volume is idle when no WAL was indexed for this long."""
-RECORDS_PER_SLICE: Final = 32
-IMAGES_PER_COMMIT: Final = 256
-"""2 MiB of 8 KiB pages."""
+_LAYERS_PER_SWEEP: Final = 16
+"""Progress is stored after each sweep."""
 _PAGES_PER_COMMIT: Final = 65_536
 """After checking this many pages, other background work gets to run."""
 _PARTS: Final = 16
@@ -44,21 +44,14 @@ _PARTS: Final = 16
 _log = logs.Log()
 
 
-class _Sweep:
-    """A scan of one layer."""
+class _Sweep(NamedTuple):
+    """A scan of consecutive layers, in page order."""
 
-    __slots__ = ("chain", "end", "layer", "pages")
-
-    def __init__(
-        self, layer: SealedLayer | None, end: Lsn, pages: Iterator[tuple[bytes, int]]
-    ) -> None:
-        self.layer = layer
-        """None means the open layer, up to `end`."""
-        self.end = end
-        self.pages = pages
-        """The pages still to check, in order: key, and last entry in this layer."""
-        self.chain: RedoChain | None = None
-        """The redo chain being replayed."""
+    first: SealedLayer | None
+    """None means the open layer, up to `end`."""
+    end: Lsn
+    batches: Iterator[list[bytes]]
+    """The keys of the pages still to check."""
 
 
 class IdleMaterializer:
@@ -78,10 +71,9 @@ class IdleMaterializer:
     ) -> None:
         """Images that keep a chain below `chain_records` are kept."""
         self._index = index
-        self._materializer = materializer
         self._chain_records = chain_records
         self._quiet_s = quiet_s
-        self._throttle = Throttle(materializer.demand)
+        self._builder = ImageBuilder(index, materializer, lambda: not self._wal_arrived())
         self._indexed = Lsn(0)
         self._since = 0.0
         """When the index was first seen at `_indexed`."""
@@ -110,7 +102,7 @@ class IdleMaterializer:
         sweep = self._begin()
         if sweep is None:
             return False
-        self._sweep = None  # after a failure the layer starts over
+        self._sweep = None  # after a failure the sweep starts over
         try:
             complete = await self._make_images(sweep)
             if self._rows:
@@ -143,8 +135,8 @@ class IdleMaterializer:
         if sweep is not None:
             goes_on = (
                 sweep.end == self._index.indexed
-                if sweep.layer is None
-                else sweep.layer in self._index.layers
+                if sweep.first is None
+                else sweep.first in self._index.layers
             )
             if goes_on:
                 return sweep
@@ -152,13 +144,14 @@ class IdleMaterializer:
         return self._sweep
 
     def _next_sweep(self) -> _Sweep | None:
-        for layer in self._index.layers:
-            if layer.end > self.materialized_to:
-                pages = ((page.key, page.entries[-1]) for page in layer.all())
-                return _Sweep(layer, layer.end, pages)
+        pending = [layer for layer in self._index.layers if layer.end > self.materialized_to]
+        if layers := pending[:_LAYERS_PER_SWEEP]:
+            return _Sweep(layers[0], layers[-1].end, in_batches(merged(map(_keys_of, layers))))
         if self._open_layer_counts():
-            open_layer = self._index.layer
-            return _Sweep(None, open_layer.end, LISTED.iter_unpack(open_layer.pages.listed()))
+            open_layer, since = self._index.layer, self.materialized_to
+            listed = LISTED.iter_unpack(open_layer.pages.listed())
+            keys = (key for key, entry in listed if entry >= since)
+            return _Sweep(None, open_layer.end, in_batches(keys))
         return None
 
     def _open_layer_counts(self) -> bool:
@@ -169,90 +162,67 @@ class IdleMaterializer:
     # --- how -----------------------------------------------------------------------------------
 
     async def _make_images(self, sweep: _Sweep) -> bool:
-        """Make one commit's images, stopping if WAL arrives; True if the layer is done."""
-        hits = 0
-        self._throttle.begin()
-        while len(self._rows) < IMAGES_PER_COMMIT and hits < _PAGES_PER_COMMIT:
+        """Make one commit's images, stopping if WAL arrives; True if the sweep is done."""
+        checked = 0
+        self._builder.throttle.begin()
+        while len(self._rows) < IMAGES_PER_COMMIT and checked < _PAGES_PER_COMMIT:
             if self._wal_arrived():
                 return False
+            keys = next(sweep.batches, None)
+            if keys is None:
+                return True
+            checked += len(keys)
             try:
-                looked = self._run_slice(sweep)
+                await self._build(keys)
             except CorruptData as error:
-                _log.error("idle materialization cannot read a layer", error=error.message)
-                return True
-            if looked is None:
-                return True
-            hits += looked
-            await self._throttle.pause()
+                _log_damage(error)
+                await self._builder.pause()
         return False
 
-    def _run_slice(self, sweep: _Sweep) -> int | None:
-        """Work for one time slice, at least one page. Return the pages checked, None at the end.
+    async def _build(self, keys: list[bytes]) -> None:
+        batch = self._builder.plan(keys, self._index.indexed)
+        changed = [place for place, length in enumerate(batch.lengths) if length]
+        built = await self._builder.build(keys, batch, changed)
+        built.log_failures(batch)
+        self._rows += built.rows
+        self._redundant += self._redundant_images(keys, batch, built.places)
 
-        CorruptData if the layer is damaged.
-        """
-        looked = 0
-        with self._index.view() as view:
-            while len(self._rows) < IMAGES_PER_COMMIT:
-                if sweep.chain is None:
-                    key, entry = next(sweep.pages, (b"", 0))
-                    if not key:
-                        return None
-                    looked += 1
-                    sweep.chain = self._plan(sweep, view, key, entry)
-                if sweep.chain is not None:
-                    sweep.chain = self._replay(view, sweep.chain)
-                if self._throttle.slice_expired:
-                    break
-        return looked
-
-    def _plan(self, sweep: _Sweep, view: IndexView, key: bytes, entry: int) -> RedoChain | None:
-        """The redo chain of a page that needs an image. `entry` is its last entry in this layer."""
-        start = start_of(entry)
-        if start < self.materialized_to:
-            return None
-        image = view.image(key, view.indexed)
-        if image is not None and image.lsn > start:
-            return None
-        page = page_of_key(key)
-        size = view.size(page.relation, view.indexed)
-        if size is None or page.block >= size:
-            return None
-        last = view.indexed if self._open_layer_counts() else self._index.sealed_to
-        try:
-            if view.entries(page, sweep.end, last):
-                return None
-            chain = self._materializer.chain(view, page, view.indexed, cached=False)
-        except (NotMaterializable, CorruptData):
-            return None  # a reader of the page gets the error
-        return chain if chain.length else None  # empty: truncated, then extended again
-
-    def _replay(self, view: IndexView, chain: RedoChain) -> RedoChain | None:
-        """Replay a few records; None once the chain is finished."""
-        try:
-            self._materializer.replay(chain, RECORDS_PER_SLICE)
-        except BorealError as error:
-            _log.error("page cannot be materialized", page=str(chain.page), error=error.message)
-            return None
-        if not chain.complete:
-            return chain
-        self._rows.append(image_row(chain.key, chain.end, chain.content, self._index.page_format))
-        last = view.image(chain.key, view.indexed)
-        if last is not None and self._is_redundant(view, chain.page, last):
-            self._redundant.append(last.key)
-        return None
-
-    def _is_redundant(self, view: IndexView, page: PageKey, last: PageImage) -> bool:
-        """Whether the page's last image can be deleted once it has a newer one.
+    def _redundant_images(
+        self, keys: list[bytes], batch: PageBatch, places: list[int]
+    ) -> list[bytes]:
+        """The previous images of these pages that can be deleted once they have newer ones.
 
         Above the lowest readable LSN an image is only an optimization: its inputs still exist (see
         PageIndex).
         """
-        if last.lsn <= self._index.lowest:
-            return False
-        origin = view.origin(page, view.indexed)
-        if last.lsn <= origin.since:
-            return False  # from before a truncation, drop or copy
-        before = view.image(page_key(page), last.lsn - 1)
-        since = origin.since if before is None else max(before.lsn, origin.since)
-        return len(view.entries(page, since, view.indexed)) <= self._chain_records
+        images, blocks, since = [], [], []
+        with self._index.view() as view:
+            for place in places:
+                last = batch.run.lsns[place]
+                origin = batch.origins[place].since
+                # At or below the origin, it is from before a truncation, drop or copy.
+                if last > max(self._index.lowest, origin):
+                    before = view.image(keys[place], last - 1)
+                    images.append(image_key(keys[place], last))
+                    blocks.append(batch.blocks[place])
+                    since.append(origin if before is None else max(before.lsn, origin))
+            if not images:
+                return []
+            bounds = view.chains(fork_key(batch.fork), blocks, since, batch.lsn).bounds
+        return [
+            image
+            for image, (first, stop) in zip(images, pairwise(bounds), strict=True)
+            if stop - first <= self._chain_records
+        ]
+
+
+def _keys_of(layer: SealedLayer) -> Iterator[bytes]:
+    """The layer's page keys, up to any damage. A restart rebuilds the layer and comes back here."""
+    try:
+        yield from layer.page_keys()
+    except CorruptData as error:
+        _log_damage(error)
+
+
+def _log_damage(error: CorruptData) -> None:
+    _log.error("idle materialization cannot read a layer", error=error.message)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from time import monotonic
 
-from boreal.engines.interface import BatchRedo, EntryKind, Record, Redo
+from boreal.engines.interface import EntryKind, Record, Redo
+from boreal.engines.native_redo import BatchRedo
 from boreal.errors import CorruptData, NotMaterializable
 from boreal.observability import logs
 from boreal.observability.histogram import Durations, Sizes
@@ -20,10 +21,10 @@ from boreal.types import (
 )
 from storage_node.index.entries import KIND_BITS, kind_of, page_key, start_of
 from storage_node.index.index_view import IndexView
-from storage_node.index.map_clears import MapClears
 from storage_node.index.page_images import PageImage
 from storage_node.index.relation_metadata import PageOrigin
 from storage_node.index.stored_run import StoredRun
+from storage_node.pages.batch import PageBatch
 from storage_node.pages.initial_pages import InitialPages
 
 CACHED_PAGES = 1024
@@ -35,6 +36,8 @@ tens of thousands of records that it declines.
 """
 _CHAIN_STARTS = frozenset((int(EntryKind.BASE), int(EntryKind.UNKNOWN)))
 """History before an entry of these kinds is irrelevant."""
+_LONGEST_IN_BATCH = 64
+"""A page with more records is hot: it is read on its own, which uses and fills the page cache."""
 _CACHED_RECORDS = 256
 _CACHED_RECORD_BYTES = 4 * 1024 * 1024
 
@@ -51,27 +54,25 @@ class RedoChain:
 
     def __init__(
         self,
+        view: IndexView,
         page: PageKey,
-        key: bytes,
         lsn: Lsn,
-        limit: Lsn,
         *,
         content: bytes,
         end: Lsn,
         entries: list[int],
-        clears: tuple[MapClears, ...],
     ) -> None:
         self.page = page
-        self.key = key
+        self.key = page_key(page)
         """storage_node.index.entries.page_key."""
         self.lsn = lsn
-        self.limit = limit
+        self.limit = view.indexed
         """How far the WAL may be read."""
         self.content = content
         """The page after all its records that end at or below `end`."""
         self.end = end
         self.entries = entries
-        self.clears = clears
+        self.clears = view.clears(page, end) if page.relation.fork is Fork.VM else ()
         self.next = 0
         """The first entry not yet applied."""
 
@@ -108,7 +109,7 @@ class Materializer:
         self._record_at = record_at
         self._page_bytes = page_bytes
         self._redo = redo
-        self._redo_run = redo_run
+        self.redo_run = redo_run
         self._cache: OrderedDict[tuple[bytes, int], tuple[bytes, Lsn]] = OrderedDict()
         self._cached_pages = cached_pages
         self._records: dict[Lsn, Record] = {}
@@ -177,6 +178,43 @@ class Materializer:
             run.put(at, self.page(view, PageKey(fork, BlockNumber(blocks[at])), lsn))
         return run
 
+    def batch(
+        self,
+        view: IndexView,
+        fork: RelationFork,
+        blocks: Sequence[int],
+        lsn: Lsn,
+        *,
+        max_redo: int | None = None,
+    ) -> StoredRun | None:
+        """`page` for ascending blocks; None if more than `max_redo` of them need redo."""
+        began = monotonic()
+        batch = PageBatch(view, fork, blocks, lsn)
+        lengths, run = batch.lengths, batch.run
+        redone = len(lengths) - lengths.count(0)
+        if max_redo is not None and redone > max_redo:
+            return None
+        hot = [at for at, length in enumerate(lengths) if length > _LONGEST_IN_BATCH]
+        batch.begin([at for at, n in enumerate(lengths) if n <= _LONGEST_IN_BATCH], self.initial)
+        while batch.step(self.redo_run):
+            pass
+        alone = {*hot, *batch.unfinished()}
+        self._observe([n for at, n in enumerate(lengths) if at not in alone], monotonic() - began)
+        for at in sorted(alone):
+            run.put(at, self.page(view, batch.page(at), lsn))
+        if beyond := len(blocks) - len(lengths):
+            run.pages += bytes(beyond * self._page_bytes)
+            run.present += bytes(beyond)
+        return run
+
+    def _observe(self, lengths: list[int], seconds: float) -> None:
+        """Count the pages that one batch has made, by the lengths of their chains."""
+        self.stored += lengths.count(0)
+        for length in filter(None, lengths):
+            self.longest_chain = max(self.longest_chain, length)
+            self.chains.observe(length)
+            self.redone.observe(seconds / len(lengths))
+
     def page(self, view: IndexView, page: PageKey, lsn: Lsn) -> bytes | None:
         """The page at `lsn`, which must be indexed; None if the block does not exist then.
 
@@ -209,16 +247,7 @@ class Materializer:
             content, end = self._base_page(view, page, image, origin)
             if end != since:
                 entries = view.entries(page, end, lsn)
-        chain = RedoChain(
-            page,
-            key,
-            lsn,
-            view.indexed,
-            content=content,
-            end=end,
-            entries=entries[first:],
-            clears=view.clears(page, end) if page.relation.fork is Fork.VM else (),
-        )
+        chain = RedoChain(view, page, lsn, content=content, end=end, entries=entries[first:])
         self.longest_chain = max(self.longest_chain, chain.length)
         return chain
 
@@ -274,9 +303,9 @@ class Materializer:
             while chain.next < until:
                 if chain.clears and _apply_cached_clears(self._redo, content, chain, until):
                     continue
-                if self._redo_run is not None:
+                if self.redo_run is not None:
                     entries = chain.entries[chain.next : min(chain.next + run, until)]
-                    done, end = self._redo_run(content, chain.page, entries, chain.lsn)
+                    done, end = self.redo_run(content, chain.page, entries, chain.lsn)
                     run = 2 * done + _SHORTEST_RUN
                     if done:
                         chain.next, chain.end = chain.next + done, end

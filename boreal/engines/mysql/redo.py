@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Final
 
-from boreal.engines.interface import BatchRedo, EntryKind, IndexWriter, SegmentAt
+from boreal.engines.interface import EntryKind, IndexWriter
 from boreal.engines.mysql.log_format import MysqlRecord
-from boreal.engines.mysql.native.changes import Operation, Outcome, RedoRun, apply_record
+from boreal.engines.mysql.native.changes import Operation, Outcome, apply_record, library
+from boreal.engines.native_redo import BatchRedo, SegmentAt
 from boreal.errors import CorruptWal, IngestStopped, Internal, RedoFailed
 from boreal.types import BlockNumber, Fork, PageKey, RelationFork, format_lsn
 
@@ -41,7 +42,7 @@ class MysqlRedo:
 
     def batch(self, segment_at: SegmentAt) -> BatchRedo:
         """See `Redo.batch`."""
-        return RedoRun(segment_at)
+        return BatchRedo(library(), "boreal_apply_run", segment_at)
 
 
 class _ForkChanges:

@@ -18,9 +18,10 @@ from tempfile import TemporaryFile
 import google_crc32c
 import pytest
 
+from boreal.engines.native_redo import BatchRedo
 from boreal.engines.postgres.redo import Step
 from boreal.engines.postgres.redo.dispatch import RmgrRedo
-from boreal.engines.postgres.redo.native import RedoRun
+from boreal.engines.postgres.redo.native import batch_redo
 from boreal.engines.postgres.wal import Rmgr, WalRecord
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Fork, Lsn, PageKey, wal_segment_start
 from tests.support.exercised import ExercisedLog, exercised_log
@@ -31,12 +32,12 @@ History = list[tuple[int, WalRecord]]
 
 
 @contextmanager
-def log_file(start: int, data: bytes) -> Iterator[RedoRun]:
+def log_file(start: int, data: bytes) -> Iterator[BatchRedo]:
     """Redo from a segment that begins at `start`."""
     with TemporaryFile() as file:
         file.write(data)
         file.flush()
-        yield RedoRun(lambda _lsn: (Lsn(start), file.fileno()))
+        yield batch_redo(lambda _lsn: (Lsn(start), file.fileno()))
 
 
 def histories(log: ExercisedLog, segment: int) -> dict[PageKey, History]:
@@ -61,7 +62,7 @@ def one_by_one(key: PageKey, history: History) -> bytes:
     return bytes(page)
 
 
-def in_runs(run: RedoRun, key: PageKey, history: History, until: Lsn) -> tuple[bytes, int]:
+def in_runs(run: BatchRedo, key: PageKey, history: History, until: Lsn) -> tuple[bytes, int]:
     """The page, made in runs and by Python where they stop; how many records were in runs."""
     page, at, quick = bytearray(PAGE_BYTES), 0, 0
     while at < len(history):
@@ -130,7 +131,7 @@ def redo_garbage(library: ctypes.CDLL | None, seed: int, rounds: int) -> int:
     with TemporaryFile() as file:
         file.write(sound)
         file.flush()
-        run = RedoRun(lambda _lsn: (segment, file.fileno()), library)
+        run = batch_redo(lambda _lsn: (segment, file.fileno()), library)
         for _ in range(rounds):
             key, history = chance.choice(every)
             history = history[:40]

@@ -13,8 +13,9 @@ from typing import Any
 import pytest
 
 from boreal.types import BlockNumber, Fork, PageKey, RelationFork
-from storage_node.index.entries import page_key
+from storage_node.index.entries import page_key, page_of_key
 from storage_node.pages.compaction import BUSY_HITS
+from storage_node.pages.image_builder import PAGES_PER_BATCH
 from tests.support.storage_node.history import make_history
 from tests.support.storage_node.history_kit import CHAIN_RECORDS, differences, history_volume
 from tests.support.storage_node.page_volume_kit import Indexed, running
@@ -56,7 +57,12 @@ async def test_pages_left_out_by_a_full_disk_come_up_again(
     assert parts.index.image_count == 0
     compaction._add_candidates(pages * BUSY_HITS)
     await compaction._shorten_chains()
-    assert all(compaction._long_chain(page) is None for page in pages)
+    with parts.index.view() as view:
+        for key in pages:
+            assert (
+                parts.materializer.chain(view, page_of_key(key), view.indexed, cached=False).length
+                == 0
+            )
     assert differences(parts, history.states[-1]) == []
     parts.close()
 
@@ -70,7 +76,7 @@ async def test_reads_get_between_checks_that_find_nothing_to_do(
     gone = RelationFork(1663, 5, 999_999, Fork.MAIN)
     compaction = parts.compaction
     compaction._add_candidates(
-        [page_key(PageKey(gone, BlockNumber(n))) for n in range(9)] * BUSY_HITS
+        [page_key(PageKey(gone, BlockNumber(n))) for n in range(PAGES_PER_BATCH + 8)] * BUSY_HITS
     )
     shortening = asyncio.create_task(compaction._shorten_chains())
     await asyncio.sleep(0)

@@ -153,9 +153,7 @@ async def test_a_damaged_image_is_never_served(parts: Indexed, history: History)
                     assert content == history.states[-1].page(page)
 
 
-async def test_a_page_is_left_to_the_last_layer_with_entries_for_it(
-    parts: Indexed, history: History
-) -> None:
+async def test_a_page_of_many_layers_gets_one_image(parts: Indexed, history: History) -> None:
     stored: list[bytes] = []
     store = parts.index.store
 
@@ -225,7 +223,7 @@ async def test_it_waits_while_log_comes_and_goes_on_after(tmp_path: Path, histor
 async def test_it_stops_when_log_comes(
     parts: Indexed, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(throttle, "SLICE_S", 0)  # a page each
+    monkeypatch.setattr(throttle, "SLICE_S", 0)  # a batch each
     idle_materializer = parts.compaction._idle_materializer
     async with running(parts) as ingest:
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
@@ -233,16 +231,16 @@ async def test_it_stops_when_log_comes(
     parts.index.materialized_to = Lsn(0)
     await until_async(lambda: idle_materializer.quiet)
     # Log that comes while its first turn is under way.
-    pause = idle_materializer._throttle.pause
+    pause = idle_materializer._builder.throttle.pause
     taken = 0
 
-    async def log_comes() -> None:
+    async def log_comes(*, may_sleep: bool) -> None:
         nonlocal taken
         taken += 1
         parts.index.layer.end = Lsn(parts.index.layer.end + 8)
-        await pause()
+        await pause(may_sleep=may_sleep)
 
-    idle_materializer._throttle.pause = log_comes  # type: ignore[method-assign,assignment]
+    idle_materializer._builder.throttle.pause = log_comes  # type: ignore[method-assign,assignment]
     assert not await idle_materializer.run()
     assert taken == 1
     assert not await idle_materializer.run()

@@ -9,6 +9,7 @@ are read from an index that knows all that came after. All of it again with an e
 from __future__ import annotations
 
 import itertools
+import random
 import struct
 from collections.abc import Iterator
 from dataclasses import replace
@@ -25,6 +26,7 @@ from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFo
 from storage_node.index.entries import kind_of, start_of
 from storage_node.index.imported_pages import PageStore
 from storage_node.index.index_view import IndexView
+from tests.support.storage_node.batch_kit import compare_batches
 from tests.support.storage_node.page_volume_kit import (
     Indexed,
     append,
@@ -257,3 +259,10 @@ async def test_a_flipped_bit_in_an_imported_page_is_never_served(
         reopened.page(page)
     assert reopened.page(PageKey(fork, BlockNumber(4))) == content[4 * PAGE_BYTES : 5 * PAGE_BYTES]
     reopened.close()
+
+
+async def test_a_batch_equals_its_pages(
+    indexed_through: Indexed, recorded_run: RecordedRun
+) -> None:
+    ends = [snapshot.lsn for snapshot in recorded_run.snapshots]
+    assert await compare_batches(indexed_through, random.Random(2), 40, ends) > 40

@@ -6,6 +6,7 @@ encrypted, against its model. The history crosses a WAL segment boundary.
 
 from __future__ import annotations
 
+import random
 from dataclasses import replace
 from functools import cache
 from types import SimpleNamespace
@@ -26,6 +27,7 @@ from storage_node.log.branch_point import RecoveryTarget, find_point
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
 from storage_node.pages.copying import exported, take_import
+from tests.support.storage_node.batch_kit import compare_batches
 from tests.support.storage_node.mysql_history import SYSTEM, ZEROS, MysqlHistory, misfit
 from tests.support.storage_node.page_volume_kit import (
     EPOCH,
@@ -109,6 +111,8 @@ async def test_pages_are_right_before_and_after_garbage_collection(config, histo
         for snapshot in history.snapshots[::-1]:
             await check(volume, snapshot)
         await check(volume, horizon, horizon.lsn + 16)  # inside the next record
+        ends = [snapshot.lsn for snapshot in history.snapshots]
+        assert await compare_batches(volume._made(), random.Random(3), 20, ends) > 20
         segment.shared.gc_horizon = horizon.lsn
         await until_async(lambda: volume.gauges.gc_cutoff >= horizon.lsn - (1 << 20))
         await until_async(lambda: not volume.gauges.pending_layers)

@@ -5,6 +5,7 @@
  * the page is the same however its records are divided into runs.
  */
 #include "changes.h"
+#include "run.h"
 #include "window.h"
 
 /* `Outcome` in changes.py. */
@@ -89,15 +90,6 @@ boreal_apply_record(uint8_t *page, const struct block_id *id, const uint8_t *rec
 	return outcome;
 }
 
-/* The page being materialized, and the open WAL segment file. */
-struct run
-{
-	struct block_id id;
-	int32_t log;
-	uint64_t segment, until; /* where the file begins; the LSN the page is wanted as of */
-	uint64_t end;			 /* out: of the last record applied */
-};
-
 /*
  * Applies the records of these index entries, as far as they can be read from the segment, and
  * returns how many. If one does not fit, it applies none: Python finds that one and reports it.
@@ -107,7 +99,8 @@ boreal_apply_run(uint8_t *page, struct run *run, const uint64_t *entries, size_t
 {
 	enum { USUAL_RECORD = 1280 }; /* the shim closes a record of redo at about 1 KiB */
 	uint8_t copy[INNODB_PAGE_BYTES];
-	struct target target = {.id = run->id, .page = memcpy(copy, page, sizeof copy)};
+	struct target target = {.id = {run->relation[0], run->relation[2], run->block},
+							.page = memcpy(copy, page, sizeof copy)};
 	struct window window;
 	size_t done, occupied;
 

@@ -4,25 +4,20 @@ from __future__ import annotations
 
 import ctypes
 import struct
-from array import array
-from collections.abc import Sequence
 from ctypes import c_char_p, c_int, c_long, c_size_t, c_void_p
 from enum import IntEnum
 from functools import cache
 from typing import Any, Final
 
 from boreal import libraries
-from boreal.engines.interface import SegmentAt
 from boreal.engines.mysql.items import PAGE_BYTES
-from boreal.types import Lsn, PageKey
+from boreal.types import PageKey
 
 Change = tuple[int, int, int, int]
 """The fork's tablespace and relation, a block, and an `Operation`."""
 
 _CHANGE: Final = struct.Struct("<IIII")
 _BLOCK_ID: Final = struct.Struct("<III")
-_RUN: Final = struct.Struct("<IIIiQQQ")
-"""`struct run`."""
 _USUAL_CHANGES: Final = 256
 _Page = ctypes.c_char * PAGE_BYTES
 
@@ -55,7 +50,6 @@ def library() -> ctypes.CDLL:
     signatures: tuple[tuple[Any, ...], ...] = (
         (loaded.boreal_list_changes, c_long, c_char_p, c_void_p, c_size_t),
         (loaded.boreal_apply_record, c_int, c_void_p, c_char_p, c_char_p),
-        (loaded.boreal_apply_run, c_size_t, c_void_p, c_void_p, c_void_p, c_size_t),
         (loaded.boreal_scan_items, None, c_char_p, c_size_t, c_void_p),
     )
     for function, result, *arguments in signatures:
@@ -76,25 +70,3 @@ def apply_record(page: bytearray, key: PageKey, record: bytes) -> Outcome:
     """Apply a whole record to the page `key`, in place."""
     block_id = _BLOCK_ID.pack(key.relation.tablespace, key.relation.relation, key.block)
     return Outcome(library().boreal_apply_record(_Page.from_buffer(page), block_id, record))
-
-
-class RedoRun:
-    """Implements `boreal.engines.interface.BatchRedo`."""
-
-    def __init__(self, segment_at: SegmentAt) -> None:
-        self._segment_at = segment_at
-        self._apply_run = library().boreal_apply_run
-        self._run = ctypes.create_string_buffer(_RUN.size)
-
-    def __call__(
-        self, page: bytearray, key: PageKey, entries: Sequence[int], until: Lsn
-    ) -> tuple[int, Lsn]:
-        """See `BatchRedo`. It stops at a record of over 64 KiB, and at the end of a segment."""
-        segment = self._segment_at(entries)
-        if segment is None:
-            return 0, Lsn(0)
-        (fork, block), (start, log) = key, segment
-        _RUN.pack_into(self._run, 0, fork.tablespace, fork.relation, block, log, start, until, 0)
-        starts = array("Q", entries)
-        done = self._apply_run(_Page.from_buffer(page), self._run, *starts.buffer_info())
-        return done, _RUN.unpack_from(self._run)[-1]

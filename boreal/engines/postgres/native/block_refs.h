@@ -6,9 +6,6 @@
 
 enum { MAX_PAGES = 4096, MAX_REFERENCES = 2 * MAX_PAGES, SLOTS = 2 * MAX_PAGES, FORK_SLOTS = 64 };
 
-/* The low bits of an index entry: EntryKind in boreal/engines/interface.py. */
-enum { KIND_CHANGE = 0, KIND_BASE = 1, KIND_MAP_CLEAR = 3 };
-
 struct page_id
 {
 	uint32_t tablespace, database, relation, fork, block;

@@ -1,20 +1,12 @@
 /* Sorts a table's pages and serializes them as a layer file (storage_node/index/layer_file.py). */
 #include "table.h"
 
-enum { PAGES_PER_BLOCK = 64, BLOCK_HEAD = 8, EXTENT_BLOCKS = 256 };
-
 static inline void
 put_u32(uint8_t *at, size_t number)
 {
 	const uint32_t word = (uint32_t) number;
 
 	memcpy(at, &word, sizeof word);
-}
-
-static inline uint32_t
-crc_of(const uint8_t *data, size_t length)
-{
-	return ~crc32c(~0u, data, length);
 }
 
 /*
@@ -125,8 +117,7 @@ boreal_mark(uint64_t *marks, uint32_t extents, const struct listed *page, size_t
 {
 	for (; count--; page++)
 	{
-		uint64_t *mark = marks + crc_of(page->key, PAGE_KEY - 1) % extents * EXTENT_BLOCKS +
-						 page->key[PAGE_KEY - 1];
+		uint64_t *mark = marks + mark_of(page->key, extents);
 
 		if (page->newest >= *mark)
 			*mark = page->newest + 1;

@@ -29,6 +29,9 @@ enum {
 	LONGEST_CROSSING = 8 * PAGE_BYTES,
 };
 
+/* The low bits of an index entry: EntryKind in boreal/engines/interface.py. */
+enum { KIND_CHANGE, KIND_BASE, KIND_UNKNOWN, KIND_MAP_CLEAR, KIND_MASK = 7 };
+
 /* access/rmgrlist.h; and of xl_info what is the resource manager's. */
 enum { RMGR_XLOG = 0, RMGR_HEAP2 = 9, RMGR_HEAP = 10, RMGR_BTREE = 11 };
 enum { INFO_MASK = 0xF0, HEAP_OPERATION = 0x70, HEAP_INIT_PAGE = 0x80 };

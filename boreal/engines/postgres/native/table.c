@@ -24,8 +24,8 @@ slot_of(const struct table *table, const uint8_t *key)
 	return &table->slot[at];
 }
 
-static const struct listed *
-page_of(const struct table *table, const uint8_t *key)
+const struct listed *
+table_page(const struct table *table, const uint8_t *key)
 {
 	static const struct listed none;
 	const uint32_t slot = *slot_of(table, key);
@@ -166,13 +166,6 @@ boreal_table_add(struct table *table, const uint8_t *key, uint64_t entry)
 	return true;
 }
 
-static inline void
-put_big_endian(uint8_t *at, uint32_t number)
-{
-	number = __builtin_bswap32(number);
-	memcpy(at, &number, sizeof number);
-}
-
 /* Add a scanned batch. False: out of memory. */
 EXPORT bool
 boreal_table_take(struct table *table, const struct scan *scan)
@@ -235,7 +228,7 @@ boreal_table_take_hot(struct table *table, uint8_t *keys)
 EXPORT uint64_t
 boreal_table_newest(const struct table *table, const uint8_t *key)
 {
-	return page_of(table, key)->newest;
+	return table_page(table, key)->newest;
 }
 
 /* The newest entry of each of `count` blocks of a fork; whether any has one. */
@@ -250,7 +243,7 @@ boreal_table_newest_of(const struct table *table, const uint8_t *fork, uint32_t 
 	for (uint32_t number = 0; number < count; number++)
 	{
 		put_big_endian(key + KEY_BLOCK_AT, first + number);
-		any |= newest[number] = page_of(table, key)->newest;
+		any |= newest[number] = table_page(table, key)->newest;
 	}
 	return any != 0;
 }
@@ -265,7 +258,7 @@ boreal_table_entries(const struct table *table, const uint8_t *key, uint64_t sin
 {
 	size_t count = 0;
 
-	for (uint32_t at = page_of(table, key)->last; at && table->link[at].entry >= since;
+	for (uint32_t at = table_page(table, key)->last; at && table->link[at].entry >= since;
 		 at = table->link[at].before)
 	{
 		const struct link *link = &table->link[at];

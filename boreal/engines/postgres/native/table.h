@@ -4,7 +4,9 @@
 
 #include "log.h"
 
-enum { PAGE_KEY = 17, KEY_BLOCK_AT = 13 }; /* storage_node/index/entries.py */
+enum { PAGE_KEY = 17, KEY_BLOCK_AT = 13 };	   /* storage_node/index/entries.py */
+enum { PAGES_PER_BLOCK = 64, BLOCK_HEAD = 8 }; /* storage_node/index/layer_file.py */
+enum { EXTENT_BLOCKS = 256 };				   /* storage_node/index/last_written.py */
 
 struct listed
 {
@@ -40,6 +42,29 @@ static inline bool
 begins_entry(const struct table *table, uint32_t link)
 {
 	return table->link[table->link[link].before].entry != table->link[link].entry;
+}
+
+/* The page of that key; one without links if the table has none. */
+const struct listed *table_page(const struct table *table, const uint8_t *key);
+
+static inline void
+put_big_endian(uint8_t *at, uint32_t number)
+{
+	number = __builtin_bswap32(number);
+	memcpy(at, &number, sizeof number);
+}
+
+static inline uint32_t
+crc_of(const uint8_t *data, size_t length)
+{
+	return ~crc32c(~0u, data, length);
+}
+
+/* A page's slot in the table of last-written LSNs. */
+static inline size_t
+mark_of(const uint8_t *key, uint32_t extents)
+{
+	return crc_of(key, PAGE_KEY - 1) % extents * EXTENT_BLOCKS + key[PAGE_KEY - 1];
 }
 
 #endif

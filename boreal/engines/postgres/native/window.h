@@ -6,9 +6,6 @@
 
 #include "log.h"
 
-/* The low bits of an index entry (storage_node/index/entries.py). */
-enum { KIND_MASK = 7 };
-
 /* The page headers and the padding of the longest record that is read here. */
 enum { MOST_OVERHEAD = (LONGEST_CROSSING / PAGE_BYTES + 1) * WAL_PAGE_HEADER + 8 };
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from boreal.engines.interface import BatchRedo, EntryKind, IndexWriter, SegmentAt
+from boreal.engines.interface import EntryKind, IndexWriter
+from boreal.engines.native_redo import BatchRedo, SegmentAt
 from boreal.engines.postgres.pages import visibility
 from boreal.engines.postgres.redo import BlockRedo, Step
-from boreal.engines.postgres.redo.native import RedoRun
+from boreal.engines.postgres.redo.native import batch_redo
 from boreal.engines.postgres.wal import (
     BlockRef,
     DatabaseCopied,
@@ -72,7 +73,7 @@ class PostgresRedo:
 
     def batch(self, segment_at: SegmentAt) -> BatchRedo:
         """See `Redo.batch`."""
-        return RedoRun(segment_at)
+        return batch_redo(segment_at)
 
 
 def _block_of(record: WalRecord, page: PageKey) -> BlockRef:

@@ -1,19 +1,18 @@
 """Redo in C for the most common records: HEAP, HEAP2 and B-tree inserts.
 
-`redo` applies one record that Python has decoded. `RedoRun` applies consecutive records of a page,
-reading them from the WAL itself. These records have no Python implementation.
+`redo` applies one record that Python has decoded. `batch_redo` applies consecutive records of a
+page, reading them from the WAL itself. These records have no Python implementation.
 """
 
 from __future__ import annotations
 
 import ctypes
-from array import array
-from collections.abc import Callable, Sequence
 from enum import IntEnum
 
 from boreal import libraries
+from boreal.engines.native_redo import BatchRedo, SegmentAt
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
-from boreal.types import PAGE_BYTES, Lsn, PageKey
+from boreal.types import PAGE_BYTES
 
 RMGRS = frozenset((Rmgr.HEAP, Rmgr.HEAP2, Rmgr.BTREE))
 
@@ -48,20 +47,6 @@ class _Change(ctypes.Structure):
     )
 
 
-class _Run(ctypes.Structure):
-    """apply.c: struct run."""
-
-    _fields_ = (
-        ("relation", ctypes.c_uint32 * 3),
-        ("block", ctypes.c_uint32),
-        ("fork", ctypes.c_uint32),
-        ("log", ctypes.c_int32),
-        ("segment", ctypes.c_uint64),
-        ("until", ctypes.c_uint64),
-        ("end", ctypes.c_uint64),
-    )
-
-
 def library() -> ctypes.CDLL:
     """The C library `boreal_redo`."""
     return libraries.load("boreal_redo")
@@ -88,37 +73,6 @@ def redo(page: bytearray, record: WalRecord, block: BlockRef) -> tuple[Outcome, 
     return outcome, change.why.decode()
 
 
-class RedoRun:
-    """Implements `boreal.engines.interface.BatchRedo`."""
-
-    def __init__(
-        self,
-        segment_at: Callable[[Sequence[int]], tuple[Lsn, int] | None],
-        by: ctypes.CDLL | None = None,
-    ) -> None:
-        """`segment_at` is a `boreal.engines.interface.SegmentAt`. Tests pass another library as
-        `by`.
-        """
-        self._segment_at = segment_at
-        self._run = (by or library()).boreal_redo_run
-        self._run.restype = ctypes.c_size_t
-
-    def __call__(
-        self, page: bytearray, key: PageKey, entries: Sequence[int], until: Lsn
-    ) -> tuple[int, Lsn]:
-        """See `BatchRedo`. It stops at an unsupported or malformed record, and at the end of a
-        segment.
-        """
-        segment = self._segment_at(entries)
-        if segment is None:
-            return 0, Lsn(0)
-        relation, block = key
-        run = _Run((*relation[:3],), block, relation.fork, segment[1], segment[0], until, 0)
-        starts = array("Q", entries)
-        done = self._run(
-            _Page.from_buffer(page),
-            ctypes.byref(run),
-            ctypes.c_void_p(starts.buffer_info()[0]),
-            ctypes.c_size_t(len(starts)),
-        )
-        return done, Lsn(run.end)
+def batch_redo(segment_at: SegmentAt, by: ctypes.CDLL | None = None) -> BatchRedo:
+    """See `Redo.batch`. Tests pass another library as `by`."""
+    return BatchRedo(by or library(), "boreal_redo_run", segment_at)

@@ -5,9 +5,8 @@
  * continues with that record and reports any error.
  */
 #include "redo.h"
+#include "run.h"
 #include "window.h"
-
-enum { BASE_KIND = 1, MAP_CLEAR_KIND = 3 }; /* EntryKind (interface.py) */
 
 static enum outcome
 redo(uint8_t *page, struct change *change)
@@ -44,16 +43,6 @@ boreal_redo(uint8_t *page, struct change *change)
 }
 
 /* --- a run of records ------------------------------------------------------------------------- */
-
-/* The page being materialized, and the open WAL segment file. */
-struct run
-{
-	uint8_t relation[12];
-	uint32_t block, fork;
-	int32_t log;
-	uint64_t segment, until; /* where the file begins; the LSN the page is wanted as of */
-	uint64_t end;			 /* out: of the last record applied */
-};
 
 /* That of the record's block of this id; -1: it has none. */
 static int64_t
@@ -179,9 +168,9 @@ boreal_redo_run(uint8_t *page, struct run *run, const uint64_t *entries, size_t 
 		if (!record || start + occupied > run->until || !decode_record(record, &parts))
 			break;
 		memcpy(before, page, sizeof before);
-		if (!(kind == MAP_CLEAR_KIND
+		if (!(kind == KIND_MAP_CLEAR
 				  ? clear_map(run, page, record, &parts)
-				  : kind <= BASE_KIND && change_page(run, page, record, &parts, start + occupied)))
+				  : kind <= KIND_BASE && change_page(run, page, record, &parts, start + occupied)))
 		{
 			memcpy(page, before, sizeof before);
 			break;

@@ -1,0 +1,62 @@
+"""The binding of an engine's redo in C, which reads its records from a WAL segment file itself."""
+
+from __future__ import annotations
+
+import ctypes
+from array import array
+from collections.abc import Callable, Sequence
+from ctypes import c_int32, c_size_t, c_uint32, c_uint64, c_void_p
+
+from boreal.types import Lsn, PageKey, RelationFork
+
+SegmentAt = Callable[[Sequence[int]], tuple[Lsn, int] | None]
+"""Given index entries, returns the start of the WAL segment that holds the first and a file
+descriptor for it, valid until the next call; None if the segment cannot be read that way."""
+
+_Function = ctypes.CFUNCTYPE(c_size_t, c_void_p, c_void_p, c_void_p, c_size_t)
+
+
+class Run(ctypes.Structure):
+    """`struct run` (boreal/engines/postgres/native/run.h)."""
+
+    _fields_ = (
+        *((name, c_uint32) for name in ("tablespace", "database", "relation", "fork", "block")),
+        ("log", c_int32),
+        *((name, c_uint64) for name in ("segment", "until", "end")),
+    )
+
+
+class BatchRedo:
+    """Applies a page's records up to the first that C declines, which is left to `Redo.apply`.
+
+    C declines what it does not implement, what is malformed, and what crosses a segment's end.
+    """
+
+    def __init__(self, library: ctypes.CDLL, name: str, segment_at: SegmentAt) -> None:
+        """`name` is a `redo_function` (run.h) of the library."""
+        self.function = _Function((name, library))
+        self._segment_at = segment_at
+
+    def prepare(
+        self, fork: RelationFork, block: int, entries: Sequence[int], until: Lsn
+    ) -> Run | None:
+        """The argument of `function` for the entries in the first one's segment, if it can be read.
+
+        It is valid until the next call.
+        """
+        segment = self._segment_at(entries)
+        return None if segment is None else Run(*fork, block, segment[1], segment[0], until)
+
+    def __call__(
+        self, page: bytearray, key: PageKey, entries: Sequence[int], until: Lsn
+    ) -> tuple[int, Lsn]:
+        """Apply a prefix of a page's index entries whose records end at or below `until`.
+
+        Returns how many it applied, which may be none, and the end of the last.
+        """
+        run = self.prepare(*key, entries, until)
+        if run is None:
+            return 0, Lsn(0)
+        starts = array("Q", entries)
+        content = ctypes.byref(ctypes.c_char.from_buffer(page))
+        return self.function(content, ctypes.byref(run), *starts.buffer_info()), Lsn(run.end)

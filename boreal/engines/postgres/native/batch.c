@@ -1,0 +1,63 @@
+/*
+ * Redo of a batch of pages (storage_node/pages/batch.py), in steps. A step applies entries of one
+ * WAL segment, the oldest that any page still needs, so each segment is opened once per batch.
+ */
+#include "run.h"
+
+struct batch
+{
+	uint8_t *pages;
+	const uint32_t *blocks;
+	const uint64_t *entries;
+	uint32_t *next; /* each page's first entry that is not applied */
+	uint32_t *stop; /* and where redo here ends for it: set to `next` when a record is declined */
+	uint64_t *ends; /* the LSN of each page */
+	uint32_t *step; /* how many of each page's entries the current step has */
+	uint32_t count, page_bytes;
+};
+
+/* Choose the next step and list its entries, at most `capacity`; how many. 0: nothing is left. */
+EXPORT size_t
+boreal_batch_choose(struct batch *batch, uint64_t *chosen, size_t capacity)
+{
+	uint64_t segment = UINT64_MAX;
+	size_t count = 0;
+
+	for (uint32_t place = 0; place < batch->count; place++)
+		if (batch->next[place] < batch->stop[place] &&
+			batch->entries[batch->next[place]] / WAL_SEGMENT_BYTES < segment)
+			segment = batch->entries[batch->next[place]] / WAL_SEGMENT_BYTES;
+	for (uint32_t place = 0; place < batch->count; place++)
+	{
+		uint32_t at = batch->next[place];
+
+		while (at < batch->stop[place] && count < capacity &&
+			   batch->entries[at] / WAL_SEGMENT_BYTES == segment)
+			chosen[count++] = batch->entries[at++];
+		batch->step[place] = at - batch->next[place];
+	}
+	return count;
+}
+
+/* Apply the chosen step. Without `redo`, its segment cannot be read and its records are declined.
+ */
+EXPORT void
+boreal_batch_apply(struct batch *batch, redo_function *redo, struct run *run)
+{
+	for (uint32_t place = 0; place < batch->count; place++)
+	{
+		size_t done = 0;
+
+		if (!batch->step[place])
+			continue;
+		run->block = batch->blocks[place];
+		if (redo)
+			done = redo(batch->pages + (size_t) place * batch->page_bytes, run,
+						batch->entries + batch->next[place], batch->step[place]);
+		if (done)
+			batch->ends[place] = run->end;
+		batch->next[place] += (uint32_t) done;
+		if (done < batch->step[place])
+			batch->stop[place] = batch->next[place];
+	}
+}
