@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from enum import Enum
+from functools import lru_cache
 from time import monotonic
 from typing import Any, NoReturn, cast
 
@@ -107,6 +108,15 @@ class LinkReport:
     batches: int
     acks: Durations
     """Latencies of all non-empty appends."""
+
+
+@lru_cache(maxsize=8)
+def _acknowledged(body: bytes) -> int:
+    """The SCL in an AppendResponse, or raise its error. Cached: all nodes answer a batch alike."""
+    response = storage_pb2.AppendResponse.FromString(body)
+    if not response.HasField("ack"):
+        raise edge.error_from_wire(response.error)
+    return response.ack.scl
 
 
 class _AppendStream(asyncio.Protocol):
@@ -235,16 +245,14 @@ class StorageLink:
         self._in_flight = batch
         self._sent_vdl = batch.vdl
         self._sent_at = monotonic()
-        if batch.end > batch.start:
-            self.shipped_bytes += batch.end - batch.start
+        if size_bytes := batch.end - batch.start:
+            self.shipped_bytes += size_bytes
             self.batches += 1
-            self._outbox.batch_bytes.observe(batch.end - batch.start)
+            self._outbox.batch_bytes.observe(size_bytes)
 
     def _on_response(self, body: bytes) -> None:
-        response = storage_pb2.AppendResponse.FromString(body)
-        if not response.HasField("ack"):
-            raise edge.error_from_wire(response.error)
-        scl, batch = self._outbox.counted(response.ack.scl), self._in_flight
+        outbox = self._outbox
+        scl, batch = outbox.counted(_acknowledged(body)), self._in_flight
         if batch is None:
             raise Internal(f"{self.address.name} sent an unexpected acknowledgement")
         if not batch.end <= scl <= self._buffer.end:
@@ -263,8 +271,9 @@ class StorageLink:
         self._scl = scl
         self._backoff_s = self._timing.backoff_first_s
         # The VDL first: commits wait for it, and the next batch carries it.
-        self._outbox.acked(self.address.name, scl)
-        self.kick()
+        outbox.acked(self.address.name, scl)
+        if scl < outbox.group_commit.end:
+            self.kick()
 
     # --- connection management ---
 

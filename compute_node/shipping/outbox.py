@@ -110,8 +110,9 @@ class Outbox:
 
     def batch(self, at: Lsn) -> Batch:
         """The released WAL from `at` on, up to one append. An empty batch carries only the VDL."""
-        end = min(max(self.group_commit.end, at), Lsn(at + MAX_APPEND_BYTES))
-        newest = self._newest
+        end, newest = self.group_commit.end, self._newest
+        if not at <= end <= at + MAX_APPEND_BYTES:
+            end = at if end < at else Lsn(at + MAX_APPEND_BYTES)
         if newest is not None and newest.start == at and newest.end == end and at < end:
             return newest
         header, vdl = self._header, self.vdl
