@@ -34,8 +34,8 @@ def append_server(handler: AppendHandler) -> FramedServer:
 class _Connection(FramedConnection[storage_pb2.AppendRequest]):
     """One writer's connection. Requests that arrive together share one fsync (group commit).
 
-    On a Unix socket, a C thread takes over the common case (storage_node.log.append_thread). While
-    it is attached it owns the socket, and nothing is read or written here.
+    C takes over the common case (storage_node.log.append_thread). While it is attached to a Unix
+    socket, it owns the socket, and nothing is read or written here.
     """
 
     def __init__(self, handler: AppendHandler, server: FramedServer) -> None:
@@ -54,6 +54,12 @@ class _Connection(FramedConnection[storage_pb2.AppendRequest]):
         self._following = False
 
     def data_received(self, data: bytes) -> None:
+        thread = self._thread
+        if self._attached is not None and thread is not None and not thread.owns_socket:
+            if response := thread.apply(data):
+                self.transport.write(response)
+                return
+            self._attached.detach_thread()  # `data` may be the first part of a frame
         if self._segment is not None and self._frames.between and not self._delayed:
             answer = self._handler.append_frame(self._segment, data)
             if answer is not None:
@@ -92,25 +98,26 @@ class _Connection(FramedConnection[storage_pb2.AppendRequest]):
         self._fast_appends = 0
         if self._thread is None:
             own = cast("socket.socket", self.transport.get_extra_info("socket"))
-            if own.family != socket.AF_UNIX:
-                return
-            self._thread = AppendThread(fast_append().library, own.fileno(), self._on_detach)
+            connection = own.fileno() if own.family == socket.AF_UNIX else None
+            self._thread = AppendThread(fast_append().library, connection, self._on_detach)
             asyncio.get_running_loop().add_reader(
                 self._thread.wakeup, self._on_wakeup, self._thread
             )
         if self.transport.is_closing() or self.transport.get_write_buffer_size():
             return
-        self.transport.pause_reading()
+        if self._thread.owns_socket:
+            self.transport.pause_reading()
         if self._handler.attach_thread(segment, self._thread):
             self._attached = segment
-        else:
+        elif self._thread.owns_socket:
             self.transport.resume_reading()
 
     def _on_detach(self, data: bytes) -> None:
         """Resume reading only after the caller returns: it may be about to fence the writer."""
         self._attached = None
         self._handler.grown()
-        asyncio.get_running_loop().call_soon(self._resume, data)
+        if self._thread is not None and self._thread.owns_socket:
+            asyncio.get_running_loop().call_soon(self._resume, data)
 
     def _resume(self, data: bytes) -> None:
         if not self.transport.is_closing():

@@ -4,6 +4,8 @@
  *
  * Python hands over the socket and the last WAL file, and can stop the thread between two appends.
  * On any other request the thread stops by itself and returns the unhandled bytes.
+ *
+ * A connection with TLS stays with Python, which passes each frame to `boreal_thread_apply`.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -60,17 +62,17 @@ count(struct thread_state *thread)
 		wake_python(thread);
 }
 
-/* Handle the first buffered frame. False: Python must handle it. */
-static bool
-answer(struct thread_state *thread, size_t frame_bytes)
+/* Apply one frame, and return the length of `append.answer`. 0: Python must handle it. */
+EXPORT int
+boreal_thread_apply(struct thread_state *thread, const uint8_t *frame, size_t frame_bytes)
 {
 	struct append_state before = thread->append;
-	int length = keepalive(thread->volume, thread->volume_bytes, thread->received, frame_bytes,
-						   &thread->append);
+	int length =
+		keepalive(thread->volume, thread->volume_bytes, frame, frame_bytes, &thread->append);
 	bool is_keepalive = length > 0;
 
 	if (!is_keepalive)
-		length = boreal_append(thread->volume, thread->volume_bytes, thread->received, frame_bytes,
+		length = boreal_append(thread->volume, thread->volume_bytes, frame, frame_bytes,
 							   &thread->append);
 	if (length <= 0)
 	{
@@ -80,13 +82,24 @@ answer(struct thread_state *thread, size_t frame_bytes)
 			before.zeroed = before.filled;
 		}
 		thread->append = before;
-		return false;
+		return 0;
 	}
 	thread->heard_ns = now_ns();
 	if (thread->append.writer_vdl > thread->writer_vdl)
 		thread->writer_vdl = thread->append.writer_vdl;
 	if (!is_keepalive)
 		count(thread);
+	return length;
+}
+
+/* Handle the first buffered frame. False: Python must handle it. */
+static bool
+answer(struct thread_state *thread, size_t frame_bytes)
+{
+	int length = boreal_thread_apply(thread, thread->received, frame_bytes);
+
+	if (length == 0)
+		return false;
 	thread->received_bytes -= frame_bytes;
 	memmove(thread->received, thread->received + frame_bytes, thread->received_bytes);
 	/* The writer has one append in flight and has read all responses, so this cannot block. */

@@ -3,6 +3,9 @@
 While attached, it owns the socket and the last WAL file, and an append costs only its system calls.
 It is detached when a request is not the common case, and by `Segment` before any other change. It
 is an optimization only: Python can do everything that it does.
+
+It cannot take over a connection with TLS. There the event loop plays the thread's part: it passes
+each frame to the same C function, and the segment's bookkeeping still waits for the next poll.
 """
 
 from __future__ import annotations
@@ -83,10 +86,15 @@ class AppendStats:
 class AppendThread:
     """The append thread of one connection; can be attached repeatedly. Event loop thread only."""
 
-    def __init__(self, library: ctypes.CDLL, connection: int, on_detach: Callable[[bytes], None]):
+    def __init__(
+        self, library: ctypes.CDLL, connection: int | None, on_detach: Callable[[bytes], None]
+    ) -> None:
         """`on_detach` receives the bytes that the thread read but did not handle; it must not
-        block.
+        block. Without a `connection` no thread is started, and the caller uses `apply`.
         """
+        self.owns_socket = connection is not None
+        self._apply = library.boreal_thread_apply
+        self._apply.argtypes = (ctypes.c_void_p, ctypes.c_char_p, ctypes.c_size_t)
         self._start, self._stop = library.boreal_thread_start, library.boreal_thread_stop
         self._start.restype = ctypes.c_bool
         self._release = library.boreal_thread_release
@@ -96,7 +104,13 @@ class AppendThread:
         self.wakeup = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         """An eventfd that is readable when the thread needs to be polled."""
         self._stop_event = os.eventfd(0, os.EFD_CLOEXEC)
-        self._state = _ThreadState(connection=connection, stop=self._stop_event, wakeup=self.wakeup)
+        self._state = _ThreadState(
+            connection=-1 if connection is None else connection,
+            stop=self._stop_event,
+            wakeup=self.wakeup,
+        )
+        self._address = ctypes.addressof(self._state)
+        self._answer = memoryview(self._state.append.answer)
         self._seen = (0, 0)
         self._syncs = (0,) * _BUCKETS
         self._sync_us = 0
@@ -119,14 +133,22 @@ class AppendThread:
         append.sidecar, append.shared = file.sidecar.address, shared.address
         append.epoch, append.vdl, append.max_lag = epoch, vdl, max_lag_bytes
         append.filled, append.written, append.zeroed, append.crc = progress
-        return bool(self._start(ctypes.byref(state)))
+        return not self.owns_socket or bool(self._start(ctypes.byref(state)))
+
+    def apply(self, frame: bytes) -> bytes:
+        """Durably apply a frame while attached without a socket; return the framed response.
+
+        Empty if the frame is not the common case or the disk failed. Nothing is acknowledged then.
+        """
+        return self._answer[: self._apply(self._address, frame, len(frame))].tobytes()
 
     def detach(self) -> tuple[Progress, bytes]:
         """Stop the thread; return the file's progress and the unhandled bytes."""
-        state, append = self._state, self._state.append
-        self._stop(ctypes.byref(state))
-        received = ctypes.string_at(state.received, state.received_bytes)
-        self._release(ctypes.byref(state))
+        state, append, received = self._state, self._state.append, b""
+        if self.owns_socket:
+            self._stop(ctypes.byref(state))
+            received = ctypes.string_at(state.received, state.received_bytes)
+            self._release(ctypes.byref(state))
         return Progress(append.filled, append.written, append.zeroed, append.crc), received
 
     def new_stats(self) -> AppendStats | None:

@@ -1,7 +1,7 @@
 """Goal: the append thread writes the same WAL as Python would, whenever it is detached.
 
-Method: two segments get the same requests. One is behind a real append stream on a Unix socket, and
-is fenced, trimmed and polled meanwhile.
+Method: two segments get the same requests. One is behind a real append stream, on a Unix socket
+or on TCP, and is fenced, trimmed and polled meanwhile.
 """
 
 from __future__ import annotations
@@ -71,11 +71,14 @@ class Writer(asyncio.Protocol):
 
 
 @asynccontextmanager
-async def writer_of(copy: Copy) -> AsyncIterator[Writer]:
+async def writer_of(copy: Copy, *, tcp: bool = False) -> AsyncIterator[Writer]:
     """A writer at the stream of a copy."""
     server = append_server(copy.handler)
     port = await server.start(HOST, 0)
-    writer = await framed_streams.connect(Writer, HOST, port)
+    if tcp:
+        _, writer = await asyncio.get_running_loop().create_connection(Writer, HOST, port)
+    else:
+        writer = await framed_streams.connect(Writer, HOST, port)
     try:
         yield writer
     finally:
@@ -103,7 +106,7 @@ async def test_the_log_is_the_same(tmp_path: Path, seed: int) -> None:
     lent, python = Copy(tmp_path / "lent", START), Copy(tmp_path / "python", START)
     python.segment.append_frame = lambda *_: None
     appends = 0
-    async with writer_of(lent) as writer:
+    async with writer_of(lent, tcp=seed % 2 == 1) as writer:
         while python.segment.state.scl < START + WAL_SEGMENT_BYTES:
             request = some_request(chance, python.segment.state.scl)
             pieces = chance.choice((1, 1, 3))
@@ -129,7 +132,7 @@ async def test_the_log_is_the_same(tmp_path: Path, seed: int) -> None:
 async def test_a_fence_ends_it_between_two_appends(tmp_path: Path) -> None:
     for number in range(20):
         copy = Copy(tmp_path / f"{number}", START)
-        async with writer_of(copy) as writer:
+        async with writer_of(copy, tcp=number % 4 == 0) as writer:
             await until_attached(copy, writer)
             asked = asyncio.create_task(writer.ask(next_append(copy, 5000)))
             await asyncio.sleep(0)
@@ -172,9 +175,10 @@ async def test_growth_is_reported_to_the_page_process(tmp_path: Path) -> None:
                     await asyncio.sleep(0.01)
 
 
-async def test_a_keepalive_keeps_the_writer_heard(tmp_path: Path) -> None:
+@pytest.mark.parametrize("tcp", [False, True])
+async def test_a_keepalive_keeps_the_writer_heard(tmp_path: Path, tcp: bool) -> None:
     copy = Copy(tmp_path / "lent", START)
-    async with writer_of(copy) as writer:
+    async with writer_of(copy, tcp=tcp) as writer:
         await until_attached(copy, writer)
         await asyncio.sleep(0.2)
         assert copy.segment.writer_silent_s >= 0.2
