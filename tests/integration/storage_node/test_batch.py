@@ -27,7 +27,7 @@ async def _indexed(tmp_path, history, *, collect):
         parts.segment.shared.gc_horizon = history.states[-30].lsn
     async with running(parts) as ingest:
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
-        await until_async(lambda: parts.index.layers)
+        await until_async(lambda: bool(parts.index.layers))
         if collect:
             await background_idle(parts)
     return parts
