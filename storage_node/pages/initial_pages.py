@@ -22,3 +22,13 @@ class InitialPages(Protocol):
 
         It may skip any page, such as a damaged one: `page` has the answer then.
         """
+
+
+def copy_pages(source: StoredRun, target: StoredRun, places: Sequence[int]) -> None:
+    """Put the pages that `source` has into `target`: page `n` at the ascending `places[n]`."""
+    if len(places) == len(target.present) and 0 not in source.present:
+        target.pages[:], target.present[:] = source.pages, source.present
+        return
+    for at, place in enumerate(places):
+        if source.present[at]:
+            target.put(place, source.page(at))

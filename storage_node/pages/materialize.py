@@ -38,6 +38,8 @@ _CHAIN_STARTS = frozenset((int(EntryKind.BASE), int(EntryKind.UNKNOWN)))
 """History before an entry of these kinds is irrelevant."""
 _LONGEST_IN_BATCH = 64
 """A page with more records is hot: it is read on its own, which uses and fills the page cache."""
+_FEW_RECORDS = 512
+"""C redoes so many in about a millisecond. A run of a bulk load has fewer."""
 _CACHED_RECORDS = 256
 _CACHED_RECORD_BYTES = 4 * 1024 * 1024
 
@@ -150,50 +152,30 @@ class Materializer:
         self.stored += 1
         return page
 
-    def run(self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn) -> StoredRun:
-        """Like `pages`, in one buffer."""
+    def run(
+        self, view: IndexView, fork: RelationFork, blocks: Sequence[int], lsn: Lsn
+    ) -> StoredRun:
+        """Like `one`, for ascending blocks, in one buffer."""
         if len(blocks) != 1:
-            return self._complete(view.stored(fork, blocks, lsn), view, fork, blocks, lsn)
+            return self._finish(view, PageBatch(view, fork, blocks, lsn), len(blocks))
         run = StoredRun(1, self._page_bytes)
-        run.put(0, self.one(view, fork, blocks.start, lsn))
+        run.put(0, self.one(view, fork, blocks[0], lsn))
         return run
 
     def stored_run(
-        self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn, *, max_missing: int
+        self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn, *, max_redo: int
     ) -> StoredRun | None:
-        """Like `run`, but None if more than `max_missing` pages need redo."""
-        run = view.stored(fork, blocks, lsn)
-        if run.present.count(0) > max_missing:
-            return None
-        return self._complete(run, view, fork, blocks, lsn)
-
-    def _complete(
-        self, run: StoredRun, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn
-    ) -> StoredRun:
-        """Materialize the pages that the run lacks."""
-        self.reads += 1
-        self.stored += run.present.count(1)
-        at = -1
-        while (at := run.present.find(0, at + 1)) >= 0:
-            run.put(at, self.page(view, PageKey(fork, BlockNumber(blocks[at])), lsn))
-        return run
-
-    def batch(
-        self,
-        view: IndexView,
-        fork: RelationFork,
-        blocks: Sequence[int],
-        lsn: Lsn,
-        *,
-        max_redo: int | None = None,
-    ) -> StoredRun | None:
-        """`page` for ascending blocks; None if more than `max_redo` of them need redo."""
-        began = monotonic()
+        """Like `run`, but None if more than `max_redo` pages need redo, and much of it."""
         batch = PageBatch(view, fork, blocks, lsn)
-        lengths, run = batch.lengths, batch.run
-        redone = len(lengths) - lengths.count(0)
-        if max_redo is not None and redone > max_redo:
+        lengths = batch.lengths
+        if len(lengths) - lengths.count(0) > max_redo and sum(lengths) > _FEW_RECORDS:
             return None
+        return self._finish(view, batch, len(blocks))
+
+    def _finish(self, view: IndexView, batch: PageBatch, count: int) -> StoredRun:
+        """Materialize a batch of `count` blocks, of which the last ones may not exist."""
+        self.reads += 1
+        began, lengths, run = monotonic(), batch.lengths, batch.run
         hot = [at for at, length in enumerate(lengths) if length > _LONGEST_IN_BATCH]
         batch.begin([at for at, n in enumerate(lengths) if n <= _LONGEST_IN_BATCH], self.initial)
         while batch.step(self.redo_run):
@@ -201,8 +183,8 @@ class Materializer:
         alone = {*hot, *batch.unfinished()}
         self._observe([n for at, n in enumerate(lengths) if at not in alone], monotonic() - began)
         for at in sorted(alone):
-            run.put(at, self.page(view, batch.page(at), lsn))
-        if beyond := len(blocks) - len(lengths):
+            run.put(at, self.page(view, batch.page(at), batch.lsn))
+        if beyond := count - len(lengths):
             run.pages += bytes(beyond * self._page_bytes)
             run.present += bytes(beyond)
         return run

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -31,7 +32,7 @@ from storage_node.log.encrypted_reader import open_log
 from storage_node.log.state_file import read_state
 from storage_node.pages.compaction import Compaction
 from storage_node.pages.garbage_collection import GarbageCollector
-from storage_node.pages.initial_pages import InitialPages
+from storage_node.pages.initial_pages import InitialPages, copy_pages
 from storage_node.pages.materialize import Materializer
 from storage_node.pages.reader_points import ReaderPoints, is_reader_point
 from storage_node.shared_state import SharedState
@@ -226,8 +227,8 @@ class PageVolume:
         with made.index.view() as view:
             return made.materializer.pages(view, fork, blocks, lsn)
 
-    def runs(self, runs: Runs, lsn: Lsn) -> list[StoredRun]:
-        """Like `pages`, for several runs, each in one buffer."""
+    def runs(self, runs: Iterable[tuple[RelationFork, Sequence[int]]], lsn: Lsn) -> list[StoredRun]:
+        """Like `pages`, for several runs of ascending blocks, each in one buffer."""
         made = self._readable(lsn)
         with made.index.view() as view:
             return [made.materializer.run(view, fork, blocks, lsn) for fork, blocks in runs]
@@ -240,17 +241,17 @@ class PageVolume:
 
     def each(self, fork: RelationFork, blocks: Sequence[int], lsn: Lsn) -> list[bytes | None]:
         """Like `pages`, for scattered blocks."""
-        made = self._readable(lsn)
-        with made.index.view() as view:
-            return [made.materializer.one(view, fork, block, lsn) for block in blocks]
+        ascending = sorted({*blocks})
+        (run,) = self.runs([(fork, ascending)], lsn)
+        return [run.page(bisect_left(ascending, block)) for block in blocks]
 
     def stored(
-        self, fork: RelationFork, blocks: range, lsn: Lsn, max_missing: int
+        self, fork: RelationFork, blocks: range, lsn: Lsn, max_redo: int
     ) -> StoredRun | None:
-        """Like `runs`, for one run; None if more than `max_missing` pages need redo."""
+        """Like `runs`, for one run; None if it takes long (`Materializer.stored_run`)."""
         made = self._readable(lsn)
         with made.index.view() as view:
-            return made.materializer.stored_run(view, fork, blocks, lsn, max_missing=max_missing)
+            return made.materializer.stored_run(view, fork, blocks, lsn, max_redo=max_redo)
 
     async def pin_branch_point(self, branch: VolumeId, lsn: Lsn) -> None:
         """Pin the pages at `lsn` while the branch is on this node. BelowLogStart: too late."""
@@ -430,9 +431,10 @@ class _ParentPages:
     def fill(
         self, run: StoredRun, fork: RelationFork, blocks: Sequence[int], places: Iterable[int]
     ) -> None:
-        for at in places:
-            with suppress(BorealError):
-                run.put(at, self.parent.page(fork, blocks[at], self.lsn))
+        places = list(places)
+        with suppress(BorealError):  # `page` raises it for the page that it concerns
+            (found,) = self.parent.runs([(fork, [blocks[at] for at in places])], self.lsn)
+            copy_pages(found, run, places)
 
 
 def _report_failure(layout: VolumeLayout, failure: str) -> None:

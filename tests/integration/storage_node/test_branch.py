@@ -122,6 +122,43 @@ async def test_a_branch_has_what_its_parent_had(
         segment.close()
 
 
+@pytest.mark.parametrize("encryption", ["plain"])
+async def test_a_branch_of_a_branch_reads_its_ancestors_pages_in_runs(
+    config: StorageConfig, parent: Segment, recorded_run: RecordedRun
+) -> None:
+    """Each of the three volumes has changed some of the pages."""
+    middle, last = recorded_run.snapshots[1].lsn, recorded_run.snapshots[-1].lsn
+    put_bundle(parent, middle)
+    async with serving(config) as volumes:
+        branch = await make_branch(config, volumes, VOLUME, parent, BRANCH, middle)
+        later = recorded_run.snapshots[2].lsn
+        append(branch, recorded_run, later)
+        put_bundle(branch, later)
+        await (await volumes.get(BRANCH, Epoch(2))).wait_for(later, Epoch(2), TIMEOUT_S)
+        twig = await make_branch(config, volumes, BRANCH, branch, TWIG, later)
+        append(twig, recorded_run, last)
+        original, pages = await volumes.get(VOLUME, EPOCH), await volumes.get(TWIG, Epoch(3))
+        await original.wait_for(last, EPOCH, TIMEOUT_S)
+        await pages.wait_for(last, Epoch(3), TIMEOUT_S)
+        compared = asked = 0
+        for fork, count in pages.relations(last).items():
+            blocks = range(max(count - 40, 0), count + 2)
+            try:
+                expected = [original.page(fork, block, last) for block in blocks]
+            except NotMaterializable:
+                with pytest.raises(NotMaterializable):
+                    pages.pages(fork, blocks, last)
+                continue
+            before = original.reads.reads
+            assert pages.pages(fork, blocks, last) == expected
+            compared += len(blocks) - 2
+            asked += original.reads.reads - before
+            assert pages.each(fork, [*blocks[::-3], blocks[-1]], last) == [*expected[::-3], None]
+        assert 0 < asked < compared / 3
+    for segment in (twig, branch, parent):
+        segment.close()
+
+
 async def test_the_parent_keeps_what_a_branch_depends_on_while_it_is_there(
     config: StorageConfig, parent: Segment, recorded_run: RecordedRun
 ) -> None:

@@ -36,9 +36,9 @@ async def compare_batches(parts, chance, rounds, ends):
             expected = [_one_by_one(parts, view, page, lsn) for page in pages if page.block < size]
             if None in expected:
                 with pytest.raises(NotMaterializable):
-                    parts.materializer.batch(view, fork, blocks, lsn)
+                    parts.materializer.run(view, fork, blocks, lsn)
             else:
-                run = parts.materializer.batch(view, fork, blocks, lsn)
+                run = parts.materializer.run(view, fork, blocks, lsn)
                 read = [run.page(at) for at in range(len(blocks))]
                 absent = [None] * (len(blocks) - len(expected))
                 assert read == [content for content, _ in expected] + absent

@@ -58,7 +58,7 @@ class Volume:
     def runs(self, runs: Runs, lsn: Lsn) -> list[StoredRun]:
         return [self.run(fork, blocks, lsn) for fork, blocks in runs]
 
-    def stored(self, fork: RelationFork, blocks: range, lsn: Lsn, max_missing: int) -> None:
+    def stored(self, fork: RelationFork, blocks: range, lsn: Lsn, max_redo: int) -> None:
         """All take redo."""
 
     def run(self, fork: RelationFork, blocks: Sequence[int], lsn: Lsn) -> StoredRun:
