@@ -22,8 +22,8 @@ from storage_node.shared_state import SharedState
 
 SLICE_S = 0.005
 """How long ingest may block page reads, which share the event loop."""
-READ_BYTES = 256 * 1024
-"""The read size: under a millisecond of work if the C scanner handles the records."""
+READ_BYTES = 512 * 1024
+"""The read size: about a millisecond of work if the C scanner handles the records."""
 _RETRY_S = 1.0
 _TRUNCATION_PAUSE_S = 0.01
 

@@ -6,7 +6,9 @@ It can be rebuilt from the WAL, so it is not stored until it is sealed
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from itertools import groupby
+from operator import itemgetter
 from typing import Final
 
 from boreal.engines.interface import SCANNED_PAGE, EntryKind, ScanBatch
@@ -23,6 +25,7 @@ A page takes about 50 bytes of memory and an entry 16, and few records are under
 most. Each volume has up to two layers in memory, one open and one frozen.
 """
 _ABSENT: Final = -1
+_fork_of, _block_and_end = itemgetter(0, 1, 2, 3), itemgetter(4, 6)  # of a SCANNED_PAGE
 
 SizeOf = Callable[[RelationFork, int], int | None]
 """Returns the size of a fork at an LSN, from the whole index."""
@@ -55,10 +58,9 @@ class OpenLayer:
     def take(self, found: ScanBatch) -> None:
         """Add a batch of records from the C scanner."""
         self.pages.take(found)
-        for tablespace, database, relation, fork, block, _, end in SCANNED_PAGE.iter_unpack(
-            found.extensions
-        ):
-            self._extend(RelationFork(tablespace, database, relation, Fork(fork)), block, end)
+        for name, pages in groupby(SCANNED_PAGE.iter_unpack(found.extensions), key=_fork_of):
+            fork = RelationFork(*name[:3], Fork(name[3]))
+            self._extend(fork, list(map(_block_and_end, pages)))
 
     # --- IndexWriter ---------------------------------------------------------------------------
 
@@ -68,7 +70,7 @@ class OpenLayer:
 
     def extend(self, page: PageKey, lsn: int) -> None:
         """See `IndexWriter.extend`."""
-        self._extend(*page, lsn)
+        self._extend(page.relation, [(page.block, lsn)])
 
     def create(self, fork: RelationFork, lsn: int) -> None:
         """See `IndexWriter.create`."""
@@ -107,9 +109,16 @@ class OpenLayer:
 
     # -------------------------------------------------------------------------------------------
 
-    def _extend(self, fork: RelationFork, block: int, lsn: int) -> None:
-        if block >= self._size(fork, lsn):
-            self._resize(fork, lsn, block + 1)
+    def _extend(self, fork: RelationFork, references: Sequence[tuple[int, int]]) -> None:
+        """Extend the fork to each block at its LSN. A load does this for every page."""
+        size, steps = self._size(fork, references[0][1]), []
+        for block, lsn in references:
+            if block >= size:
+                size = block + 1
+                steps.append((lsn, size))
+        if steps:
+            self.metadata.grow(fork, steps)
+            self._sizes[fork] = size
 
     def _size(self, fork: RelationFork, lsn: int) -> int:
         size = self._sizes.get(fork)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from itertools import groupby
+from collections.abc import Collection, Mapping, Sequence
+from itertools import takewhile
 from typing import Any, Final
 
 from boreal.types import RelationFork
@@ -185,16 +185,23 @@ def _trim_between(
 
 def _by_prefix(
     transaction: Any, table: Any, length: int, upto: int
-) -> Iterator[tuple[bytes, list[bytes]]]:
+) -> list[tuple[bytes, list[bytes]]]:
     """The keys of rows up to an LSN, by their first `length` bytes."""
-    keys = [key for key in transaction.cursor(table).iternext(values=False) if _lsn(key) <= upto]
-    for prefix, rows in groupby(keys, key=lambda key: key[:length]):
-        yield prefix, list(rows)
+    cursor, found = transaction.cursor(table), []
+    more = cursor.first()
+    while more:  # it skips the later rows: a load leaves one size for each page
+        prefix = cursor.key()[:length]
+        last = prefix + _LSN.pack(upto)
+        if rows := list(takewhile(last.__ge__, cursor.iternext(values=False))):
+            found.append((prefix, rows))
+        more = cursor.set_range(prefix + b"\xff" * _LSN.size)
+    return found
 
 
 def _delete(transaction: Any, table: Any, rows: list[bytes]) -> None:
+    pop = transaction.cursor(table).pop  # a cursor finds the next row without a full search
     for row in rows:
-        transaction.delete(row, db=table)
+        pop(row)
 
 
 def _lsn(key: bytes) -> int:

@@ -64,6 +64,11 @@ class RelationMetadata:
         value = _BLOCKS.pack(ABSENT if blocks is None else blocks)
         self.sizes.setdefault(fork_key(fork), []).append((lsn, value))
 
+    def grow(self, fork: RelationFork, steps: Iterable[tuple[int, int]]) -> None:
+        """`resize` for each (LSN, blocks)."""
+        sizes = [(lsn, _BLOCKS.pack(blocks)) for lsn, blocks in steps]
+        self.sizes.setdefault(fork_key(fork), []).extend(sizes)
+
     def truncate(self, fork: RelationFork, lsn: int, blocks: int) -> None:
         """Invalidate the history before `lsn` of the fork's blocks from `blocks` on."""
         self.truncations.setdefault(fork_key(fork), []).append((lsn, _BLOCKS.pack(blocks)))

@@ -426,6 +426,8 @@ class LogReader:
         self._generation = self._shared.generation
         self._start = self._shared.start
         self._segments: dict[Lsn, ReadSegment] = {}
+        self._paths: dict[Lsn, Path] = {}
+        """The last listing of the directory, which takes far longer than opening a file."""
         self._pages: dict[int, bytes] = {}
         """Full pages by number since LSN 0. Only a truncation changes them."""
 
@@ -574,7 +576,10 @@ class LogReader:
         start = wal_segment_start(lsn)
         segment = self._segments.get(start)
         if segment is None:
-            path = find_segments(self._directory).get(start)
+            path = self._paths.get(start)
+            if path is None or not path.exists():  # a new timeline renames files
+                self._paths = find_segments(self._directory)
+                path = self._paths.get(start)
             if path is None:
                 raise CorruptWal(f"the WAL file of {format_lsn(start)} is missing", lsn=start)
             while len(self._segments) >= _OPEN_SEGMENTS:

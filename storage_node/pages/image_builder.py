@@ -12,7 +12,7 @@ from boreal.errors import BorealError, NotMaterializable
 from boreal.observability import logs
 from boreal.types import Lsn
 from storage_node.index.entries import FORK_KEY_BYTES, fork_of_key
-from storage_node.index.page_images import image_rows
+from storage_node.index.page_images import image_row
 from storage_node.index.page_index import PageIndex
 from storage_node.pages.batch import PageBatch
 from storage_node.pages.materialize import Materializer, RedoChain
@@ -122,9 +122,9 @@ class ImageBuilder:
     ) -> list[tuple[bytes, bytes]]:
         page_format = self._index.page_format
         size, pages = page_format.page_bytes, memoryview(batch.run.pages)
-        return image_rows(
-            [keys[place] for place in places],
-            [batch.ends[place] for place in places],
-            b"".join([pages[place * size : (place + 1) * size] for place in places]),
-            page_format,
-        )
+        return [
+            image_row(
+                keys[at], batch.ends[at], bytes(pages[at * size : (at + 1) * size]), page_format
+            )
+            for at in places
+        ]

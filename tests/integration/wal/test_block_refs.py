@@ -72,7 +72,7 @@ class Collected:
             name = (*block.page.relation, block.page.block)
             self.firsts.setdefault(name, record.end)
             self._reach(name, record.end)
-            self.references.append((record.start, name, block.will_init))
+            self.references.append((record.start, name, block.will_init or block.apply_image))
 
     def _reach(self, name: Name, end: int) -> None:
         sizes = self.sizes.setdefault(name[:4], [(0, 0)])
@@ -107,6 +107,7 @@ def test_both_ways_agree(log: ExercisedLog, chunk: int) -> None:
     starts = {record.start for record in parsed}
     plain = [record for record in log.records if record.start not in starts]
     assert len(plain) > 5_000
+    assert any(block.apply_image for record in plain for block in record.blocks)
     assert all(isinstance(one, VisibilityCleared) for each in plain for one in effects(each))
     assert sum(start not in starts for start, *_ in collected.clears) > 10
     assert sum(built for start, _, built in collected.references if start not in starts) > 10

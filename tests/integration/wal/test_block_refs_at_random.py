@@ -15,7 +15,7 @@ import pytest
 from boreal import libraries
 from boreal.engines.interface import SCANNED_PAGE
 from boreal.engines.postgres.native.scanner import NativeScanner, scanner
-from boreal.engines.postgres.wal import Rmgr
+from boreal.engines.postgres.wal import Rmgr, XlogInfo
 from boreal.engines.postgres.wal.block_refs import (
     SCANNED_REFERENCE,
     BlockRefDecoder,
@@ -53,9 +53,21 @@ def payload(chance: random.Random, rmgr: Rmgr) -> bytes:
     )
 
 
+def image_payload(chance: random.Random) -> bytes:
+    """One full-page image; rarely of another fork, or with an impossible hole or other flags."""
+    length, hole_at, info = chance.choice(((8192, 0, 2), (300, 40, 3), (300, 300, 3)))
+    if chance.random() < 0.1:
+        hole_at, info = chance.choice((0, 40, 301)), chance.choice((0, 1, 2, 3, 6))
+    flags = 0x10 | chance.choice((0, 0, 0, 1, 2))
+    head = struct.pack("<BBHHHB", 0, flags, 0, length, hole_at, info)
+    return head + struct.pack("<IIII", 1663, 5, 9, chance.randrange(40)) + bytes(length)
+
+
 def random_log(chance: random.Random) -> WalBuilder:
     wal = WalBuilder()
     for _ in range(chance.randrange(20, 600)):
+        if chance.random() < 0.03:
+            wal.add(Rmgr.XLOG, XlogInfo.FPI, image_payload(chance))
         rmgr = chance.choice(RMGRS)
         wal.add(rmgr, chance.randrange(0, 256, 16), payload(chance, rmgr))
     return wal

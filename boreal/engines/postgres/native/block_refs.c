@@ -13,7 +13,7 @@ enum { HEAPBLOCKS_PER_PAGE = (PAGE_BYTES - 24) * 4 }; /* access/heap/visibilitym
 enum { REFERENCES_PER_RECORD = 4 }; /* two blocks at most, and bits of both that are cleared */
 
 /* What to do with a record; as in boreal/engines/postgres/wal/block_refs.py. */
-enum { PARSE, PASS, BLOCKS, ENDS };
+enum { PARSE, PASS, BLOCKS, ENDS, IMAGE };
 
 EXPORT const size_t boreal_scan_bytes = sizeof(struct scan);
 
@@ -100,6 +100,30 @@ scan_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t e
 	return true;
 }
 
+/* Add a record that is one uncompressed full-page image of a main fork; false if it is not. */
+static bool
+scan_image(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t end)
+{
+	enum { IMAGE_HEADER = 5, HAS_HOLE = 0x01, APPLY = 0x02 };
+	enum { HEADERS = RECORD_HEADER + BLOCK_HEADER + IMAGE_HEADER };
+	const uint8_t *block = record + RECORD_HEADER, *image = block + 4;
+	uint16_t image_bytes, hole_at;
+
+	if (u32(record) <= HEADERS || block[0] || block[1] != (HAS_IMAGE | MAIN_FORK) || u16(block + 2))
+		return false;
+	image_bytes = u16(image);
+	hole_at = u16(image + 2);
+	if (u32(record) != (uint32_t) HEADERS + image_bytes ||
+		!(image[4] == APPLY ? image_bytes == PAGE_BYTES && !hole_at
+							: image[4] == (APPLY | HAS_HOLE) && image_bytes < PAGE_BYTES &&
+								  hole_at && hole_at <= image_bytes))
+		return false;
+	add_block(scan,
+			  (struct scanned_page){page_id_of(image + IMAGE_HEADER, MAIN_FORK), KIND_BASE, end},
+			  start);
+	return true;
+}
+
 /* Whether a commit or abort record with xinfo lists no relations (access/xact.h). */
 static bool
 lists_no_relations(const uint8_t *record)
@@ -158,6 +182,7 @@ boreal_scan(const uint8_t *kinds, const uint8_t *data, size_t length, struct sca
 		end = scan->at + occupied;
 		if (kind == PARSE || !intact(record) ||
 			(kind == BLOCKS && !scan_record(scan, record, scan->at, end)) ||
+			(kind == IMAGE && !scan_image(scan, record, scan->at, end)) ||
 			(kind == ENDS && !lists_no_relations(record)))
 			break;
 		scan->previous = scan->at;

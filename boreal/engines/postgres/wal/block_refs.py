@@ -6,8 +6,9 @@ straight from the bytes. All other records are decoded, as all are without a sca
 
 Both paths agree. A record is plain only if its `effects` are at most cleared visibility map bits,
 and none of its blocks has a full-page image or lies in another fork. Its first block may be
-WILL_INIT, as GIN's metapage is on every insert. One exception is plain although it has another
-fork: VISIBLE, which a load or VACUUM writes for every page.
+WILL_INIT, as GIN's metapage is on every insert. Two exceptions are plain, because bulk work
+writes one for every page: VISIBLE, which has another fork, and a record that is a single full-page
+image, as in a B-tree build.
 
 The scanner checks as much as the decoder: CRC, back link, page headers, and that the record's parts
 add up to its length.
@@ -30,6 +31,7 @@ from boreal.engines.postgres.wal.rmgr import (
     HeapInfo,
     Rmgr,
     XactInfo,
+    XlogInfo,
 )
 from boreal.types import Lsn
 
@@ -39,8 +41,10 @@ position on the map page times four, plus the bits.
 """
 
 # What to do with a record, by resource manager and info.
-_PARSE, _PASS, _BLOCKS, _ENDS = range(4)  # as in boreal/engines/postgres/native/block_refs.c
-"""Decode it; skip it; record its blocks and cleared map bits; skip it unless it lists relations."""
+_PARSE, _PASS, _BLOCKS, _ENDS, _IMAGE = range(5)  # as in native/block_refs.c
+"""Decode it; skip it; record its blocks and cleared map bits; skip it unless it lists relations;
+record its full-page image.
+"""
 
 
 _TRANSACTION_ENDS: Final = (
@@ -67,6 +71,7 @@ def _kinds() -> bytes:
     # commit has one.
     mark(Rmgr.XACT, _PASS, *range(0, XACT_HAS_INFO, 16))
     mark(Rmgr.XACT, _ENDS, *(end | XACT_HAS_INFO for end in _TRANSACTION_ENDS))
+    mark(Rmgr.XLOG, _IMAGE, XlogInfo.FPI, XlogInfo.FPI_FOR_HINT)
     mark(Rmgr.BTREE, _BLOCKS)
     mark(Rmgr.GIN, _BLOCKS)
     for info in (HeapInfo.INSERT, HeapInfo.UPDATE, HeapInfo.HOT_UPDATE):
