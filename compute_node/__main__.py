@@ -25,6 +25,7 @@ from boreal.types import InstanceName
 from compute_node.agent import Agent
 from compute_node.config import ComputeConfig
 from compute_node.engines import Engine, engine_named
+from compute_node.engines.live_wal import local_call
 from compute_node.monitoring.services import add_monitoring
 from compute_node.service import ComputeService
 
@@ -41,7 +42,8 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> None:
         _log.warning("without --known-as, IAM tokens for any host and port are accepted")
     agent = Agent(engine)
     server = make_server()
-    compute_pb2_grpc.add_ComputeServicer_to_server(ComputeService(agent), server)
+    service = ComputeService(agent)
+    compute_pb2_grpc.add_ComputeServicer_to_server(service, server)
     logins_pb2_grpc.add_LoginsServicer_to_server(agent.logins, server)
     finish_monitoring = add_monitoring(server, agent)
     add_health(server, lambda: agent.takes_clients)
@@ -59,7 +61,7 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> None:
         ready=lambda: agent.takes_clients,
     )
     try:
-        async with metrics:
+        async with metrics, local_call.serving(service.follow, config.host, config.port):
             await agent.run()
             await finish_monitoring()
     finally:

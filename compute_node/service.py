@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from typing import Any
 
@@ -29,13 +29,20 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
         """The node's current status."""
         return self._agent.status()
 
-    async def Follow(
+    def Follow(
         self, request_iterator: AsyncIterator[compute_pb2.FollowerReport], context: _Context
     ) -> AsyncIterator[compute_pb2.LogPiece]:
         """Stream the durable WAL to a reader."""
+        return self.follow(request_iterator)
+
+    async def follow(
+        self, reports: AsyncIterator[compute_pb2.FollowerReport]
+    ) -> AsyncGenerator[compute_pb2.LogPiece]:
+        """Serve Follow, whichever way it came."""
         instance = self._agent.instance or self._agent.writer  # the latter raises NotWriter
-        async for piece in instance.follow(request_iterator):
-            yield piece
+        async with aclosing(instance.follow(reports)) as pieces:
+            async for piece in pieces:
+                yield piece
 
     async def Replicate(
         self, request_iterator: AsyncIterator[compute_pb2.ReplicateReport], context: _Context

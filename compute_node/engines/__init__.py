@@ -135,7 +135,7 @@ class Instance(ABC):
     @abstractmethod
     def follow(
         self, reports: AsyncIterator[compute_pb2.FollowerReport]
-    ) -> AsyncIterator[compute_pb2.LogPiece]:
+    ) -> AsyncGenerator[compute_pb2.LogPiece]:
         """Stream the durable log to a reader's agent. Raises NotWriter."""
 
     @abstractmethod

@@ -98,7 +98,8 @@ class ComputeServicer:
     def Follow(self, request_iterator, context):
         """Streams durable WAL from the writer to a reader's agent, and the reader's progress back.
         Ends with NotWriter when this is not, or no longer, the writer. MySQL's readers replicate from
-        server to server, and get a `source` and GTID sets in place of WAL.
+        server to server, and get a `source` and GTID sets in place of WAL. Within one machine
+        the messages may travel over a Unix socket (compute_node/engines/live_wal/local_call.py).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

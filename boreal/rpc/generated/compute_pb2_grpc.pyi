@@ -39,7 +39,8 @@ class ComputeStub:
     Follow: _grpc.StreamStreamMultiCallable[_compute_pb2.FollowerReport, _compute_pb2.LogPiece]
     """Streams durable WAL from the writer to a reader's agent, and the reader's progress back.
     Ends with NotWriter when this is not, or no longer, the writer. MySQL's readers replicate from
-    server to server, and get a `source` and GTID sets in place of WAL.
+    server to server, and get a `source` and GTID sets in place of WAL. Within one machine
+    the messages may travel over a Unix socket (compute_node/engines/live_wal/local_call.py).
     """
     Replicate: _grpc.StreamStreamMultiCallable[_compute_pb2.ReplicateReport, _compute_pb2.ReplicatePiece]
     """Streams the writer's durable WAL, for any engine, to the replicator of a global cluster's primary
@@ -80,7 +81,8 @@ class ComputeAsyncStub(ComputeStub):
     Follow: _aio.StreamStreamMultiCallable[_compute_pb2.FollowerReport, _compute_pb2.LogPiece]  # type: ignore[assignment]
     """Streams durable WAL from the writer to a reader's agent, and the reader's progress back.
     Ends with NotWriter when this is not, or no longer, the writer. MySQL's readers replicate from
-    server to server, and get a `source` and GTID sets in place of WAL.
+    server to server, and get a `source` and GTID sets in place of WAL. Within one machine
+    the messages may travel over a Unix socket (compute_node/engines/live_wal/local_call.py).
     """
     Replicate: _aio.StreamStreamMultiCallable[_compute_pb2.ReplicateReport, _compute_pb2.ReplicatePiece]  # type: ignore[assignment]
     """Streams the writer's durable WAL, for any engine, to the replicator of a global cluster's primary
@@ -130,7 +132,8 @@ class ComputeServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_abc.Iterator[_compute_pb2.LogPiece], _abc.AsyncIterator[_compute_pb2.LogPiece]]:
         """Streams durable WAL from the writer to a reader's agent, and the reader's progress back.
         Ends with NotWriter when this is not, or no longer, the writer. MySQL's readers replicate from
-        server to server, and get a `source` and GTID sets in place of WAL.
+        server to server, and get a `source` and GTID sets in place of WAL. Within one machine
+        the messages may travel over a Unix socket (compute_node/engines/live_wal/local_call.py).
         """
 
     @_abc_1.abstractmethod

@@ -292,6 +292,8 @@ Global___Position: _TypeAlias = Position  # noqa: Y015
 
 @_typing.final
 class AppendRequest(_message.Message):
+    """Readers send empty ones on the framed stream, and take the error for a sign of life."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     VOLUME_FIELD_NUMBER: _builtins.int

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
@@ -14,6 +14,7 @@ from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
 from boreal.waiting import until_beat_s
+from compute_node.engines.live_wal import local_call
 from compute_node.engines.live_wal.log_source import LogSource
 
 REPORT_S = 1.0
@@ -130,23 +131,22 @@ class Follower:
         """Run one Follow call to its end."""
         source, loop = self._source, asyncio.get_running_loop()
         epoch = source.epoch
-        with calling(address, "Follow"):
-            call = stub.Follow(self._reports(epoch))
-            try:
-                async with asyncio.timeout(self._silence_s) as timeout:
-                    async for piece in call:
-                        if source.epoch != epoch:
-                            return  # reconnect under the new lineage
-                        timeout.reschedule(loop.time() + self._silence_s)
-                        if not piece.unawaited:
-                            self._await_replay(Lsn(piece.durable_lsn))
-                        source.followed(True)
-                        source.live(Lsn(piece.start_lsn), piece.data, Lsn(piece.durable_lsn))
-            except TimeoutError:
-                raise UnknownOutcome(f"{address} was silent for {self._silence_s} s") from None
-            finally:
-                call.cancel()
-                source.followed(False)
+        local, reports = local_call.connect(address), self._reports(epoch)
+        call = local_call.call(local, reports) if local else _grpc_call(stub, address, reports)
+        try:
+            async with aclosing(call), asyncio.timeout(self._silence_s) as timeout:
+                async for piece in call:
+                    if source.epoch != epoch:
+                        return  # reconnect under the new lineage
+                    timeout.reschedule(loop.time() + self._silence_s)
+                    if not piece.unawaited:
+                        self._await_replay(Lsn(piece.durable_lsn))
+                    source.followed(True)
+                    source.live(Lsn(piece.start_lsn), piece.data, Lsn(piece.durable_lsn))
+        except TimeoutError:
+            raise UnknownOutcome(f"{address} was silent for {self._silence_s} s") from None
+        finally:
+            source.followed(False)
 
     def _await_replay(self, lsn: Lsn) -> None:
         self._awaited = max(self._awaited, lsn)
@@ -177,3 +177,17 @@ class Follower:
             oldest_xmin=progress.oldest_xmin,
             lag_us=progress.lag_us,
         )
+
+
+async def _grpc_call(
+    stub: compute_pb2_grpc.ComputeAsyncStub,
+    address: str,
+    reports: AsyncIterator[compute_pb2.FollowerReport],
+) -> AsyncGenerator[compute_pb2.LogPiece]:
+    with calling(address, "Follow"):
+        call = stub.Follow(reports)
+        try:
+            async for piece in call:
+                yield piece
+        finally:
+            call.cancel()

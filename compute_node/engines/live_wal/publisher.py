@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
 from typing import NamedTuple
 
 from boreal.engines.postgres.wal.boundaries import RecordEnds
@@ -236,7 +236,7 @@ class Publisher:
 
     async def follow(
         self, reports: AsyncIterator[compute_pb2.FollowerReport]
-    ) -> AsyncIterator[compute_pb2.LogPiece]:
+    ) -> AsyncGenerator[compute_pb2.LogPiece]:
         """Serve one `Follow` call, until its reports end or the same reader connects again.
 
         Raises StaleEpoch, with this writer's epoch, if the reader's is older. Raises NotWriter if

@@ -228,7 +228,7 @@ class MysqlInstance(Instance):
 
     def follow(
         self, reports: AsyncIterator[compute_pb2.FollowerReport]
-    ) -> AsyncIterator[compute_pb2.LogPiece]:
+    ) -> AsyncGenerator[compute_pb2.LogPiece]:
         """Tell a reader where to replicate from, and which GTIDs an LSN stands for."""
         return self._require_writer().publisher.follow(reports)
 

@@ -307,7 +307,7 @@ class PostgresInstance(Instance):
 
     def follow(
         self, reports: AsyncIterator[compute_pb2.FollowerReport]
-    ) -> AsyncIterator[compute_pb2.LogPiece]:
+    ) -> AsyncGenerator[compute_pb2.LogPiece]:
         """Works until shutdown, so readers also get the WAL of a writer that steps down."""
         return self._require_writer().publisher.follow(reports)
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from typing import Any, NoReturn
 
@@ -15,6 +15,7 @@ from boreal.quorum import Lineage
 from boreal.rpc.edge import make_server, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId
+from compute_node.engines.live_wal import local_call
 from compute_node.engines.live_wal.follower import Follower, Progress
 from compute_node.engines.live_wal.log_source import LogSource
 from compute_node.engines.live_wal.publisher import Publisher
@@ -114,13 +115,19 @@ class LiveWriter(compute_pb2_grpc.ComputeServicer):
         raise AssertionError("nobody asks")
 
     @asynccontextmanager
-    async def serving(self) -> AsyncIterator[LiveWriter]:
+    async def serving(self, *, local: bool = False) -> AsyncIterator[LiveWriter]:
         server = make_server()
         compute_pb2_grpc.add_ComputeServicer_to_server(self, server)
         self.address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
         await server.start()
         try:
-            yield self
+            async with AsyncExitStack() as stack:
+                if local:
+                    host, port = self.address.split(":")
+                    await stack.enter_async_context(
+                        local_call.serving(self.publisher.follow, host, int(port))
+                    )
+                yield self
         finally:
             await server.stop(None)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 import secrets
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import suppress
 from typing import Final, NoReturn
 
@@ -139,7 +139,7 @@ class Publisher:
         for stream in self._streams:
             stream.wake.set()
 
-    async def follow(self, reports: AsyncIterator[FollowerReport]) -> AsyncIterator[LogPiece]:
+    async def follow(self, reports: AsyncIterator[FollowerReport]) -> AsyncGenerator[LogPiece]:
         """Serve one call: first the source, then marks and keepalives. Raises NotWriter."""
         stream = self._admit(await _next_report(reports))
         listening = asyncio.create_task(_listen(stream, reports), name="follower reports")
