@@ -17,7 +17,7 @@ location is rewritten.
 
 **Not encrypted:** the state file (epochs, LSNs, system identifier), file sizes and times, database,
 relation and block numbers, relation sizes, which record changed which page (`*.layer`), the length
-of a page without its hole, and the end of the WAL. These reveal activity but no row contents.
+of a compressed page, and the end of the WAL. These reveal activity and how repetitive a page is.
 Process memory, swap and the instances' own files are out of scope.
 
 **Not detected:** rollback of a whole file or disk, which would need a counter outside the disk.

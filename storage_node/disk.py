@@ -44,6 +44,12 @@ def write_all(descriptor: int, data: bytes, offset: int) -> None:
         written += os.pwrite(descriptor, data[written:], offset + written)
 
 
+def sync_file(path: Path) -> None:
+    """Make a file's contents durable."""
+    with path.open("rb", buffering=0) as file:
+        os.fdatasync(file.fileno())
+
+
 def sync_directory(path: Path) -> None:
     """Fsync a directory, which makes created, renamed and removed entries durable."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

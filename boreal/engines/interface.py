@@ -120,9 +120,6 @@ class PageFormat(NamedTuple):
 
     page_bytes: int
     """A multiple of 8 KiB, at most 32 KiB."""
-    free_space: Callable[[bytes], tuple[int, int]]
-    """Returns where a page's unused middle begins and ends. If it is all zeros, it is not stored.
-    The answer is checked, so it may be anything for a page without a valid header."""
     sparse: bool = False
     """Whether an import may leave out pages of zeros."""
 

@@ -1,15 +1,16 @@
 """Bit flips in a storage node's files: one bit in each of many WAL pages and stored pages.
 
-A single flip would rarely be read during an experiment. Each is recorded first, with the bytes
-around it, and is reverted only if the node has not overwritten them since.
+A single flip would rarely be read during an experiment. Each is recorded first, and reverted only
+if the node has not overwritten it since. A flip in the WAL is known by the bytes around it. One in
+a stored page is known by the hash of its record, because compaction moves records.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import random
-import struct
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
@@ -25,11 +26,8 @@ _SKIPPED_TAIL_PAGES = 2
 """Damage at the end of the WAL would look like a torn write."""
 _CONTEXT_BYTES = 16
 _PAGE_OFFSETS = range(64, 1024)
-"""Past the page header, and inside any value that LMDB keeps in overflow pages."""
-_LMDB_PAGE_BYTES = os.sysconf("SC_PAGESIZE")
-_LMDB_HEAD = struct.Struct("=Q2xH")
-_OVERFLOW = 4
-"""MDB_page's number and flags, and P_OVERFLOW (mdb.c). LMDB's own pages have no checksums."""
+"""Past the page header."""
+_IMAGE_FILES = "volumes/*/pages/*/*.images"
 
 
 class _Flip(NamedTuple):
@@ -47,9 +45,14 @@ def flip(data_dir: Path, node: str, seed: int) -> None:
         pattern: [_choose(path, page, rng) for page in islice(pages, _MAX_FLIPS_PER_FILE)]
         for pattern, path, pages in files.values()
     }
-    if not any(flips.values()):
+    records = {
+        _digest(record): (record[-1], record[-1] ^ 1 << rng.randrange(8))
+        for path in sorted((data_dir / node).glob(_IMAGE_FILES))
+        for _, record in islice(_records(path), _MAX_FLIPS_PER_FILE)
+    }
+    if not any(flips.values()) and not records:
         raise BadUsage(f"{node} has no WAL or pages")
-    write_atomic(_record_path(data_dir, node), json.dumps(flips))
+    write_atomic(_record_path(data_dir, node), json.dumps({"wal": flips, "pages": records}))
     _change(data_dir, node, back=False)
 
 
@@ -61,13 +64,11 @@ def flip_back(data_dir: Path, node: str) -> None:
 
 
 def _files(node: Path) -> Iterator[tuple[str, Path, Iterator[int]]]:
-    """For each file: a glob that will find it again, its path, and its pages' offsets."""
+    """For each WAL file: a glob that will find it again, its path, and its pages' offsets."""
     for log in sorted(node.glob("volumes/*/log")):
         for path in sorted(log.glob("[0-9A-F]" * 24))[-_NEWEST_FILES:]:
             # A failover renames it: the first eight digits are the timeline.
             yield f"{log.relative_to(node)}/*{path.name[8:]}", path, _log_pages(path)
-    for path in sorted(node.glob("volumes/*/pages/**/data.mdb")):
-        yield str(path.relative_to(node)), path, _stored_pages(path)
 
 
 def _log_pages(path: Path) -> Iterator[int]:
@@ -75,14 +76,17 @@ def _log_pages(path: Path) -> Iterator[int]:
     yield from range(0, written - _SKIPPED_TAIL_PAGES * PAGE_BYTES, PAGE_BYTES)
 
 
-def _stored_pages(path: Path) -> Iterator[int]:
+def _records(path: Path) -> Iterator[tuple[int, bytes]]:
+    """Each whole record of an image file (storage_node.index.image_format), and its last offset."""
     with path.open("rb") as file:
-        for number, page in enumerate(iter(lambda: file.read(_LMDB_PAGE_BYTES), b"")):
-            if len(page) == _LMDB_PAGE_BYTES and _LMDB_HEAD.unpack_from(page) == (
-                number,
-                _OVERFLOW,
-            ):
-                yield number * _LMDB_PAGE_BYTES
+        while (length := int.from_bytes(head := file.read(2), "little")) > len(head):
+            if len(record := head + file.read(length - len(head))) == length:
+                yield file.tell() - 1, record
+
+
+def _digest(record: bytes) -> str:
+    """It leaves out the byte that is flipped."""
+    return hashlib.sha256(record[:-1]).hexdigest()[:32]
 
 
 def _choose(path: Path, page: int, rng: random.Random) -> _Flip:
@@ -94,7 +98,13 @@ def _choose(path: Path, page: int, rng: random.Random) -> _Flip:
 
 
 def _change(data_dir: Path, node: str, *, back: bool) -> None:
-    for pattern, flips in json.loads(_record_path(data_dir, node).read_text()).items():
+    recorded = json.loads(_record_path(data_dir, node).read_text())
+    for path in (data_dir / node).glob(_IMAGE_FILES):
+        with path.open("r+b", buffering=0) as file:
+            for offset, record in _records(path):
+                if (last_bytes := recorded["pages"].get(_digest(record))) is not None:
+                    os.pwrite(file.fileno(), bytes([last_bytes[0 if back else 1]]), offset)
+    for pattern, flips in recorded["wal"].items():
         for path in (data_dir / node).glob(pattern):
             with path.open("r+b", buffering=0) as file:
                 for offset, original, flipped in flips:

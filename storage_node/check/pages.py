@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
+from collections import Counter
 from pathlib import Path
 
 from boreal.encryption import NO_CIPHER, VolumeCipher
@@ -14,12 +15,16 @@ from storage_node.check.log import CheckedLog
 from storage_node.check.report import Report
 from storage_node.config import VolumeLayout
 from storage_node.index.entries import PAGE_KEY_BYTES, page_of_key, start_of
+from storage_node.index.image_files import LOCATION
+from storage_node.index.image_store import FILES_TABLE, ImageStore
 from storage_node.index.imported_pages import PageStore
 from storage_node.index.layer_file import SealedLayer, layer_path
 from storage_node.index.page_index import StoredIndex, stored_index
 from storage_node.log.state_file import Base
 
-_PROGRESS_PAGES = 1024
+_STAYS = (
+    "nothing: the file is not compacted until its pages are replaced. Check the disk"
+)
 _START = "start the node: it rebuilds this layer from its WAL"
 _SERVED_BY_PEERS = (
     "nothing on this node: it refuses the page and its peers serve it, until the page's next base "
@@ -44,21 +49,21 @@ def check_pages(
     if not layout.pages.exists():
         return  # nothing was imported yet
     try:
-        store = PageStore(layout.pages, page_format, cipher)
+        store = PageStore(layout.pages, page_format, cipher, readonly=True)
     except BorealError as error:
         report.damage(error.message)
         return
     try:
         if store.imported is not None:
             _check_imports(store, report)
-            _check_index(layout.pages / "index", store.imported.lsn, log, report, cipher)
-        elif base is not None:
-            _check_index(layout.pages / "index", base.lsn, log, report, cipher)
+        if (first := store.imported or base) is not None:
+            _check_index(layout.pages / "index", first.lsn, log, report, page_format, cipher)
     finally:
         store.close()
 
 
 def _check_imports(store: PageStore, report: Report) -> None:
+    _check_files(store.images, report)
     for fork, blocks in store.imported.forks if store.imported else ():
         read = 0
         for block in range(blocks):
@@ -69,21 +74,27 @@ def _check_imports(store: PageStore, report: Report) -> None:
                 read += 1  # left out when it was copied
             except BorealError as error:
                 report.damage(error.message)
-        report.count("imported pages", read, size_bytes=read * store.page_bytes)
+        report.count("imported pages", read)
 
 
 # --- the index -----------------------------------------------------------------------------------
 
 
 def _check_index(
-    path: Path, imported: Lsn, log: CheckedLog, report: Report, cipher: VolumeCipher
+    path: Path,
+    imported: Lsn,
+    log: CheckedLog,
+    report: Report,
+    page_format: PageFormat,
+    cipher: VolumeCipher,
 ) -> None:
     if not path.exists() and log.start <= imported:
         return  # it is rebuilt from the WAL at the next start
     try:
-        with stored_index(path, cipher) as index:
+        with stored_index(path, page_format, cipher) as index:
             _check_layers(path, index, log, report)
             _check_images(index, log, report)
+            _check_files(index.store, report)
     except CorruptData as error:
         again = "remove pages/index and start the node: it is rebuilt from the WAL"
         report.damage(error.message, again if log.start <= imported else "")
@@ -142,18 +153,34 @@ def _contains(ascending: array[int], number: int) -> bool:
 
 def _check_images(index: StoredIndex, log: CheckedLog, report: Report) -> None:
     """Check that each page image is intact and not ahead of the WAL."""
-    pages = size_bytes = 0
     for image in index.images():
-        pages += 1
-        size_bytes += len(image.stored)
-        if not image.valid or image.lsn > log.end:
-            what = "is ahead of the WAL" if image.valid else "does not match its checksum"
+        report.count("materialized pages")
+        if not (valid := image.valid) or image.lsn > log.end:
+            what = "is ahead of the WAL" if valid else "does not match its checksum"
             page = page_of_key(image.key[:PAGE_KEY_BYTES])
             report.damage(
                 f"the image of {page} at {format_lsn(image.lsn)} {what}",
                 _SERVED_BY_PEERS,
             )
-        if pages % _PROGRESS_PAGES == 0:
-            report.count("materialized pages", _PROGRESS_PAGES, size_bytes=size_bytes)
-            size_bytes = 0
-    report.count("materialized pages", pages % _PROGRESS_PAGES, size_bytes=size_bytes)
+
+
+def _check_files(store: ImageStore, report: Report) -> None:
+    """Check what compaction relies on: each record's head, and each file's live bytes."""
+    if FILES_TABLE not in store.database.tables:
+        return  # of an older release
+    live, heads = Counter[int](), Counter[int]()
+    with store.database.begin() as transaction:
+        listed = {file.number: file.live_bytes for file in store.usage(transaction)}
+        for key, location in store.cursor(transaction):
+            if len(location) == LOCATION.size:
+                number, offset, length = LOCATION.unpack(location)
+                head = store.format.head(key, length)
+                live[number] += length
+                heads[number] += store.files.read(number, offset, len(head)) != head
+    for number in sorted(listed.keys() | live.keys()):
+        path = store.files.path(number)
+        report.advance(live[number])
+        if heads[number]:
+            report.damage(f"{heads[number]} records in {path} have a damaged head", _STAYS)
+        if listed.get(number) != live[number]:
+            report.damage(f"{path} has {live[number]} live bytes, not {listed.get(number, 0)}")

@@ -50,6 +50,10 @@ class Report:
         self.damages.append(found)
         self._watcher.found(found)
 
+    def advance(self, size_bytes: int) -> None:
+        """Report progress."""
+        self._watcher.advanced(size_bytes)
+
     def count(self, what: str, number: int = 1, *, size_bytes: int = 0) -> None:
         """Count checked items and the bytes read for them."""
         self.counts[what] += number

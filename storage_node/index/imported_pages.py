@@ -1,69 +1,48 @@
 """The imported pages: a volume's initial contents.
 
-They have their own LMDB. An import is valid once its marker file, `imports.seal`, is durable; after
-that nothing is written. Each page is stored with a CRC-32C of its key and contents, checked on
-every read. In an encrypted volume the pages are encrypted (boreal.encryption).
+They have their own store (storage_node.index.image_store), under the page's key. An import is valid
+once its marker file, `imports.seal`, is durable; after that no page changes.
 """
 
 from __future__ import annotations
 
-import mmap
 import os
 import shutil
 import struct
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import google_crc32c
 import lmdb
-import psutil
 
 from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.engines.interface import PageFormat
 from boreal.errors import (
     CorruptData,
-    DiskFull,
     Internal,
     MalformedRequest,
     NotMaterializable,
     UnknownVolume,
 )
-from boreal.types import BlockNumber, Lsn, PageKey, RelationFork
-from storage_node.disk import raising_disk_full, sync_directory
-from storage_node.index.entries import fork_key, fork_of_key, page_key
+from boreal.types import Lsn, PageKey, RelationFork
+from storage_node.disk import raising_disk_full, sync_directory, sync_file
+from storage_node.index.database import Database, raising_no_space
+from storage_node.index.entries import PAGE_KEY_BYTES, fork_key, fork_of_key, page_key
+from storage_node.index.image_format import ImageFormat
+from storage_node.index.image_store import FILES_TABLE, ImageStore
 from storage_node.index.stored_run import StoredRun
 
-_PAGE_HEAD = struct.Struct("<IHH")
-"""CRC, hole offset, hole length."""
+_PAGES_TABLE = b"pages"
+_FORKS_TABLE = b"forks"
 _FORK_VALUE = struct.Struct("<II")
 """CRC, size in blocks."""
 _MARKER = struct.Struct("<IQQQ")
 """CRC, import LSN, forks, pages."""
-
-
 _LEFT_OUT = b"-"
-"""Stored in place of a page that the source could not materialize."""
-_ZEROS = bytes(32 * 1024)
-"""The largest page."""
+"""The note in place of a page that the source could not materialize."""
 _MAX_GAP_BLOCKS = 65_536
-_ADDRESS_SPACE_BYTES = 120 << 40
-"""Linux gives a process 128 TiB; other mappings make some of it unusable."""
-
-
-def map_bytes(directory: Path) -> int:
-    """The LMDB map size for a directory, at most the size of its disk.
-
-    A process opens one or two maps for each of hundreds of volumes. So each gets 1/128 of the
-    remaining address space (960 GiB for the first, 40 GiB for the 400th), and at least twice its
-    current size.
-    """
-    left = _ADDRESS_SPACE_BYTES - psutil.Process().memory_info().vms
-    present = sum(file.stat().st_size for file in directory.glob("data.mdb"))
-    wanted = min(max(left // 128, 2 * present), shutil.disk_usage(directory).total)
-    return wanted - wanted % mmap.PAGESIZE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,22 +60,52 @@ class PageStore:
     """
 
     def __init__(
-        self, directory: Path, page_format: PageFormat, cipher: VolumeCipher = NO_CIPHER
+        self,
+        directory: Path,
+        page_format: PageFormat,
+        cipher: VolumeCipher = NO_CIPHER,
+        *,
+        readonly: bool = False,
     ) -> None:
         """Open the store. An unfinished import is ignored."""
-        self._cipher = cipher
-        self.page_bytes, self._free_space, self._sparse = page_format
+        self.page_bytes, self._sparse = page_format.page_bytes, page_format.sparse
+        self._format = ImageFormat(
+            page_bytes=self.page_bytes,
+            key_bytes=PAGE_KEY_BYTES,
+            cipher=cipher,
+            aad_prefix=b"imports/",
+        )
         self.directory = directory
         self._path = directory / "imports"
         self._marker_path = directory / "imports.seal"
-        self._environment: Any = None
+        self._images: ImageStore | None = None
+        self._written_back = 1
+        """The first file that `write_back` may not have written in full."""
         self._closed = False
         self._sizes: dict[RelationFork, int] = {}
         self._page_count = 0
         self._imported: Imported | None = None
         if self._marker_path.exists():
-            self._open_environment()
-            self._imported = self._read_marker()
+            self._open_images(sync=True, readonly=readonly)
+            try:
+                self._imported = self._read_marker()
+                if not readonly:
+                    self.images.recover()
+            except BaseException:
+                self.close()
+                raise
+
+    @property
+    def images(self) -> ImageStore:
+        """The store of an import that has begun. UnknownVolume once it is closed."""
+        if self._images is None:
+            raise UnknownVolume("the volume was dropped")
+        return self._images
+
+    @property
+    def reclaimable(self) -> Sequence[ImageStore]:
+        """The store, if it was complete when opened: only then may it be of the old format."""
+        return () if self._images is None or not self._images.database.sync else (self._images,)
 
     @property
     def imported(self) -> Imported | None:
@@ -115,28 +124,32 @@ class PageStore:
 
     def begin(self) -> None:
         """Start an import, dropping what an earlier, unfinished one left."""
+        if self._closed:
+            raise UnknownVolume("the volume was dropped")
         if self._imported is not None:
             raise Internal("a complete import cannot be restarted")
-        self._close_environment()
+        self._close_images()
         shutil.rmtree(self._path, ignore_errors=True)
-        self._sizes, self._page_count = {}, 0
-        self._open_environment()
+        self._sizes, self._page_count, self._written_back = {}, 0, 1
+        # `finish` syncs once; a crash before that discards the import anyway.
+        self._open_images(sync=False)
+        with raising_no_space(), self.images.database.begin(write=True) as transaction:
+            self.images.create(transaction)
 
     def add(self, fork: RelationFork, first_block: int, pages: bytes) -> None:
         """Add whole pages to a fork. With no pages, this still creates the fork."""
         if self._sparse:
             self._fill_gap(fork, first_block)
-        rows, prefix, size = [], fork_key(fork), self.page_bytes
-        for block, at in enumerate(range(0, len(pages), size), first_block):
-            key, page = prefix + block.to_bytes(4, "big"), pages[at : at + size]
-            rows.append((key, pack_page(key, page, self._free_space(page))))
-        self._add(fork, first_block, rows)
+        size = self.page_bytes
+        if len(pages) % size:
+            raise MalformedRequest(f"{len(pages)} bytes of {fork} are not whole pages")
+        self._add(fork, first_block, [pages[at : at + size] for at in range(0, len(pages), size)])
 
     def leave_out(self, fork: RelationFork, block: int) -> None:
         """Mark a page as not materializable."""
         if self._sparse:
             self._fill_gap(fork, block)
-        self._add(fork, block, [(page_key(PageKey(fork, BlockNumber(block))), _LEFT_OUT)])
+        self._add(fork, block, [_LEFT_OUT])
 
     def _fill_gap(self, fork: RelationFork, end: int) -> None:
         """Store zeros up to block `end`, a few bytes each. A missing page then always is damage."""
@@ -144,43 +157,48 @@ class PageStore:
         if len(gap) > _MAX_GAP_BLOCKS:
             raise MalformedRequest(f"the import leaves out {len(gap)} pages in a row of {fork}")
         if gap:
-            keys = (page_key(PageKey(fork, BlockNumber(block))) for block in gap)
-            zeros = bytes(self.page_bytes)
-            self._add(fork, gap.start, [(key, pack_page(key, zeros)) for key in keys])
+            self._add(fork, gap.start, [bytes(self.page_bytes)] * len(gap))
 
-    def _add(
-        self, fork: RelationFork, first_block: int, rows: Sequence[tuple[bytes, bytes]]
-    ) -> None:
-        if self._closed:
-            raise UnknownVolume("the volume was dropped during its import")
-        count = len(rows)
-        if self._cipher.encrypted:
-            rows = [(key, self._cipher.encrypt(stored, _aad(key))) for key, stored in rows]
-        with _raising_disk_full(), self._environment.begin(write=True) as transaction:
-            transaction.cursor(self._pages).putmulti(rows)
-            self._sizes[fork] = max(self._sizes.get(fork, 0), first_block + count)
-            key = fork_key(fork)
-            size = _FORK_VALUE.pack(_crc(key, self._sizes[fork]), self._sizes[fork])
-            transaction.put(key, size, db=self._forks)
-        self._page_count += count
+    def _add(self, fork: RelationFork, first_block: int, contents: Sequence[bytes]) -> None:
+        images, key = self.images, fork_key(fork)
+        blocks = range(first_block, first_block + len(contents))
+        size = max(self._sizes.get(fork, 0), blocks.stop)
+
+        def work() -> None:
+            with images.database.begin(write=True) as transaction:
+                images.put(transaction, zip(_keys(key, blocks), contents, strict=True))
+                forks = images.database.tables[_FORKS_TABLE]
+                transaction.put(key, _FORK_VALUE.pack(_crc(key, size), size), db=forks)
+
+        with raising_no_space():
+            images.database.write_now(work)
+        self._sizes[fork] = size
+        self._page_count += len(contents)
 
     def write_back(self) -> None:
         """Write what was added so far to the disk. It may run in a thread, beside `add`."""
         # The volume may have been dropped meanwhile.
-        path = self._path / "data.mdb"
-        with suppress(FileNotFoundError), raising_disk_full(), path.open("rb") as file:
-            os.fdatasync(file.fileno())
+        with suppress(FileNotFoundError, UnknownVolume), raising_disk_full():
+            files = self.images.files
+            while files.path(self._written_back + 1).exists():
+                sync_file(files.path(self._written_back))
+                self._written_back += 1
+            sync_file(files.path(self._written_back))
+            sync_file(self._path / "data.mdb")
 
     def finish(self, lsn: Lsn) -> Imported:
         """Make the import durable: its pages count as of `lsn`. MalformedRequest if it has gaps."""
-        with self._environment.begin() as transaction:
-            stored = transaction.stat(self._pages)["entries"]
+        images = self.images
+        with images.database.begin() as transaction:
+            stored, files = images.count(transaction), images.usage(transaction)
         if stored != sum(self._sizes.values()):
             raise MalformedRequest(
                 f"the import has {stored} pages where its forks have {sum(self._sizes.values())}"
             )
-        with _raising_disk_full():
-            self._environment.sync(True)
+        with raising_no_space():
+            for file in files:
+                sync_file(images.files.path(file.number))
+            images.database.flush()
         sync_directory(self._path)
         body = _MARKER.pack(0, lsn, len(self._sizes), self._page_count)[4:]
         scratch = self._marker_path.with_suffix(".new")
@@ -201,16 +219,19 @@ class PageStore:
         if page.block >= self._sizes.get(page.relation, 0):
             return None
         key = page_key(page)
-        with self._environment.begin(db=self._pages) as transaction:
-            stored = transaction.get(key)
+        images = self.images
+        with images.database.begin() as transaction:
+            location = images.cursor(transaction).get(key)
+            if location is None:
+                raise CorruptData(f"the imported page {page} is missing")
+            stored = images.content(key, location)
         if stored is None:
-            raise CorruptData(f"the imported page {page} is missing")
-        stored = self._cipher.try_decrypt(stored, _aad(key)) or b""
+            raise CorruptData(f"the imported page {page} does not match its checksum")
         if stored == _LEFT_OUT:
             raise NotMaterializable(
                 f"{page} could not be materialized on the node it was copied from", lsn=0
             )
-        return unpack_page(key, stored, f"the imported page {page}")
+        return stored
 
     def fill(
         self, run: StoredRun, fork: RelationFork, blocks: Sequence[int], places: Iterable[int]
@@ -219,35 +240,39 @@ class PageStore:
 
         A page past the imported size, left out or damaged is skipped: `page` tells which.
         """
-        for at in places:
-            with suppress(CorruptData, NotMaterializable):
-                if (page := self.page(PageKey(fork, BlockNumber(blocks[at])))) is not None:
-                    run.put(at, page)
+        size = self._sizes.get(fork, 0)
+        wanted = [at for at in places if blocks[at] < size]
+        if not wanted:
+            return
+        place_of = dict(
+            zip(_keys(fork_key(fork), map(blocks.__getitem__, wanted)), wanted, strict=True)
+        )
+        images = self.images
+        with images.database.begin() as transaction:
+            found = dict(images.cursor(transaction).getmulti(list(place_of)))
+            images.fill(
+                run, list(map(place_of.__getitem__, found)), list(found), list(found.values())
+            )
 
     def close(self) -> None:
         """Close the files."""
         self._closed = True
-        self._close_environment()
+        self._close_images()
 
-    def _close_environment(self) -> None:
-        if self._environment is not None:
-            self._environment.close()
-            self._environment = None
+    def _close_images(self) -> None:
+        images, self._images = self._images, None
+        if images is not None:
+            images.close()
 
-    def _open_environment(self) -> None:
-        self._path.mkdir(parents=True, exist_ok=True)
+    def _open_images(self, *, sync: bool, readonly: bool = False) -> None:
+        if not readonly:
+            self._path.mkdir(parents=True, exist_ok=True)
+        names = _PAGES_TABLE, _FORKS_TABLE, FILES_TABLE
         try:
-            # `finish` syncs once; a crash before that discards the import anyway.
-            self._environment = lmdb.open(
-                str(self._path),
-                map_size=map_bytes(self._path),
-                max_dbs=2,
-                sync=False,
-            )
-            self._pages = self._environment.open_db(b"pages")
-            self._forks = self._environment.open_db(b"forks")
+            database = Database(self._path, names, sync=sync, readonly=readonly)
         except lmdb.Error as error:
             raise CorruptData(f"the imported pages in {self._path} do not open: {error}") from error
+        self._images = ImageStore(database, _PAGES_TABLE, self._format)
 
     def _read_marker(self) -> Imported:
         marker = self._marker_path.read_bytes()
@@ -257,25 +282,19 @@ class PageStore:
         ):
             raise CorruptData(f"{self._marker_path} is damaged")
         _, lsn, fork_count, self._page_count = _MARKER.unpack(marker)
-        with self._environment.begin(db=self._forks) as transaction:
-            forks = tuple(_read_forks(transaction.cursor()))
+        database = self.images.database
+        if not database.tables.keys() >= {_PAGES_TABLE, _FORKS_TABLE}:
+            raise CorruptData(f"{self._path} holds no pages")
+        with database.begin() as transaction:
+            forks = tuple(_read_forks(transaction.cursor(database.tables[_FORKS_TABLE])))
         if len(forks) != fork_count:
             raise CorruptData(f"{self._path} holds {len(forks)} forks of {fork_count}")
         self._sizes = dict(forks)
         return Imported(lsn=Lsn(lsn), forks=forks)
 
 
-@contextmanager
-def _raising_disk_full() -> Iterator[None]:
-    try:
-        yield
-    except (lmdb.DiskError, lmdb.MapFullError) as error:
-        raise DiskFull(f"no space on this node's disk for the pages ({error})") from error
-
-
-def _aad(key: bytes) -> bytes:
-    """The associated data under which an imported page is encrypted."""
-    return b"imports/" + key
+def _keys(fork: bytes, blocks: Iterable[int]) -> list[bytes]:
+    return [fork + block.to_bytes(4, "big") for block in blocks]
 
 
 def _read_forks(items: Iterable[tuple[bytes, bytes]]) -> Iterable[tuple[RelationFork, int]]:
@@ -288,39 +307,3 @@ def _read_forks(items: Iterable[tuple[bytes, bytes]]) -> Iterable[tuple[Relation
 
 def _crc(key: bytes, blocks: int) -> int:
     return int(google_crc32c.value(key + blocks.to_bytes(4, "little")))
-
-
-def pack_page(key: bytes, page: bytes, free_space: tuple[int, int] = (0, 0)) -> bytes:
-    """Encode a page for storage: a CRC of key and page, then the page without its hole.
-
-    `free_space` is left out only if it is all zeros. Most 8 KiB pages then fit into two LMDB pages
-    instead of three.
-    """
-    crc = google_crc32c.value(key + page)
-    if _ZEROS.startswith(page):
-        return _PAGE_HEAD.pack(crc, 0, len(page))
-    lower, upper = free_space
-    if 0 < lower < upper <= len(page) and _ZEROS.startswith(page[lower:upper]):
-        head = _PAGE_HEAD.pack(crc, lower, upper - lower)
-        return b"".join((head, page[:lower], memoryview(page)[upper:]))
-    return _PAGE_HEAD.pack(crc, 0, 0) + page
-
-
-def unpack_page(key: bytes, stored: bytes, what: str) -> bytes:
-    """Decode `pack_page`'s output. CorruptData, which names `what`, if it is damaged."""
-    page = try_unpack_page(key, stored)
-    if page is None:
-        raise CorruptData(f"{what} does not match its checksum")
-    return page
-
-
-def try_unpack_page(key: bytes, stored: bytes) -> bytes | None:
-    """Decode `pack_page`'s output; None if it is damaged. The CRC also covers the length."""
-    if len(stored) < _PAGE_HEAD.size:
-        return None
-    crc, hole_offset, hole_length = _PAGE_HEAD.unpack_from(stored)
-    split = _PAGE_HEAD.size + hole_offset
-    if split > len(stored):
-        return None
-    page = b"".join((stored[_PAGE_HEAD.size : split], bytes(hole_length), stored[split:]))
-    return page if google_crc32c.extend(google_crc32c.value(key), page) == crc else None

@@ -50,8 +50,8 @@ class IndexView:
     def __init__(self, transaction: Any, index: PageIndex) -> None:
         self._transaction = transaction
         self._index = index
-        self._images = transaction.cursor(index.tables.images)
-        self._cipher = index.cipher
+        self._store = index.images
+        self._images = self._store.cursor(transaction)
         self._layers = index.layers
         self._last_written = index.last_written
         self._memory = index.memory
@@ -113,7 +113,7 @@ class IndexView:
 
     def image(self, key: bytes, lsn: int) -> PageImage | None:
         """The newest image of the page `key` at or below `lsn`."""
-        return last_image(self._images, key, lsn, self._cipher)
+        return last_image(self._store, self._images, key, lsn)
 
     def images(self, fork: bytes, blocks: Sequence[int], lsn: int) -> StoredRun:
         """The newest image at or below `lsn` of each of these ascending blocks of a fork's key.
@@ -122,10 +122,13 @@ class IndexView:
         present has a refusal or a damaged image: `image` tells which.
         """
         run = StoredRun(len(blocks), self._index.page_format.page_bytes)
-        for at, block in enumerate(blocks):
-            if (image := self.image(fork + block.to_bytes(4, "big"), lsn)) is not None:
-                run.lsns[at] = image.lsn
-                run.put(at, image.intact())
+        rows = newest_images(self._images, fork, blocks, lsn)
+        place_of = dict(zip(blocks, range(len(blocks)), strict=True))
+        places = []
+        for block, since in positions_of_rows(rows):
+            places.append(place_of[block])
+            run.lsns[places[-1]] = since
+        self._store.fill(run, places, list(rows), list(rows.values()))
         return run
 
     def stored_page(self, fork: ForkAt, block: int, lsn: int) -> bytes | None:
@@ -133,7 +136,7 @@ class IndexView:
         if block >= fork.blocks:
             return None
         key = fork.key + block.to_bytes(4, "big")
-        image = last_image(self._images, key, lsn, self._cipher)
+        image = last_image(self._store, self._images, key, lsn)
         if (
             image is None
             or image.lsn < fork.origin
@@ -147,11 +150,13 @@ class IndexView:
         """`stored_page` for a range of blocks; may miss some. CorruptData as `entries`."""
         at = self.fork_at(fork, lsn)
         within = range(blocks.start, min(blocks.stop, at.blocks))
-        rows = newest_images(self._images, at.key, within, lsn)
-        rows = self._still_newest(at, within, rows, lsn)
+        locations = newest_images(self._images, at.key, within, lsn)
+        origin = at.origin.to_bytes(8, "big")
+        keys = [key for key in locations if key[PAGE_KEY_BYTES:] >= origin]
+        keys = self._still_newest(at, within, keys, lsn)
         run = StoredRun(len(blocks), self._index.page_format.page_bytes)
-        with self._index.images_in_place(rows) as found:
-            run.take(found, first=blocks.start, since=at.origin)
+        places = [block - blocks.start for block, _ in positions_of_rows(keys)]
+        self._store.fill(run, places, keys, list(map(locations.__getitem__, keys)))
         return run
 
     def _still_newest(

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left
-from collections.abc import Collection, Mapping, Sequence
-from itertools import takewhile
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import islice, takewhile
 from typing import Any, Final
 
 from boreal.types import RelationFork
@@ -18,7 +18,7 @@ from storage_node.index.entries import (
     fork_key,
     fork_of_key,
 )
-from storage_node.index.page_images import delete_older, lsn_of_row
+from storage_node.index.page_images import lsn_of_row, superseded_keys
 from storage_node.index.page_index import PageIndex, Tables
 from storage_node.index.relation_metadata import ABSENT
 
@@ -61,7 +61,10 @@ async def trim(index: PageIndex, imported: Collection[RelationFork]) -> None:
 
     def delete_images(transaction: Any, tables: Tables) -> None:
         nonlocal done
-        done = _delete_dead_images(transaction, tables, gc_cutoff, branch_points)
+        dead = _dead_images(transaction, tables, gc_cutoff, branch_points)
+        keys = list(islice(dead, DELETIONS_PER_COMMIT))
+        index.images.delete(transaction, keys)
+        done = len(keys) < DELETIONS_PER_COMMIT
 
     while not done:
         await index.change(delete_images)
@@ -78,39 +81,30 @@ async def trim(index: PageIndex, imported: Collection[RelationFork]) -> None:
     await index.change(delete_metadata)
 
 
-def _delete_dead_images(
+def _dead_images(
     transaction: Any, tables: Tables, gc_cutoff: int, branch_points: Sequence[int]
-) -> bool:
-    """Delete images made obsolete by a truncation or a dropped database; True when none is left."""
+) -> Iterator[bytes]:
+    """The keys of the images made obsolete by a truncation or a dropped database."""
     images = transaction.cursor(tables.images)
-    left = DELETIONS_PER_COMMIT
     for key, value in transaction.cursor(tables.truncations):
-        lsn = _lsn(key)
-        if lsn <= gc_cutoff:
-            left -= _delete_range(images, key[:FORK_KEY_BYTES], value, lsn, left, branch_points)
+        if (lsn := _lsn(key)) <= gc_cutoff:
+            yield from _images_below(images, key[:FORK_KEY_BYTES], value, lsn, branch_points)
     for key, _ in transaction.cursor(tables.databases):
-        lsn = _lsn(key)
-        if lsn <= gc_cutoff:
-            left -= _delete_range(images, key[:DATABASE_KEY_BYTES], b"", lsn, left, branch_points)
-    return left > 0
+        if (lsn := _lsn(key)) <= gc_cutoff:
+            yield from _images_below(images, key[:DATABASE_KEY_BYTES], b"", lsn, branch_points)
 
 
-def _delete_range(
-    images: Any, prefix: bytes, first: bytes, lsn: int, most: int, branch_points: Sequence[int]
-) -> int:
-    """Delete about `most` images below `lsn` from the page `prefix + first` on; count them."""
-    deleted = 0
-    found = most > 0 and images.set_range(prefix + first)
-    while found and deleted < most:
-        key = images.key()
-        if not key.startswith(prefix):
-            break
+def _images_below(
+    images: Any, prefix: bytes, first: bytes, lsn: int, branch_points: Sequence[int]
+) -> Iterator[bytes]:
+    """The keys of the unpinned images below `lsn`, from the page `prefix + first` on."""
+    found = images.set_range(prefix + first)
+    while found and (key := images.key()).startswith(prefix):
         page = key[:PAGE_KEY_BYTES]
         if lsn_of_row(key) < lsn:
-            deleted += delete_older(images, page, lsn, branch_points)
+            yield from superseded_keys(images, page, lsn, branch_points)
         # Skip this page's remaining images.
         found = images.set_range(page + b"\xff" * 8)
-    return deleted
 
 
 def _trim_databases(

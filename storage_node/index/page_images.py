@@ -1,15 +1,11 @@
 """Page images: pages materialized in the background, as of the end of a record.
 
-They are stored in LMDB under `page key, LSN` (big-endian), so finding the newest image at or below
-an LSN is one seek. An image includes every record of the page that ends at or below its LSN. After
-garbage collection it is the only copy, so it carries a CRC-32C of key and page, checked on every
-read.
+They are in a store (storage_node.index.image_store) under `page key, LSN` (big-endian), so finding
+the newest image at or below an LSN is one seek. An image includes every record of the page that
+ends at or below its LSN. After garbage collection it is the only copy.
 
 If a page cannot be materialized (an unsupported record, or damage), a refusal is stored instead.
 Reads then fail for that reason until the page's next base record.
-
-In an encrypted volume, `store` encrypts the values and `PageImage` decrypts them; the output of
-`image_row` never reaches the disk directly.
 """
 
 from __future__ import annotations
@@ -18,26 +14,27 @@ import struct
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
-from itertools import islice, takewhile
-from typing import Any, NamedTuple
+from itertools import islice, pairwise, takewhile
+from typing import Any, Final, NamedTuple
 
-import google_crc32c
-
-from boreal.encryption import NO_CIPHER, VolumeCipher
+from boreal.encryption import VolumeCipher
 from boreal.engines.interface import PageFormat
 from boreal.errors import CorruptData, NotMaterializable
 from boreal.types import Lsn, PageKey, format_lsn
+from storage_node.index.database import Database
 from storage_node.index.entries import FORK_KEY_BYTES, PAGE_KEY_BYTES
-from storage_node.index.imported_pages import pack_page, try_unpack_page
+from storage_node.index.image_format import ImageFormat
+from storage_node.index.image_store import ImageStore
 from storage_node.index.relation_metadata import seek_last
 
+IMAGES_TABLE: Final = b"versions"
 _LSN = struct.Struct(">Q")
 _PLACE = struct.Struct(f">{FORK_KEY_BYTES}xIQ")
-_REFUSAL = struct.Struct("<IHHQ")
-"""CRC of the key and the rest; 0xFFFF in place of the hole offset; the reason; the LSN concerned.
-"""
-_NO_PAGE = 0xFFFF
+_REFUSAL = struct.Struct("<HQ")
+"""The note of a refusal: the reason, and the LSN concerned."""
 _IMAGES_PER_PAGE = 8
+_MAX_SPREAD = 4
+"""Blocks that are further apart on average are found faster by seeks than by a scan."""
 
 
 class Refusal(IntEnum):
@@ -48,38 +45,37 @@ class Refusal(IntEnum):
 
 
 class PageImage(NamedTuple):
-    """A stored page image, or a refusal."""
+    """A stored page image, or a refusal. Its content is readable only while its view is open."""
 
     key: bytes
     lsn: Lsn
-    stored: bytes
-    cipher: VolumeCipher = NO_CIPHER
+    location: bytes
+    store: ImageStore
 
     @property
     def valid(self) -> bool:
         """Whether its checksum holds, be it a page or a refusal."""
-        return self.intact() is not None or self._refusal() is not None
+        return self.store.content(self.key, self.location) is not None
 
     def intact(self) -> bytes | None:
         """The page, or None; `content` raises the reason."""
-        stored = self.cipher.try_decrypt(self.stored, image_aad(self.key))
-        return None if stored is None else try_unpack_page(self.key, stored)
+        content = self.store.content(self.key, self.location)
+        return content if content and len(content) == self.store.format.page_bytes else None
 
     def content(self, page: PageKey) -> bytes:
         """The page. CorruptData if the image is damaged or was made from damaged data.
 
         NotMaterializable if it depends on a record that cannot be redone.
         """
-        content = self.intact()
-        if content is not None:
-            return content
-        refusal = self._refusal()
-        if refusal is None:
+        content = self.store.content(self.key, self.location)
+        if content is None:
             raise CorruptData(
                 f"the image of {page} at {format_lsn(self.lsn)} does not match its checksum"
             )
-        reason, lsn = refusal
-        if reason is Refusal.UNKNOWN_RECORD:
+        if len(content) != _REFUSAL.size:
+            return content
+        reason, lsn = _REFUSAL.unpack(content)
+        if reason == Refusal.UNKNOWN_RECORD:
             raise NotMaterializable(
                 f"{page} depends on the record at {format_lsn(lsn)}, which storage cannot redo",
                 lsn=lsn,
@@ -89,33 +85,16 @@ class PageImage(NamedTuple):
             "Read it from another storage node"
         )
 
-    def _refusal(self) -> tuple[Refusal, int] | None:
-        stored = self.cipher.try_decrypt(self.stored, image_aad(self.key))
-        if stored is None or len(stored) != _REFUSAL.size:
-            return None
-        crc, mark, reason, lsn = _REFUSAL.unpack(stored)
-        if mark != _NO_PAGE or crc != google_crc32c.value(self.key + stored[4:]):
-            return None
-        return Refusal(reason), lsn
 
-
-def image_aad(key: bytes) -> bytes:
-    """The associated data under which an image is encrypted."""
-    return b"versions/" + key
-
-
-def store(cursor: Any, rows: Sequence[tuple[bytes, bytes]], cipher: VolumeCipher) -> None:
-    """Write images and refusals, encrypting them if needed."""
-    if cipher.encrypted:
-        rows = [(key, cipher.encrypt(value, image_aad(key))) for key, value in rows]
-    cursor.putmulti(rows)
-
-
-def opened(rows: list[tuple[bytes, bytes]], cipher: VolumeCipher) -> list[tuple[bytes, bytes]]:
-    """Decrypt rows read from the table. A value that fails becomes empty."""
-    if not cipher.encrypted:
-        return rows
-    return [(key, cipher.try_decrypt(value, image_aad(key)) or b"") for key, value in rows]
+def image_store(database: Database, page_bytes: int, cipher: VolumeCipher) -> ImageStore:
+    """The store of the page images in an index's database."""
+    image_format = ImageFormat(
+        page_bytes=page_bytes,
+        key_bytes=PAGE_KEY_BYTES + _LSN.size,
+        cipher=cipher,
+        aad_prefix=b"versions/",
+    )
+    return ImageStore(database, IMAGES_TABLE, image_format)
 
 
 def image_key(page_key: bytes, lsn: int) -> bytes:
@@ -126,9 +105,10 @@ def image_key(page_key: bytes, lsn: int) -> bytes:
 def image_row(
     page_key: bytes, lsn: int, content: bytes, page_format: PageFormat
 ) -> tuple[bytes, bytes]:
-    """The key and value of an image."""
-    key = page_key + _LSN.pack(lsn)
-    return key, pack_page(key, content, page_format.free_space(content))
+    """The key and content of an image, for `PageIndex.store`."""
+    if len(content) != page_format.page_bytes:
+        raise ValueError(f"a page has {page_format.page_bytes} bytes, not {len(content)}")
+    return page_key + _LSN.pack(lsn), content
 
 
 def image_rows(
@@ -143,38 +123,38 @@ def image_rows(
 
 
 def refusal_row(page_key: bytes, lsn: int, reason: Refusal, about: int) -> tuple[bytes, bytes]:
-    """Key and value of a refusal."""
-    key = page_key + _LSN.pack(lsn)
-    rest = _REFUSAL.pack(0, _NO_PAGE, reason, about)[4:]
-    return key, google_crc32c.value(key + rest).to_bytes(4, "little") + rest
+    """The key and content of a refusal."""
+    return page_key + _LSN.pack(lsn), _REFUSAL.pack(reason, about)
 
 
-def last_image(
-    cursor: Any, page_key: bytes, lsn: int, cipher: VolumeCipher = NO_CIPHER
-) -> PageImage | None:
+def last_image(store: ImageStore, cursor: Any, page_key: bytes, lsn: int) -> PageImage | None:
     """The page's newest image at or below `lsn`."""
     found = seek_last(cursor, page_key + _LSN.pack(lsn), PAGE_KEY_BYTES)
     if found is None:
         return None
-    key, stored = found
-    return PageImage(key, Lsn(_LSN.unpack_from(key, PAGE_KEY_BYTES)[0]), stored, cipher)
+    key, location = found
+    return PageImage(key, Lsn(_LSN.unpack_from(key, PAGE_KEY_BYTES)[0]), location, store)
 
 
-def newest_images(cursor: Any, fork_key: bytes, blocks: range, lsn: int) -> list[bytes]:
-    """The keys of the newest images at or below `lsn` of a fork's blocks, in order.
-
-    The scan is bounded, so it misses some blocks if pages have many images.
-    """
-    if not blocks or not cursor.set_range(fork_key + blocks.start.to_bytes(4, "big")):
-        return []
-    most = _IMAGES_PER_PAGE * len(blocks)
-    end = fork_key + blocks.stop.to_bytes(4, "big")
-    keys = list(takewhile(end.__gt__, islice(cursor.iternext(values=False), most)))
-    at = _LSN.pack(lsn)
-    newest = {key[:PAGE_KEY_BYTES]: key for key in keys if key[PAGE_KEY_BYTES:] <= at}
-    if len(keys) == most:  # the last page may have more
-        newest.pop(keys[-1][:PAGE_KEY_BYTES], None)
-    return list(newest.values())
+def newest_images(
+    cursor: Any, fork_key: bytes, blocks: Sequence[int], lsn: int
+) -> dict[bytes, bytes]:
+    """The location by key of each ascending block's newest image at or below `lsn`, in order."""
+    if not blocks or not cursor.set_range(fork_key + blocks[0].to_bytes(4, "big")):
+        return {}
+    at, spread = _LSN.pack(lsn), blocks[-1] + 1 - blocks[0]
+    if spread <= _MAX_SPREAD * len(blocks):
+        most = _IMAGES_PER_PAGE * len(blocks)
+        end = (fork_key + blocks[-1].to_bytes(4, "big") + at + b"\0",)
+        rows = list(takewhile(end.__gt__, islice(cursor.iternext(), most)))
+        if len(rows) < most:
+            newest = {row[0][:PAGE_KEY_BYTES]: row for row in rows if row[0][PAGE_KEY_BYTES:] <= at}
+            if spread == len(blocks):
+                return dict(newest.values())
+            pages = (fork_key + block.to_bytes(4, "big") for block in blocks)
+            return dict(filter(None, map(newest.get, pages)))
+    keys = (fork_key + block.to_bytes(4, "big") + at for block in blocks)
+    return dict(filter(None, (seek_last(cursor, key, PAGE_KEY_BYTES) for key in keys)))
 
 
 def lsn_of_row(key: bytes) -> int:
@@ -183,7 +163,7 @@ def lsn_of_row(key: bytes) -> int:
     return lsn
 
 
-def positions_of_rows(keys: Sequence[bytes]) -> Iterator[tuple[int, int]]:
+def positions_of_rows(keys: Iterable[bytes]) -> Iterator[tuple[int, int]]:
     """The block and the LSN in each of these keys."""
     return _PLACE.iter_unpack(b"".join(keys))
 
@@ -197,20 +177,16 @@ def is_needed(lsn: int, until: int, branch_points: Sequence[int]) -> bool:
     return at < len(branch_points) and branch_points[at] < until
 
 
-def delete_older(cursor: Any, page_key: bytes, lsn: int, branch_points: Sequence[int] = ()) -> int:
-    """Delete a page's images below `lsn` that no branch point needs; return how many."""
-    older = []
-    found = cursor.set_range(page_key)
-    while found and cursor.key()[:PAGE_KEY_BYTES] == page_key and lsn_of_row(cursor.key()) < lsn:
-        older.append(lsn_of_row(cursor.key()))
-        found = cursor.next()
-    following = [*older[1:], lsn]
-    useless = [
-        each
-        for each, until in zip(older, following, strict=False)
-        if not is_needed(each, until, branch_points)
+def superseded_keys(
+    cursor: Any, page_key: bytes, lsn: int, branch_points: Sequence[int] = ()
+) -> list[bytes]:
+    """The keys of a page's images below `lsn` that no branch point needs."""
+    if not cursor.set_range(page_key):
+        return []
+    older = list(takewhile((page_key + _LSN.pack(lsn)).__gt__, cursor.iternext(values=False)))
+    if not branch_points:
+        return older
+    spans = pairwise([*map(lsn_of_row, older), lsn])
+    return [
+        key for key, span in zip(older, spans, strict=True) if not is_needed(*span, branch_points)
     ]
-    for each in useless:
-        cursor.set_key(page_key + _LSN.pack(each))
-        cursor.delete()
-    return len(useless)

@@ -5,7 +5,7 @@ A small log-structured store. The WAL since the last sealed layer is indexed in 
 (storage_node.index.layer_file), until garbage collection replaces the oldest with page images
 (storage_node.pages.garbage_collection). The rest is in LMDB, synced on every commit:
 - `sizes`, `truncations`, `databases`: relation metadata (storage_node.index.relation_metadata)
-- `images`: page images (storage_node.index.page_images)
+- `images`, `files`: where the page images are (storage_node.index.page_images)
 - `layers`: end -> begin of each sealed layer; a layer file is valid once it is listed here
 - `branch_points`: branch -> the LSN whose pages are pinned for it
 - the header, and how far idle materialization has come
@@ -20,12 +20,10 @@ belongs to the event loop's thread.
 from __future__ import annotations
 
 import asyncio
-import errno
 import shutil
 import struct
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
@@ -38,12 +36,20 @@ from boreal.errors import BelowLogStart, CorruptData
 from boreal.observability import logs
 from boreal.types import Lsn, RelationFork, VolumeId, format_lsn
 from storage_node.config import CHAIN_RECORDS, RETAIN_LOG_BYTES
-from storage_node.index.imported_pages import Imported, map_bytes
+from storage_node.index.database import Database, raising_no_space
+from storage_node.index.image_store import FILES_TABLE, ImageStore
+from storage_node.index.imported_pages import Imported
 from storage_node.index.index_view import ForkAt, IndexView
 from storage_node.index.last_written import LastWrittenLsns
 from storage_node.index.layer import LAYER_LOG_BYTES, OpenLayer
 from storage_node.index.layer_file import SUFFIX, LayerImage, SealedLayer, layer_path
-from storage_node.index.page_images import PageImage, delete_older, lsn_of_row, opened, store
+from storage_node.index.page_images import (
+    IMAGES_TABLE,
+    PageImage,
+    image_store,
+    lsn_of_row,
+    superseded_keys,
+)
 from storage_node.index.page_table import LISTED
 from storage_node.index.relation_metadata import RelationMetadata, initial_sizes
 
@@ -72,7 +78,7 @@ class Tables(NamedTuple):
     branch_points: Any
 
 
-_TABLE_NAMES = Tables(b"sizes", b"cuts", b"databases", b"versions", b"layers", b"points")
+_TABLE_NAMES = Tables(b"sizes", b"cuts", b"databases", IMAGES_TABLE, b"layers", b"points")
 """The stored names."""
 
 
@@ -89,7 +95,7 @@ class PageIndex:
     def __init__(
         self,
         path: Path,
-        environment: Any,
+        database: Database,
         imported: Imported,
         page_format: PageFormat,
         retain_bytes: int,
@@ -97,9 +103,8 @@ class PageIndex:
         cipher: VolumeCipher,
     ) -> None:
         self._path = path
-        self.cipher = cipher
-        """Encrypts the images."""
-        self._environment = environment
+        self._database = database
+        self.images = image_store(database, page_format.page_bytes, cipher)
         self.imported = imported
         self.page_format = page_format
         self.layer_bytes = max(
@@ -107,8 +112,6 @@ class PageIndex:
         )
         # Half a chain, rounded down to a power of two.
         self._hot_at = 1 << max(chain_records // 2, 1).bit_length() - 1
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="index")
-        self.tables = Tables(*(environment.open_db(name) for name in _TABLE_NAMES))
         self._sealed_to = self._lowest = imported.lsn
         self.layers: Sequence[SealedLayer] = ()
         """Oldest first. Replaced, never changed."""
@@ -120,7 +123,7 @@ class PageIndex:
         """The full layer that is being sealed."""
         self.layer = self._new_layer(imported.lsn)
         """The open layer."""
-        with environment.begin() as transaction:
+        with database.begin() as transaction:
             header = transaction.get(_HEADER_KEY)
             settled = transaction.get(_MATERIALIZED_KEY)
         if header is not None:
@@ -130,10 +133,10 @@ class PageIndex:
         """See `set_materialized_to`."""
         self._pending_lowest = self._lowest
         """The value of `lowest` once the current write is durable."""
-        with environment.begin(db=self.tables.branch_points) as transaction:
+        with database.begin() as transaction:
             self.branch_points = {
                 VolumeId(branch.decode()): Lsn(_U64.unpack(lsn)[0])
-                for branch, lsn in transaction.cursor()
+                for branch, lsn in transaction.cursor(self.tables.branch_points)
             }
         """Branch -> the LSN whose pages it reads. Read only."""
 
@@ -154,17 +157,18 @@ class PageIndex:
         Damaged parts are rebuilt from the WAL, which begins at `log_start`. CorruptData if the WAL
         needed for that is gone.
         """
-        environment = _open(path)
-        if environment is not None:
-            with environment.begin() as transaction:
+        database = _open(path)
+        if database is not None:
+            with database.begin() as transaction:
                 header = transaction.get(_HEADER_KEY)
             if header is not None and _HEADER.unpack(header)[:2] == (_FORMAT, imported.lsn):
                 index = cls(
-                    path, environment, imported, page_format, retain_bytes, chain_records, cipher
+                    path, database, imported, page_format, retain_bytes, chain_records, cipher
                 )
+                index.images.recover()
                 index._open_layers(log_start)
                 return index
-            environment.close()
+            database.close()
             _log.info("creating the page index", path=str(path), had_content=header is not None)
         if log_start > imported.lsn:
             raise CorruptData(
@@ -172,13 +176,11 @@ class PageIndex:
                 f"below {format_lsn(log_start)}: rebuild this node's copy of the volume"
             )
         shutil.rmtree(path, ignore_errors=True)
-        environment = _open(path)
-        if environment is None:
+        database = _open(path)
+        if database is None:
             raise OSError(f"cannot make a page index in {path}")
-        index = cls(path, environment, imported, page_format, retain_bytes, chain_records, cipher)
-        with environment.begin(write=True) as transaction:
-            index._put_metadata(transaction, initial_sizes(imported.forks, imported.lsn))
-            index._put_header(transaction, sealed_to=imported.lsn, lowest=imported.lsn)
+        index = cls(path, database, imported, page_format, retain_bytes, chain_records, cipher)
+        database.write_now(index._create)
         index._open_layers(log_start)
         return index
 
@@ -215,22 +217,21 @@ class PageIndex:
         return (self.layer,) if self.frozen is None else (self.frozen, self.layer)
 
     @property
+    def tables(self) -> Tables:
+        """The handles of the tables. Do not keep them across an `await`."""
+        return Tables(*map(self._database.tables.__getitem__, _TABLE_NAMES))
+
+    @property
     def image_count(self) -> int:
         """The number of page images."""
-        with self._environment.begin() as transaction:
-            return int(transaction.stat(self.tables.images)["entries"])
+        with self._database.begin() as transaction:
+            return self.images.count(transaction)
 
     # --- reading -------------------------------------------------------------------------------
 
     def view(self) -> IndexView:
         """A consistent snapshot, for a `with` block that contains no `await`."""
-        return IndexView(self._environment.begin(), self)
-
-    @contextmanager
-    def images_in_place(self, keys: Sequence[bytes]) -> Iterator[list[tuple[bytes, bytes]]]:
-        """The images with these keys that still exist. Not copied: valid only inside the block."""
-        with self._environment.begin(buffers=not self.cipher.encrypted) as transaction:
-            yield opened(transaction.cursor(self.tables.images).getmulti(keys), self.cipher)
+        return IndexView(self._database.begin(), self)
 
     # --- writing -------------------------------------------------------------------------------
 
@@ -249,7 +250,7 @@ class PageIndex:
         def work() -> tuple[SealedLayer, bytes]:
             image = LayerImage(frozen)
             path = image.write(self._path)
-            with self._environment.begin(write=True) as transaction:
+            with self._database.begin(write=True) as transaction:
                 self._put_metadata(transaction, frozen.metadata)
                 layers = self.tables.layers
                 transaction.put(_U64.pack(frozen.end), _U64.pack(frozen.begin), db=layers)
@@ -282,21 +283,22 @@ class PageIndex:
         redundant: Sequence[bytes] = (),
     ) -> None:
         """Store images durably. In the same transaction, delete the older images of the
-        `superseded` pages and the images with the `redundant` keys.
+        `superseded` pages and the images with the `redundant` keys. DiskFull.
         """
 
         branch_points = self.pinned_lsns
 
         def work() -> None:
-            with self._environment.begin(write=True) as transaction:
-                cursor = transaction.cursor(self.tables.images)
+            dead = list(redundant)
+            with self._database.begin(write=True) as transaction:
+                cursor = self.images.cursor(transaction)
                 for key, lsn in superseded:
-                    delete_older(cursor, key, lsn, branch_points)
-                for key in redundant:
-                    transaction.delete(key, db=self.tables.images)
-                store(cursor, rows, self.cipher)
+                    dead += superseded_keys(cursor, key, lsn, branch_points)
+                self.images.delete(transaction, dead)
+                self.images.put(transaction, rows)
 
-        await self._write(work)
+        with raising_no_space():
+            await self._write(work)
 
     async def pin_branch_point(self, branch: VolumeId, lsn: Lsn) -> None:
         """Pin the pages at `lsn` until `unpin_branch_point`. BelowLogStart if they may be gone."""
@@ -332,7 +334,7 @@ class PageIndex:
         self._pending_lowest = lsn
 
         def work() -> None:
-            with self._environment.begin(write=True) as transaction:
+            with self._database.begin(write=True) as transaction:
                 self._put_header(transaction, lowest=lsn)
 
         await self._write(work)
@@ -342,7 +344,7 @@ class PageIndex:
         """Store the progress of storage_node.pages.idle_materialization."""
 
         def work() -> None:
-            with self._environment.begin(write=True) as transaction:
+            with self._database.begin(write=True) as transaction:
                 transaction.put(_MATERIALIZED_KEY, _U64.pack(lsn))
 
         await self._write(work)
@@ -352,7 +354,7 @@ class PageIndex:
         """Run `work` on the tables in one write transaction."""
 
         def inside() -> None:
-            with self._environment.begin(write=True) as transaction:
+            with self._database.begin(write=True) as transaction:
                 work(transaction, self.tables)
 
         await self._write(inside)
@@ -362,7 +364,7 @@ class PageIndex:
         dropped = self.layers[:count]
 
         def work() -> None:
-            with self._environment.begin(write=True) as transaction:
+            with self._database.begin(write=True) as transaction:
                 for layer in dropped:
                     transaction.delete(_U64.pack(layer.end), db=self.tables.layers)
 
@@ -374,16 +376,25 @@ class PageIndex:
 
     def close(self) -> None:
         """Wait for the current write, then close everything."""
-        self._thread.shutdown()
+        self.images.close()
         for layer in self.layers:
             layer.close()
         self.layers = ()
-        self._environment.close()
 
     # -------------------------------------------------------------------------------------------
 
     async def _write(self, work: Callable[[], _T]) -> _T:
-        return await asyncio.get_running_loop().run_in_executor(self._thread, work)
+        """Run `work` in the writing thread. It may run again after its transaction failed."""
+        result = await self._database.write(work)
+        self.images.changed.set()
+        return result
+
+    def _create(self) -> None:
+        lsn = self.imported_lsn
+        with self._database.begin(write=True) as transaction:
+            self.images.create(transaction)
+            self._put_metadata(transaction, initial_sizes(self.imported.forks, lsn))
+            self._put_header(transaction, sealed_to=lsn, lowest=lsn)
 
     def _put_metadata(self, transaction: Any, metadata: RelationMetadata) -> None:
         # Existing rows stay: they are identical, or `finish_copy` has replaced them since.
@@ -416,7 +427,7 @@ class PageIndex:
 
     def _open_layers(self, log_start: Lsn) -> None:
         """Open the listed layers up to the first damaged one, and delete all other layer files."""
-        with self._environment.begin() as transaction:
+        with self._database.begin() as transaction:
             rows = _layer_rows(transaction, self.tables.layers)
         opened: list[SealedLayer] = []
         for begin, end in rows:
@@ -444,7 +455,7 @@ class PageIndex:
 
     def _rewind(self, sealed_to: Lsn, ends: Sequence[Lsn]) -> None:
         # Later metadata stays: indexing the WAL again yields the same rows.
-        with self._environment.begin(write=True) as transaction:
+        with self._database.begin(write=True) as transaction:
             for end in ends:
                 transaction.delete(_U64.pack(end), db=self.tables.layers)
             self._put_header(transaction, sealed_to=sealed_to)
@@ -457,42 +468,42 @@ class PageIndex:
 class StoredIndex:
     """The unverified contents of a stopped node's index, for the offline check."""
 
-    def __init__(
-        self, path: Path, cipher: VolumeCipher, transaction: Any, *, layers: Any, images: Any
-    ) -> None:
+    def __init__(self, store: ImageStore, transaction: Any) -> None:
         """CorruptData if the header is missing."""
+        path, tables = store.database.directory, store.database.tables
         header = transaction.get(_HEADER_KEY)
-        if header is None or len(header) != _HEADER.size:
+        if header is None or len(header) != _HEADER.size or not tables.keys() >= {*_TABLE_NAMES}:
             raise CorruptData(f"the page index in {path} has no valid header")
         self.sealed_to = Lsn(_HEADER.unpack(header)[2])
         """Where the last sealed layer ends."""
-        self.layers = _layer_rows(transaction, layers)
+        self.layers = _layer_rows(transaction, tables[_TABLE_NAMES.layers])
         """Where each sealed layer begins and ends, the oldest first."""
-        self._cipher = cipher
-        self._images = transaction.cursor(images)
+        self.store = store
+        self._images = store.cursor(transaction)
 
     def images(self) -> Iterator[PageImage]:
         """Every page image, including damaged ones."""
-        for key, stored in self._images:
-            yield PageImage(key, Lsn(lsn_of_row(key)), stored, self._cipher)
+        for key, location in self._images:
+            yield PageImage(key, Lsn(lsn_of_row(key)), location, self.store)
 
 
 @contextmanager
-def stored_index(path: Path, cipher: VolumeCipher = NO_CIPHER) -> Iterator[StoredIndex]:
+def stored_index(
+    path: Path, page_format: PageFormat, cipher: VolumeCipher = NO_CIPHER
+) -> Iterator[StoredIndex]:
     """The index at `path`, for reading only. CorruptData if it is none."""
     try:
-        environment = lmdb.open(str(path), readonly=True, lock=False, create=False, max_dbs=8)
+        database = Database(path, (*_TABLE_NAMES, FILES_TABLE), readonly=True)
     except lmdb.Error as error:
         raise CorruptData(f"the page index in {path} does not open: {error}") from error
     try:
-        layers = environment.open_db(_TABLE_NAMES.layers, create=False)
-        images = environment.open_db(_TABLE_NAMES.images, create=False)
-        with environment.begin() as transaction:
-            yield StoredIndex(path, cipher, transaction, layers=layers, images=images)
+        with (
+            closing(image_store(database, page_format.page_bytes, cipher)) as store,
+            database.begin() as transaction,
+        ):
+            yield StoredIndex(store, transaction)
     except lmdb.Error as error:
         raise CorruptData(f"the page index in {path} cannot be read: {error}") from error
-    finally:
-        environment.close()
 
 
 def _layer_rows(transaction: Any, table: Any) -> list[tuple[Lsn, Lsn]]:
@@ -503,13 +514,11 @@ def _layer_rows(transaction: Any, table: Any) -> list[tuple[Lsn, Lsn]]:
     ]
 
 
-def _open(path: Path) -> Any:
-    """Open the LMDB environment at `path`; None if it is damaged."""
+def _open(path: Path) -> Database | None:
+    """Open the database at `path`; None if it is damaged."""
     path.mkdir(parents=True, exist_ok=True)
     try:
-        return lmdb.open(str(path), map_size=map_bytes(path), max_dbs=8)
-    except lmdb.MemoryError as error:  # the file is fine and must not be rebuilt
-        raise OSError(errno.ENOMEM, f"no address space for the page index in {path}") from error
+        return Database(path, (*_TABLE_NAMES, FILES_TABLE))
     except lmdb.Error as error:
         _log.warning("page index does not open", path=str(path), error=str(error))
         return None

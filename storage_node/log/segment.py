@@ -119,6 +119,8 @@ class Segment:
         self.joining = stored.joining
         """True while it is being rebuilt (boreal.quorum.rejoin); other nodes' requests are refused.
         """
+        if stored.outdated:  # before the page process stores anything
+            write_durably(layout.state, self._encode_state(self.metadata, self._state))
         self.known_end = max(self._log.end, lineage.last.start)
         """The highest LSN that the volume's WAL is known to reach."""
         self._stranded_below = Lsn(0)

@@ -21,6 +21,8 @@ _ENCRYPTED_FORMAT = 2
 """An encrypted volume: an older release must not mistake its WAL for damaged."""
 _ENGINE_FORMAT = 3
 """A volume of another engine than PostgreSQL: an older release must not apply its own redo."""
+_IMAGE_FILES_FORMAT = 4
+"""Every volume now: an older release must not mistake its compressed pages for damaged ones."""
 
 
 class Base(NamedTuple):
@@ -59,6 +61,8 @@ class StoredState(NamedTuple):
     """Whether the copy is still being rebuilt."""
     encrypted: bool
     """Whether this copy is encrypted."""
+    outdated: bool
+    """Whether the file is of an older format."""
 
 
 def encode_state(
@@ -78,8 +82,7 @@ def encode_state(
         **({"encrypted": True} if metadata.must_encrypt else {}),
     }
     content: object = {"format": _ENCRYPTED_FORMAT, "sealed": fields} if encrypted else fields
-    if metadata.engine != POSTGRES:
-        content = {"format": _ENGINE_FORMAT, "engine": metadata.engine, "volume": content}
+    content = {"format": _IMAGE_FILES_FORMAT, "engine": metadata.engine, "volume": content}
     body = json.dumps(content).encode()
     return b"%08x %s\n" % (value(body), body)
 
@@ -94,7 +97,8 @@ def read_state(path: Path) -> StoredState:
         )
     try:
         content, engine = json.loads(body), POSTGRES
-        if content.get("format") == _ENGINE_FORMAT:
+        number = content.get("format")
+        if number in {_ENGINE_FORMAT, _IMAGE_FILES_FORMAT}:
             content, engine = content["volume"], content["engine"]
         encrypted = content.get("format") == _ENCRYPTED_FORMAT
         fields = content["sealed"] if encrypted else content
@@ -114,6 +118,7 @@ def read_state(path: Path) -> StoredState:
             vdl=Lsn(fields["vdl"]),
             joining=fields.get("joining", False),
             encrypted=encrypted,
+            outdated=number != _IMAGE_FILES_FORMAT,
         )
     except (ValueError, LookupError, TypeError) as error:
         raise CorruptData(f"{path} is intact, but of an unknown format: {error!r}") from error

@@ -17,7 +17,7 @@ from typing import Final
 
 import lmdb
 
-from boreal.errors import BorealError, CorruptData
+from boreal.errors import BorealError, CorruptData, DiskFull
 from boreal.observability import logs
 from boreal.types import Lsn, VolumeId
 from storage_node.index.page_index import PageIndex
@@ -162,7 +162,7 @@ class Compaction:
             awake.clear()
             try:
                 more = await work()
-            except (lmdb.Error, OSError) as error:
+            except (DiskFull, lmdb.Error, OSError) as error:
                 # Most likely a full disk. What was not committed is still in the WAL.
                 _log.error("index cannot be written", volume=self._volume, error=str(error))
                 before = self._shared.failure
@@ -277,6 +277,8 @@ class Compaction:
         try:
             if not await self._collector.run():
                 return
+        except DiskFull:
+            raise  # tried again sooner
         except BorealError as error:
             self._collect_at = time.monotonic() + _BLOCKED_RETRY_S
             self.held = error.message

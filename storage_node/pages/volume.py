@@ -24,6 +24,7 @@ from boreal.observability.histogram import Durations
 from boreal.threads import in_thread
 from boreal.types import Epoch, Lsn, PageKey, RelationFork, VolumeId, format_lsn
 from storage_node.config import StorageConfig, VolumeLayout
+from storage_node.index.image_reclaim import Reclaimer
 from storage_node.index.imported_pages import Imported, PageStore
 from storage_node.index.ingest import Ingest
 from storage_node.index.page_index import PageIndex
@@ -35,6 +36,7 @@ from storage_node.pages.garbage_collection import GarbageCollector
 from storage_node.pages.initial_pages import InitialPages, copy_pages
 from storage_node.pages.materialize import Materializer
 from storage_node.pages.reader_points import ReaderPoints, is_reader_point
+from storage_node.pages.throttle import Throttle
 from storage_node.shared_state import SharedState
 
 _PARENT_S = 30.0
@@ -392,6 +394,10 @@ class PageVolume:
         tasks = (
             self._tasks.create_task(ingest.run(), name=f"ingest {self.volume}"),
             self._tasks.create_task(compaction.run(), name=f"compaction {self.volume}"),
+            *(
+                self._tasks.create_task(Reclaimer(store).run(Throttle(materializer.demand).pause))
+                for store in (index.images, *self.store.reclaimable)
+            ),
         )
         return _Materialization(
             index, ingest, materializer, compaction, collector, ReaderPoints(index), tasks

@@ -25,7 +25,7 @@ from tests.support.aws_account import Account
 from tests.support.waiting import TIMEOUT_S, until
 
 WORD = "zebrafinch"
-_STORED_BYTES = 2 * 1024 * 1024
+_STORED_BYTES = 64 * 1024
 
 
 @pytest.fixture(scope="module")
@@ -51,10 +51,8 @@ def write_words(cluster: LocalCluster) -> None:
 
 def pages_are_stored(cluster: LocalCluster) -> bool:
     """Whether each node has made versions of them, and not only keeps their log."""
-    files = [
-        path for node in NODES for path in (cluster.directory / node).glob("**/index/data.mdb")
-    ]
-    return all(path.stat().st_blocks * 512 > _STORED_BYTES for path in files)
+    files = [(cluster.directory / node).glob("**/index/*.images") for node in NODES]
+    return all(sum(path.stat().st_size for path in each) > _STORED_BYTES for each in files)
 
 
 def readable(cluster: LocalCluster, *nodes: str) -> set[str]:

@@ -8,17 +8,19 @@ from __future__ import annotations
 
 import re
 import subprocess
+from contextlib import closing
 from pathlib import Path
 
-import lmdb
 import psycopg
 import pytest
 
+from boreal.engines.postgres.pages.layout import PAGE_FORMAT
 from boreal.types import PAGE_BYTES, parse_lsn
 from compute_node.config import ADMIN
 from compute_node.engines.postgres.names import DATABASE
-from storage_node.index.imported_pages import map_bytes, pack_page, unpack_page
+from storage_node.index.imported_pages import PageStore
 from tests.e2e.local import BOREAL, LocalCluster
+from tests.support.storage_node.image_kit import change_page, rows_of
 from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.timeout(900)
@@ -51,16 +53,10 @@ def volume(cluster: LocalCluster) -> Path:
 
 def change_an_imported_page(cluster: LocalCluster) -> None:
     """Change a byte of a page, and its checksum."""
-    imports = volume(cluster) / "pages" / "imports"
-    with (
-        lmdb.open(str(imports), map_size=map_bytes(imports), max_dbs=2) as environment,
-        environment.begin(write=True, db=environment.open_db(b"pages")) as transaction,
-    ):
+    with closing(PageStore(volume(cluster) / "pages", PAGE_FORMAT)) as store:
         # Of the database that takes no connections: nobody changes it any more.
-        key, stored = next(row for row in transaction.cursor() if row[0][4:8] == TEMPLATE0)
-        page = bytearray(unpack_page(key, stored, "a page"))
-        page[PAGE_BYTES - 100] ^= 1
-        transaction.put(key, pack_page(key, bytes(page)))
+        key = next(key for key in rows_of(store.images) if key[4:8] == TEMPLATE0)
+        change_page(store.images, key, PAGE_BYTES - 100)
 
 
 def test_a_sound_cluster(cluster: LocalCluster) -> None:

@@ -12,6 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from boreal.engines.mysql.items import FILE_FORKS, fork_of
+from boreal.engines.mysql.pages import PAGE_FORMAT
 from boreal.types import parse_lsn
 from lab.workloads.ledger_run import LedgerRun
 from storage_node.check.node import main as check
@@ -42,7 +43,7 @@ def large_forks(cluster, node):
     """The forks of which a node has over 100 images. The node also passes the offline check."""
     cluster.boreal("kill", node)
     home = cluster.directory / node
-    with stored_index(next(home.glob("volumes/*/pages/index"))) as index:
+    with stored_index(next(home.glob("volumes/*/pages/index")), PAGE_FORMAT) as index:
         images = Counter(fork_of_key(image.key[:FORK_KEY_BYTES]) for image in index.images())
     key = cluster.directory / "master-key"
     result = CliRunner().invoke(check, [str(home), f"--master-key={key}"])

@@ -9,19 +9,20 @@ from __future__ import annotations
 import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
-import lmdb
 import pymysql
 import pytest
 
 from boreal.engines.mysql.items import PAGE_BYTES
+from boreal.engines.mysql.pages import PAGE_FORMAT
 from boreal.types import parse_lsn
-from storage_node.index.imported_pages import map_bytes, pack_page, unpack_page
+from storage_node.index.imported_pages import PageStore
 from tests.e2e.local import NODES, local_cluster
 from tests.e2e.mysql.cluster import MysqlCluster, rows
 from tests.e2e.test_verify import NODE, caught_up, verify, volume
 from tests.support import mysql_workload
+from tests.support.storage_node.image_kit import change_page, contents_of
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.timeout(900)
@@ -138,19 +139,10 @@ def test_the_pages_of_a_failed_index_build_are_no_difference(cluster):
 @pytest.mark.long
 def test_a_page_that_is_wrong_on_one_node(cluster):
     def change_an_imported_page():
-        imports = volume(cluster) / "pages" / "imports"
-        with (
-            lmdb.open(str(imports), map_size=map_bytes(imports), max_dbs=2) as environment,
-            environment.begin(write=True, db=environment.open_db(b"pages")) as transaction,
-        ):
+        with closing(PageStore(volume(cluster) / "pages", PAGE_FORMAT)) as store:
             # A page of the help tables, which nothing changes.
-            key, page = next(
-                (key, page)
-                for key, stored in transaction.cursor()
-                if b"Syntax:" in (page := bytearray(unpack_page(key, stored, "a page")))
-            )
-            page[PAGE_BYTES - 100] ^= 1
-            transaction.put(key, pack_page(key, bytes(page)))
+            key = next(key for key, page in contents_of(store.images).items() if b"Syntax:" in page)
+            change_page(store.images, key, PAGE_BYTES - 100)
 
     def restart_changed():
         cluster.boreal("kill", NODE)

@@ -225,10 +225,16 @@ def _seal(node: StoppedNode) -> None:
 
 
 def _imported_page(node: StoppedNode) -> None:
-    path = node.layout.pages / "imports" / "data.mdb"
-    lsn = (77).to_bytes(4, "little")
-    at = path.read_bytes().index(b"\0\0\0\0" + lsn + bytes(8))
-    change(path, at + 4, b"\x4e")
+    path = node.layout.pages / "imports" / "00000001.images"
+    _flip(path, path.stat().st_size - 1)
+
+
+def _record_head(node: StoppedNode) -> None:
+    _flip(node.layout.pages / "imports" / "00000001.images", 5)
+
+
+def _image_file_gone(node: StoppedNode) -> None:
+    (node.layout.pages / "imports" / "00000001.images").unlink()
 
 
 @pytest.mark.parametrize(
@@ -246,6 +252,8 @@ def _imported_page(node: StoppedNode) -> None:
         (_content_gone, "no content", "volumes/vol-1"),
         (_seal, "imports.seal is damaged", "volumes/vol-1"),
         (_imported_page, "imported page", "volumes/vol-1"),
+        (_image_file_gone, "imported page", "volumes/vol-1"),
+        (_record_head, "damaged head", "not compacted"),
     ],
 )
 def test_every_damage_is_found(

@@ -31,6 +31,7 @@ from tests.support.storage_node.history_kit import (
     history_volume,
     open_history,
 )
+from tests.support.storage_node.image_kit import flip_bits
 from tests.support.storage_node.page_volume_kit import Indexed, running
 from tests.support.waiting import TIMEOUT_S, until_async
 
@@ -264,8 +265,7 @@ async def test_a_damaged_image_is_not_served_and_made_good_from_the_log(
             if (image := view.image(page_key(page), history.wal.end)) is not None and image.valid
         )
         expected = parts.materializer.page(view, page, history.wal.end)
-    broken = image.stored[:-1] + bytes((image.stored[-1] ^ 1,))
-    await parts.index.store([(image.key, broken)])
+    flip_bits(parts.index.images, [image.key])
     parts.materializer._cache.clear()
     with parts.index.view() as view:
         found = view.image(page_key(page), history.wal.end)
@@ -290,10 +290,8 @@ async def test_refusals_are_checked_too(parts: Indexed) -> None:
             assert image.valid
             with pytest.raises(error):
                 image.content(page)
-        for at in range(len(value)):
-            damaged = bytearray(value)
-            damaged[at] ^= 1
-            await parts.index.store([(key, bytes(damaged))])
+        for at in range(-len(value), 0):
+            flip_bits(parts.index.images, [key], at)
             with parts.index.view() as view:
                 image = view.image(page_key(page), 5000)
                 assert image is not None

@@ -20,7 +20,6 @@ from boreal.errors import CorruptData, NotMaterializable
 from boreal.types import BlockNumber, Lsn, PageKey
 from storage_node.index.entries import PAGE_KEY_BYTES
 from storage_node.index.index_view import IndexView
-from storage_node.index.page_index import Tables
 from storage_node.pages import throttle
 from tests.support.storage_node.history import History, HistoryRedo, make_history
 from tests.support.storage_node.history_kit import (
@@ -35,6 +34,7 @@ from tests.support.storage_node.history_kit import (
     open_history,
     run_or_die,
 )
+from tests.support.storage_node.image_kit import flip_bits
 from tests.support.storage_node.page_volume_kit import Indexed, running
 from tests.support.waiting import TIMEOUT_S, until_async
 
@@ -133,14 +133,7 @@ async def test_a_damaged_image_is_never_served(parts: Indexed, history: History)
     await _materialize(parts, history.wal.end)
     read = _read_as_stored(parts)
 
-    def flip_bits(transaction: Any, tables: Tables) -> None:
-        rows = list(transaction.cursor(tables.images))
-        for key, stored in rows:
-            damaged = bytearray(stored)
-            damaged[-1] ^= 1
-            transaction.put(key, bytes(damaged), db=tables.images)
-
-    await parts.index.change(flip_bits)
+    flip_bits(parts.index.images)
     assert read > 50
     assert _read_as_stored(parts) == 0
     with parts.index.view() as view:

@@ -23,10 +23,11 @@ from boreal.engines.postgres.pages.layout import PageHeader, is_zero, page_lsn
 from boreal.engines.postgres.pages.masks import PageKind, mask_page
 from boreal.errors import CorruptData, CorruptWal, NotMaterializable
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
-from storage_node.index.entries import kind_of, start_of
+from storage_node.index.entries import kind_of, page_key, start_of
 from storage_node.index.imported_pages import PageStore
 from storage_node.index.index_view import IndexView
 from tests.support.storage_node.batch_kit import compare_batches
+from tests.support.storage_node.image_kit import flip_bits
 from tests.support.storage_node.page_volume_kit import (
     Indexed,
     append,
@@ -248,12 +249,8 @@ async def test_a_flipped_bit_in_an_imported_page_is_never_served(
     page = PageKey(fork, BlockNumber(3))
     expected = content[3 * PAGE_BYTES : 4 * PAGE_BYTES]
     assert store.page(page) == expected
+    flip_bits(store.images, [page_key(page)])
     store.close()
-    data = tmp_path / "imports" / "data.mdb"
-    raw = bytearray(data.read_bytes())
-    at = raw.index(expected[-600:-500]) + 50
-    raw[at] ^= 1
-    data.write_bytes(raw)
     reopened = PageStore(tmp_path, ENGINE.pages)
     with pytest.raises(CorruptData):
         reopened.page(page)

@@ -9,14 +9,18 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
+import google_crc32c
+import lz4.block
 import pytest
 
+from boreal.encryption import NO_CIPHER
 from boreal.engines.interface import EntryKind
 from boreal.engines.postgres.engine import ENGINE
 from boreal.engines.postgres.wal import WalRecord
 from boreal.errors import BorealError
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
-from storage_node.index.entries import page_key
+from storage_node.index.entries import fork_key, page_key
+from storage_node.index.image_format import ImageFormat
 from storage_node.index.imported_pages import Imported, PageStore
 from storage_node.index.index_view import IndexView
 from storage_node.index.page_images import Refusal, image_row, refusal_row
@@ -24,6 +28,7 @@ from storage_node.index.page_index import PageIndex
 from storage_node.index.stored_run import StoredRun
 from storage_node.pages.materialize import Materializer
 from tests.support.sanitized import run_sanitized
+from tests.support.storage_node.image_kit import flip_bits
 
 FORKS = tuple(RelationFork(1663, 5, 100 + n, Fork.MAIN) for n in range(3))
 BLOCKS = 40
@@ -45,13 +50,11 @@ def random_rows(chance: random.Random) -> list[tuple[bytes, bytes]]:
         for block in range(BLOCKS):
             key = page_key(PageKey(fork, BlockNumber(block)))
             for lsn in sorted(
-                chance.sample(range(START, START + 900, 8), chance.choice((0, 1, 4)))
+                chance.sample(range(START, START + 900, 8), chance.choice((0, 1, 1, 4, 4, 12)))
             ):
                 row = image_row(key, lsn, page(chance), ENGINE.pages)
                 if chance.random() < 0.05:
                     row = refusal_row(key, lsn, Refusal.UNKNOWN_RECORD, lsn)
-                elif chance.random() < 0.05:
-                    row = row[0], row[1][:-1] + bytes((row[1][-1] ^ 1,))
                 rows.append(row)
     return rows
 
@@ -70,7 +73,9 @@ async def test_many_at_a_time_are_what_each_is_alone(tmp_path: Path, seed: int) 
     chance = random.Random(seed)
     imported = Imported(lsn=START, forks=tuple((fork, BLOCKS) for fork in FORKS))
     index = PageIndex.open(tmp_path / "index", imported, ENGINE.pages, log_start=START)
-    await index.store(random_rows(chance))
+    rows = random_rows(chance)
+    await index.store(rows)
+    flip_bits(index.images, [key for key, _ in chance.sample(rows, len(rows) // 20)])
     if seed % 3 == 1:  # all before it is void
         index.layer.truncate(FORKS[1], START + 400, 10)
         index.layer.extend(PageKey(FORKS[1], BlockNumber(BLOCKS - 1)), START + 400)
@@ -99,6 +104,12 @@ async def test_many_at_a_time_are_what_each_is_alone(tmp_path: Path, seed: int) 
                     for got in filter(None, (run.page(at), alone)):
                         assert got == one_by_one(made, view, fork, block, lsn)
                         found += 1
+                sparse = sorted(chance.sample(blocks, chance.randint(1, len(blocks))))
+                run = view.images(fork_key(fork), sparse, lsn)
+                for at, block in enumerate(sparse):
+                    image = view.image(page_key(PageKey(fork, BlockNumber(block))), lsn)
+                    expected = (image.lsn, image.intact()) if image else (0, None)
+                    assert (run.lsns[at], run.page(at)) == expected
     assert found > 100
     index.close()
 
@@ -120,13 +131,25 @@ def test_rows_that_are_none_are_left_out() -> None:
 def garbage() -> None:
     """Under AddressSanitizer."""
     chance = random.Random(1)
-    fork = page_key(PageKey(FORKS[0], BlockNumber(0)))[:13]
-    for _ in range(2000):
-        rows = [
-            (fork + chance.randrange(8).to_bytes(4, "big") + chance.randbytes(8),
-             chance.randbytes(chance.choice((0, 3, 8, 9, 100, 8192, 8200, 9000))))
-            for _ in range(chance.randrange(12))
-        ]  # fmt: skip
+    image_format = ImageFormat(page_bytes=PAGE_BYTES, key_bytes=4, cipher=NO_CIPHER, aad_prefix=b"")
+    for _ in range(300):
+        keys = [chance.randbytes(4) for _ in range(chance.randrange(1, 8))]
+        records = [_invalid_record(chance, image_format, key) for key in keys]
         run = StoredRun(chance.randrange(1, 8), PAGE_BYTES)
-        run.take(rows, first=0, since=0)
+        lengths = list(map(len, records))
+        image_format.decode_into(run, range(len(keys)), keys, b"".join(records), lengths)
         assert not any(run.present)
+        assert run.pages == bytes(len(run.pages))
+        assert not any(map(image_format.decode, keys, records))
+        image_format.encode(keys, [page(chance) for _ in keys])
+
+
+def _invalid_record(chance: random.Random, image_format: ImageFormat, key: bytes) -> bytes:
+    """Noise; or under a right checksum, a payload that is too short, too long, or cut off."""
+    if chance.random() < 0.3:
+        return chance.randbytes(chance.choice((0, 3, 10, 11, 100, 8203, 9000)))
+    content = b"x" * chance.choice((0, PAGE_BYTES - 1, PAGE_BYTES + 1, 100 * PAGE_BYTES))
+    compressed = lz4.block.compress(content, store_size=False)
+    body = chance.choice((b"\0" + content[:9000], b"\1" + compressed, b"\1" + compressed[:-3]))
+    value = google_crc32c.value(key + body).to_bytes(4, "little") + body
+    return image_format.head(key, image_format.head_bytes + len(value)) + value

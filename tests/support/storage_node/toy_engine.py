@@ -44,7 +44,7 @@ ENGINE = SimpleNamespace(
         **{name: getattr(_FRAMING, name) for name in _FRAMING.__all__}
         | {"index_decoder": lambda start, _on_batch: _FRAMING.decoder(start)}
     ),
-    pages=PageFormat(PAGE_BYTES, free_space=lambda _page: (100, 12_000)),
+    pages=PageFormat(PAGE_BYTES),
     redo=ToyRedo(),
 )
 

@@ -256,7 +256,7 @@ def test_volumes_are_made_once_found_again_and_dropped(config: StorageConfig) ->
 
 @pytest.mark.parametrize("missing", ["vdl", "lineage", "system_identifier"])
 def test_a_state_of_another_release_is_read_or_refused(segment: Segment, missing: str) -> None:
-    fields = json.loads(segment.layout.state.read_bytes()[9:])
+    fields = json.loads(segment.layout.state.read_bytes()[9:])["volume"]
 
     def write(content: dict[str, object]) -> None:
         body = json.dumps(content).encode()
@@ -264,6 +264,10 @@ def test_a_state_of_another_release_is_read_or_refused(segment: Segment, missing
 
     write({**fields, "materialize": False})
     assert read_state(segment.layout.state).kept_from == START
+    Segment(segment.layout).close()
+    # Format 4 has none of the keys that older releases look for first.
+    stored = json.loads(segment.layout.state.read_bytes()[9:])
+    assert stored == {"format": 4, "engine": "postgres", "volume": fields}
     del fields[missing]
     write(fields)
     with pytest.raises(CorruptData, match=missing):

@@ -1,63 +1,105 @@
-/* Decodes and verifies page images (storage_node/index/page_images.py has the format). */
+/*
+ * Encodes and decodes runs of stored pages (storage_node/index/image_format.py has the format).
+ * The caller passes in LZ4's functions, so the build needs neither its headers nor its library.
+ */
 #include "log.h"
 
-enum {
-	BLOCK_AT = 13,
-	LSN_AT = 17,
-	ROW_KEY = 25,
-	ROW_HEAD = 8, /* the CRC-32C of key and page; where the page has its hole, how long */
-};
+enum { LENGTH_BYTES = 2, CRC_BYTES = 4, VALUE_HEAD = CRC_BYTES + 1 };
+enum { RAW = 0, LZ4 = 1, NOTE = 2 };
+
+/* LZ4_compress_default and LZ4_decompress_safe (lz4.h). Neither writes beyond `capacity`. */
+typedef int (*lz4_function)(const uint8_t *from, uint8_t *to, int length, int capacity);
 
 static uint32_t
-block_of(const uint8_t *key)
+checksum(const uint8_t *key, size_t key_bytes, const uint8_t *value, size_t length)
 {
-	return __builtin_bswap32(u32(key + BLOCK_AT));
+	return ~crc32c(crc32c(~0U, key, key_bytes), value + CRC_BYTES, length - CRC_BYTES);
 }
 
-static uint64_t
-lsn_of(const uint8_t *key)
+/* Encode a page, or a note, which is shorter. Return the value's length. */
+static size_t
+encode(lz4_function compress, const uint8_t *key, size_t key_bytes, const uint8_t *content,
+	   size_t length, size_t page_bytes, uint8_t *value)
 {
-	return __builtin_bswap64(u64(key + LSN_AT));
-}
+	uint8_t *const payload = value + VALUE_HEAD;
+	const bool page = length == page_bytes;
+	const int compressed = page ? compress(content, payload, (int) length, (int) length - 1) : 0;
+	uint32_t crc;
 
-/* Decode an image into `page`, which is zeroed. False if it is a refusal or damaged. */
-static bool
-decode_image(const uint8_t *key, const uint8_t *row, size_t length, uint8_t *page,
-			 size_t page_bytes)
-{
-	size_t hole, hole_bytes;
-
-	if (length < ROW_HEAD)
-		return false;
-	hole = u16(row + 4);
-	hole_bytes = u16(row + 6);
-	if (hole + hole_bytes > page_bytes || length != ROW_HEAD + page_bytes - hole_bytes)
-		return false;
-	memcpy(page, row + ROW_HEAD, hole);
-	memcpy(page + hole + hole_bytes, row + ROW_HEAD + hole, page_bytes - hole - hole_bytes);
-	return ~crc32c(crc32c(~0U, key, ROW_KEY), page, page_bytes) == u32(row);
+	if (compressed > 0)
+		length = (size_t) compressed;
+	else
+		memcpy(payload, content, length);
+	value[CRC_BYTES] = compressed > 0 ? LZ4 : page ? RAW : NOTE;
+	crc = checksum(key, key_bytes, value, VALUE_HEAD + length);
+	memcpy(value, &crc, CRC_BYTES);
+	return VALUE_HEAD + length;
 }
 
 /*
- * Decode images into `pages`, which is zeroed and begins at block `first`, and set `present` for
- * each. Images below `since` and damaged ones are skipped. Keys and values are each contiguous.
+ * Write a record for each key and content to `records`, which has room for them uncompressed.
+ * `lengths` has the lengths of the contents before, and those of the records after.
  */
 EXPORT void
-boreal_stored_pages(size_t rows, const uint8_t *key, const uint8_t *value, const uint32_t *lengths,
-					uint32_t first, uint32_t blocks, uint64_t since, size_t page_bytes,
-					uint8_t *pages, uint8_t *present)
+boreal_encode_pages(lz4_function compress, size_t rows, const uint8_t *key, size_t key_bytes,
+					const uint8_t *content, uint32_t *lengths, size_t page_bytes, uint8_t *records)
 {
-	for (size_t row = 0; row < rows; key += ROW_KEY, value += lengths[row++])
-	{
-		const uint32_t at = block_of(key) - first;
-		uint8_t *page;
+	const size_t head = LENGTH_BYTES + key_bytes;
 
-		if (at >= blocks || lsn_of(key) < since)
-			continue;
-		page = pages + (size_t) at * page_bytes;
-		if (decode_image(key, value, lengths[row], page, page_bytes))
+	for (size_t row = 0; row < rows; row++, key += key_bytes)
+	{
+		const uint16_t length =
+			(uint16_t) (head + encode(compress, key, key_bytes, content, lengths[row], page_bytes,
+									  records + head));
+
+		memcpy(records, &length, LENGTH_BYTES);
+		memcpy(records + LENGTH_BYTES, key, key_bytes);
+		content += lengths[row];
+		records += length;
+		lengths[row] = length;
+	}
+}
+
+/* False if the value is a note or damaged; `page` is then as before, or zeros. */
+static bool
+decode(lz4_function decompress, const uint8_t *key, size_t key_bytes, const uint8_t *value,
+	   size_t length, uint8_t *page, size_t page_bytes)
+{
+	const uint8_t *const payload = value + VALUE_HEAD;
+
+	if (checksum(key, key_bytes, value, length) != u32(value))
+		return false;
+	length -= VALUE_HEAD;
+	if (value[CRC_BYTES] == RAW && length == page_bytes)
+	{
+		memcpy(page, payload, page_bytes);
+		return true;
+	}
+	if (value[CRC_BYTES] != LZ4)
+		return false;
+	if (decompress(payload, page, (int) length, (int) page_bytes) == (int) page_bytes)
+		return true;
+	memset(page, 0, page_bytes);
+	return false;
+}
+
+/*
+ * Decode each row into page `places[row]` of `pages`, and set `present` for it. Notes and damaged
+ * rows are skipped. Keys and rows are each contiguous; a row's value follows `head` bytes.
+ */
+EXPORT void
+boreal_decode_pages(lz4_function decompress, size_t rows, const uint8_t *key, size_t key_bytes,
+					const uint8_t *data, const uint32_t *lengths, size_t head,
+					const uint32_t *places, size_t blocks, size_t page_bytes, uint8_t *pages,
+					uint8_t *present)
+{
+	for (size_t row = 0; row < rows; key += key_bytes, data += lengths[row++])
+	{
+		const size_t at = places[row];
+
+		if (at < blocks && lengths[row] >= head + VALUE_HEAD &&
+			decode(decompress, key, key_bytes, data + head, lengths[row] - head,
+				   pages + at * page_bytes, page_bytes))
 			present[at] = 1;
-		else
-			memset(page, 0, page_bytes);
 	}
 }

@@ -10,12 +10,11 @@ from boreal.types import PAGE_BYTES, Lsn
 
 _HEADER = struct.Struct("<IIHHHHHHI")
 _LSN = struct.Struct("<II")
-_LOWER_UPPER = struct.Struct("<12xHH")
 _ZERO_PAGE = bytes(PAGE_BYTES)
 
 HEADER_BYTES = _HEADER.size
 """SizeOfPageHeaderData; line pointers or contents begin here."""
-PAGE_FORMAT = PageFormat(PAGE_BYTES, free_space=_LOWER_UPPER.unpack_from)
+PAGE_FORMAT = PageFormat(PAGE_BYTES)
 
 
 class PageHeader(NamedTuple):

@@ -1,0 +1,158 @@
+"""An LMDB environment whose map grows on demand, and whose file can shrink.
+
+Both replace the map, which no transaction may be using. So read transactions belong to the event
+loop's thread and contain no `await`, and writes take turns in one dedicated thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import mmap
+import os
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import lmdb
+
+from boreal.errors import DiskFull
+from storage_node.disk import raising_disk_full, sync_directory
+
+MIN_MAP_BYTES: Final = 64 << 20
+_MAX_TABLES: Final = 8
+_SHRINK_FACTOR: Final = 4
+"""Copy-on-write alone may leave twice as many pages free as are in use."""
+_SLACK_BYTES: Final = 2 << 20
+
+_T = TypeVar("_T")
+
+
+class Database:
+    """The LMDB in `directory`, which must exist."""
+
+    def __init__(
+        self, directory: Path, names: Sequence[bytes], *, sync: bool = True, readonly: bool = False
+    ) -> None:
+        """Open it and the tables `names`, creating what is missing unless `readonly`.
+
+        lmdb.Error if it is damaged. DiskFull or OSError if it may open later.
+        """
+        self.directory = directory
+        self.sync = sync
+        """Whether each commit is durable."""
+        self._names = names
+        self._readonly = readonly
+        self._file = directory / "data.mdb"
+        self._copy = directory / "data.mdb.new"
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="index")
+        self._turn = asyncio.Lock()
+        self._environment: Any = None
+        self.tables: dict[bytes, Any] = {}
+        """The handles by name. `shrink` replaces them."""
+        if not readonly:
+            self._copy.unlink(missing_ok=True)
+        with raising_no_space():
+            self._open()
+
+    def begin(self, *, write: bool = False) -> Any:
+        """A transaction. Begin one that writes only in the `work` of `write` or `write_now`."""
+        return self._environment.begin(write=write)
+
+    async def write(self, work: Callable[[], _T]) -> _T:
+        """Run `work` in the writing thread; again, if it fills the map."""
+        async with self._turn:
+            while True:
+                try:
+                    return await self._in_thread(work)
+                except lmdb.MapFullError:
+                    self._grow()
+
+    def write_now(self, work: Callable[[], _T]) -> _T:
+        """Like `write`, in this thread, while nothing else uses the database."""
+        while True:
+            try:
+                return work()
+            except lmdb.MapFullError:
+                self._grow()
+
+    def flush(self) -> None:
+        """Make all commits durable."""
+        self._environment.sync(True)
+
+    @property
+    def oversized(self) -> bool:
+        """Whether most of the file is free pages, which LMDB never returns to the file system."""
+        with self.begin() as transaction:
+            stats = [transaction.stat(table) for table in self.tables.values()]
+        used_bytes: int = sum(
+            each["psize"] * (each["branch_pages"] + each["leaf_pages"] + each["overflow_pages"])
+            for each in stats
+        )
+        return self._file.stat().st_size > _SHRINK_FACTOR * used_bytes + _SLACK_BYTES
+
+    async def shrink(self) -> None:
+        """Replace the file with a copy that has no free pages. Writes wait meanwhile."""
+        async with self._turn:
+            await self._in_thread(self._write_copy)
+            # Freeing a large file takes long, and happens when it is last closed.
+            with self._file.open("rb") as old:
+                self._copy.replace(self._file)
+                self._environment.close()
+                self._open()
+                sync_directory(self.directory)
+                await self._in_thread(old.close)
+
+    def close(self) -> None:
+        """Wait for the current write, then close."""
+        self._thread.shutdown()
+        self._environment.close()
+
+    async def _in_thread(self, work: Callable[[], _T]) -> _T:
+        return await asyncio.get_running_loop().run_in_executor(self._thread, work)
+
+    def _open(self) -> None:
+        size_bytes = self._file.stat().st_size if self._file.exists() else 0
+        try:
+            self._environment = lmdb.open(
+                str(self.directory),
+                map_size=max(2 * (size_bytes - size_bytes % mmap.PAGESIZE), MIN_MAP_BYTES),
+                max_dbs=_MAX_TABLES,
+                sync=self.sync,
+                readonly=self._readonly,
+                lock=not self._readonly,
+                create=False,
+            )
+        except lmdb.MemoryError as error:  # the file is fine and must not be rebuilt
+            raise OSError(errno.ENOMEM, f"no address space for {self._file}") from error
+        try:
+            for name in self._names:
+                with suppress(lmdb.NotFoundError):  # only if `readonly`
+                    self.tables[name] = self._environment.open_db(name, create=not self._readonly)
+        except BaseException:
+            self._environment.close()
+            raise
+
+    def _grow(self) -> None:
+        self._environment.set_mapsize(2 * self._environment.info()["map_size"])
+
+    def _write_copy(self) -> None:
+        try:
+            with self._copy.open("wb") as file:
+                self._environment.copyfd(file.fileno(), compact=True)
+                os.fsync(file.fileno())
+        except BaseException:
+            self._copy.unlink(missing_ok=True)
+            raise
+
+
+@contextmanager
+def raising_no_space() -> Iterator[None]:
+    """Raise DiskFull in place of LMDB's or the system's error for it."""
+    try:
+        with raising_disk_full():
+            yield
+    except lmdb.DiskError as error:
+        raise DiskFull(f"no space on this node's disk for the pages ({error})") from error

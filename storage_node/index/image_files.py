@@ -1,0 +1,114 @@
+"""The append-only files that hold a store's records, `NUMBER.images`."""
+
+from __future__ import annotations
+
+import errno
+import os
+import struct
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from storage_node.disk import sync_directory, write_all
+
+SUFFIX: Final = ".images"
+LOCATION: Final = struct.Struct(">IIH")
+"""Of a record: its file's number, its offset, its length."""
+MAX_OPEN_FILES: Final = 512
+"""Of all stores in a process together."""
+_LOST: Final = frozenset((errno.ENOENT, errno.EIO))
+"""The errors that mean damage. Others, such as too many open files, may pass."""
+
+_descriptors: dict[tuple[ImageFiles, int], int] = {}
+"""The files that are open for `read`, oldest first."""
+
+
+class ImageFiles:
+    """The files in one directory. `read` and `close` belong to the event loop's thread."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+
+    def path(self, number: int) -> Path:
+        """The file with this number."""
+        return self._directory / f"{number:08X}{SUFFIX}"
+
+    def read(self, number: int, offset: int, length: int) -> bytes:
+        """Exactly `length` bytes. What is lost reads as zeros, which fail every checksum."""
+        try:
+            descriptor = _descriptors.get((self, number))
+            if descriptor is None:
+                descriptor = self._open(number)
+            return os.pread(descriptor, length, offset).ljust(length, b"\0")
+        except OSError as error:
+            if error.errno not in _LOST:
+                raise
+            return bytes(length)
+
+    def read_all(self, locations: Iterable[tuple[int, int, int]]) -> bytes:
+        """These records in one buffer. Adjacent ones take one system call."""
+        parts = []
+        current = begin = end = 0
+        for number, offset, length in locations:
+            if offset != end or number != current:
+                if end > begin:
+                    parts.append(self.read(current, begin, end - begin))
+                current, begin = number, offset
+            end = offset + length
+        if end > begin:
+            parts.append(self.read(current, begin, end - begin))
+        return b"".join(parts)
+
+    def read_aside(self, number: int, offset: int, length: int) -> bytes:
+        """Up to `length` bytes, from any thread; none if they are lost."""
+        try:
+            with self.path(number).open("rb", buffering=0) as file:
+                return os.pread(file.fileno(), length, offset)
+        except OSError as error:
+            if error.errno not in _LOST:
+                raise
+            return b""
+
+    def append(self, number: int, size: int, parts: Iterable[bytes], *, sync: bool) -> None:
+        """Write after the first `size` bytes, replacing what an uncommitted append left there."""
+        descriptor = os.open(self.path(number), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        try:
+            end = size
+            for part in parts:
+                write_all(descriptor, part, end)
+                end += len(part)
+            if os.fstat(descriptor).st_size > end:
+                os.ftruncate(descriptor, end)
+            if sync:
+                os.fdatasync(descriptor)
+        except OSError:
+            os.ftruncate(descriptor, size)  # the WAL needs the space
+            raise
+        finally:
+            os.close(descriptor)
+        if sync and not size:
+            sync_directory(self._directory)
+
+    def keep_only(self, numbers: Collection[int], last_size: int) -> None:
+        """Remove what a crash left: all other files, and the last one's uncommitted end."""
+        kept = {self.path(number) for number in numbers}
+        for path in self._directory.glob(f"*{SUFFIX}"):
+            if path not in kept:
+                path.unlink()
+        with suppress(FileNotFoundError):
+            if numbers and (last := self.path(max(numbers))).stat().st_size > last_size:
+                os.truncate(last, last_size)
+
+    def close(self, numbers: Collection[int] | None = None) -> None:
+        """Close these files, or all."""
+        for files, number in list(_descriptors):
+            if files is self and (numbers is None or number in numbers):
+                os.close(_descriptors.pop((files, number)))
+
+    def _open(self, number: int) -> int:
+        if len(_descriptors) >= MAX_OPEN_FILES:
+            os.close(_descriptors.pop(next(iter(_descriptors))))
+        descriptor = os.open(self.path(number), os.O_RDONLY | os.O_CLOEXEC)
+        _descriptors[self, number] = descriptor
+        return descriptor

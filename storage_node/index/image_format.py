@@ -1,0 +1,163 @@
+"""The format of a stored page, and its encoding and decoding.
+
+    record  length of the record (2 bytes), key, value
+    value   CRC-32C of key, kind and payload (4 bytes), kind (1 byte), payload
+
+The payload is an LZ4 block, or the page itself if that is no longer, or a note: a few bytes that
+say why there is no page. In an encrypted volume the value is encrypted, with the key as associated
+data. A read verifies the value against the key in the index; only compaction needs the record's
+own length and key.
+
+Runs of pages take one call of C (boreal/engines/postgres/native/pages.c). The lz4 package releases
+the GIL for each page, and a thread may wait 5 ms to get it back.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import struct
+from array import array
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import cache
+from itertools import accumulate, pairwise
+from typing import Any, Final
+
+import google_crc32c
+import lz4.block
+
+from boreal import libraries
+from boreal.encryption import VolumeCipher
+from storage_node.index.stored_run import StoredRun
+
+_LENGTH: Final = struct.Struct("<H")
+_CRC_BYTES: Final = 4
+_VALUE_HEAD_BYTES: Final = _CRC_BYTES + 1
+_RAW, _LZ4, _NOTE = range(3)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ImageFormat:
+    """The records of one store. A content is a page, or a note, which is shorter."""
+
+    page_bytes: int
+    key_bytes: int
+    cipher: VolumeCipher
+    aad_prefix: bytes
+    """Tells this store's values from all other encrypted blocks."""
+
+    @property
+    def head_bytes(self) -> int:
+        """Where a record's value begins."""
+        return _LENGTH.size + self.key_bytes
+
+    def head(self, key: bytes, record_bytes: int) -> bytes:
+        """What a record of that length begins with."""
+        return _LENGTH.pack(record_bytes) + key
+
+    def encode(self, keys: Sequence[bytes], contents: Sequence[bytes]) -> tuple[bytes, array[int]]:
+        """The records of these contents in one buffer, and the length of each."""
+        lengths, joined = array("I", map(len, contents)), b"".join(contents)
+        if max(lengths) > self.page_bytes or len(keys) != len(contents):
+            raise ValueError("each key needs a page or a note")
+        buffer = bytearray(len(joined) + len(keys) * (self.head_bytes + _VALUE_HEAD_BYTES))
+        libraries.load("boreal_native").boreal_encode_pages(
+            _lz4().LZ4_compress_default,
+            *self._keys(keys),
+            joined,
+            _pointer(lengths),
+            ctypes.c_size_t(self.page_bytes),
+            _pointer(buffer),
+        )
+        if not self.cipher.encrypted:
+            return memoryview(buffer)[: sum(lengths)].tobytes(), lengths
+        records = []
+        for key, plain in zip(keys, self._values(bytes(buffer), lengths), strict=True):
+            value = self.cipher.encrypt(plain, self.aad_prefix + key)
+            records.append(self.head(key, self.head_bytes + len(value)) + value)
+        return b"".join(records), array("I", map(len, records))
+
+    def decode(self, key: bytes, record: bytes) -> bytes | None:
+        """The content of one record; None if it is damaged."""
+        value = self.cipher.try_decrypt(record[self.head_bytes :], self.aad_prefix + key)
+        if value is None or len(value) < _VALUE_HEAD_BYTES:
+            return None
+        crc = int.from_bytes(value[:_CRC_BYTES], "little")
+        if crc != google_crc32c.value(key + value[_CRC_BYTES:]):
+            return None
+        kind, content = value[_CRC_BYTES], value[_VALUE_HEAD_BYTES:]
+        if kind == _NOTE:
+            return content if len(content) < self.page_bytes else None
+        if kind == _LZ4:
+            try:
+                content = lz4.block.decompress(content, self.page_bytes)
+            except lz4.block.LZ4BlockError:
+                return None
+        return content if kind in {_RAW, _LZ4} and len(content) == self.page_bytes else None
+
+    def decode_into(
+        self,
+        run: StoredRun,
+        places: Sequence[int],
+        keys: Sequence[bytes],
+        records: bytes,
+        lengths: Sequence[int],
+    ) -> None:
+        """Put each record's page at its place in the run. Notes and damaged records are skipped."""
+        if (
+            not len(places) == len(keys) == len(lengths)
+            or sum(lengths) != len(records)
+            or len(run.pages) != len(run.present) * self.page_bytes
+        ):
+            raise ValueError("the records do not match their keys, places or run")
+        head_bytes = self.head_bytes
+        if self.cipher.encrypted:
+            decrypt, prefix = self.cipher.try_decrypt, self.aad_prefix
+            values = [
+                decrypt(value, prefix + key) or b""
+                for key, value in zip(keys, self._values(records, lengths), strict=True)
+            ]
+            records, lengths, head_bytes = b"".join(values), list(map(len, values)), 0
+        libraries.load("boreal_native").boreal_decode_pages(
+            _lz4().LZ4_decompress_safe,
+            *self._keys(keys),
+            records,
+            array("I", lengths).tobytes(),
+            ctypes.c_size_t(head_bytes),
+            array("I", places).tobytes(),
+            ctypes.c_size_t(len(run.present)),
+            ctypes.c_size_t(self.page_bytes),
+            _pointer(run.pages),
+            _pointer(run.present),
+        )
+
+    def records(self, data: bytes) -> Iterator[tuple[bytes, int, int]]:
+        """The key, offset and length of each whole record that `data` begins with. Unverified."""
+        at, head_bytes = 0, self.head_bytes
+        while at + head_bytes <= len(data):
+            (length,) = _LENGTH.unpack_from(data, at)
+            if length < head_bytes or at + length > len(data):
+                return
+            yield data[at + _LENGTH.size : at + head_bytes], at, length
+            at += length
+
+    def _values(self, records: bytes, lengths: Sequence[int]) -> list[bytes]:
+        head_bytes = self.head_bytes
+        bounds = pairwise(accumulate(lengths, initial=0))
+        return [records[begin + head_bytes : end] for begin, end in bounds]
+
+    def _keys(self, keys: Sequence[bytes]) -> tuple[ctypes.c_size_t, bytes, ctypes.c_size_t]:
+        joined = b"".join(keys)
+        if len(joined) != len(keys) * self.key_bytes:
+            raise ValueError(f"a key has {self.key_bytes} bytes")
+        return ctypes.c_size_t(len(keys)), joined, ctypes.c_size_t(self.key_bytes)
+
+
+@cache
+def _lz4() -> ctypes.CDLL:
+    """liblz4, which the package's extension module contains or links to."""
+    return ctypes.CDLL(lz4.block._block.__file__)  # noqa: SLF001
+
+
+def _pointer(buffer: bytearray | array[int]) -> Any:
+    return ctypes.byref(ctypes.c_char.from_buffer(buffer))

@@ -1,0 +1,157 @@
+"""Returns a store's dead space to the file system, and converts pages of the old format.
+
+Each step is one bounded transaction, so it can be interrupted anywhere. In order of priority:
+1. Delete the files without live records. That needs no free space.
+2. While over a quarter of the full files is dead, move the live records of the file with the
+   largest dead share to the open file. Each byte reclaimed costs at most three bytes written.
+3. Move pages of the old format from LMDB to the files.
+4. Shrink LMDB's file if it is mostly free, as it is after the conversion.
+
+A file is deleted only after the event loop has seen the commit that unlists it. No read transaction
+spans an `await`, so none can still have a location in it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from itertools import islice
+from typing import Final, NoReturn
+
+from boreal.errors import DiskFull
+from boreal.observability import logs
+from storage_node.index.database import raising_no_space
+from storage_node.index.image_files import LOCATION
+from storage_node.index.image_store import ALL, CONVERTED_KEY, FileUsage, ImageStore
+from storage_node.index.legacy_images import legacy_content
+
+DEAD_SHARE: Final = 0.25
+_BYTES_PER_STEP: Final = 4 << 20
+_RECORDS_PER_STEP: Final = 4096
+_CONVERTED_PER_STEP: Final = 512
+_RESERVE_BYTES: Final = 256 << 20
+"""The conversion frees nothing before its end, so it leaves this much of the disk to the WAL."""
+_RETRY_S: Final = 10.0
+
+_log = logs.Log()
+
+
+def file_to_compact(full: Sequence[FileUsage], damaged: Collection[int]) -> FileUsage | None:
+    """Which of the full files to compact next, if any."""
+    files = [file for file in full if file.size_bytes and file.number not in damaged]
+    size_bytes = sum(file.size_bytes for file in files)
+    if size_bytes - sum(file.live_bytes for file in files) <= DEAD_SHARE * size_bytes:
+        return None
+    return min(files, key=lambda file: file.live_bytes / file.size_bytes)
+
+
+class Reclaimer:
+    """The background work of one store. Used by one task."""
+
+    def __init__(self, store: ImageStore) -> None:
+        self._store = store
+        self._database = store.database
+        self._compacting: tuple[int, int] | None = None
+        """The file that is being compacted, and the offset of its next record."""
+        self._damaged: set[int] = set()
+        """Files whose live records cannot all be found. They stay until those are superseded."""
+
+    async def run(self, pause: Callable[[], Awaitable[None]]) -> NoReturn:
+        """Work until cancelled, and `pause` between the steps of a conversion."""
+        while True:
+            self._store.changed.clear()
+            try:
+                while await self.step():
+                    if self._store.converting:
+                        await pause()
+            except Exception as error:  # noqa: BLE001 - the pages can still be read
+                path = str(self._database.directory)
+                _log.error("space cannot be reclaimed", path=path, error=repr(error))
+                await asyncio.sleep(_RETRY_S)
+            else:
+                await self._store.changed.wait()
+
+    async def step(self) -> bool:
+        """Do one step; False if there is none. DiskFull, lmdb.Error, OSError: try again later."""
+        with self._database.begin() as transaction:
+            open_number = self._store.open_file(transaction).number
+            full = [file for file in self._store.usage(transaction) if file.number != open_number]
+        with raising_no_space():
+            if not all(file.live_bytes for file in full):
+                await self._delete_dead_files()
+            elif (position := self._next_position(full)) is not None:
+                await self._compact(*position)
+            elif self._store.converting:
+                await self._database.write(self._convert)
+            elif self._database.oversized:
+                await self._database.shrink()
+            else:
+                return False
+        return True
+
+    async def _delete_dead_files(self) -> None:
+        def unlist() -> list[int]:
+            with self._database.begin(write=True) as transaction:
+                return self._store.drop_dead_files(transaction)
+
+        def unlink() -> None:
+            for number in dead:
+                self._store.files.path(number).unlink(missing_ok=True)
+
+        dead = await self._database.write(unlist)
+        self._store.files.close(dead)
+        self._damaged.difference_update(dead)
+        await self._database.write(unlink)
+
+    def _next_position(self, full: Sequence[FileUsage]) -> tuple[int, int] | None:
+        if self._compacting is not None and self._compacting[0] in (x.number for x in full):
+            return self._compacting
+        file = file_to_compact(full, self._damaged)
+        return None if file is None else (file.number, 0)
+
+    async def _compact(self, number: int, offset: int) -> None:
+        end = await self._database.write(lambda: self._move_records(number, offset))
+        self._compacting = (number, end) if end > offset else None
+        if end > offset:
+            return
+        with self._database.begin() as transaction:
+            if any(x.number == number and x.live_bytes for x in self._store.usage(transaction)):
+                self._damaged.add(number)
+                _log.error("image file is damaged", path=str(self._store.files.path(number)))
+
+    def _move_records(self, number: int, offset: int) -> int:
+        """Move the live ones of the next records, as they are; return where those end."""
+        store = self._store
+        data = store.files.read_aside(number, offset, _BYTES_PER_STEP)
+        records = list(islice(store.format.records(data), _RECORDS_PER_STEP))
+        with self._database.begin(write=True) as transaction:
+            locations = dict(store.cursor(transaction).getmulti([key for key, _, _ in records]))
+            live = sorted(
+                (key, data[at : at + length])
+                for key, at, length in records
+                if locations.get(key) == LOCATION.pack(number, offset + at, length)
+            )
+            keys, moved = [key for key, _ in live], [record for _, record in live]
+            store.put_records(transaction, keys, [b"".join(moved)], list(map(len, moved)))
+        return offset + sum(length for _, _, length in records)
+
+    def _convert(self) -> None:
+        """Convert the next values. A damaged one stays as it is."""
+        store = self._store
+        free_bytes = shutil.disk_usage(self._database.directory).free
+        if free_bytes < _RESERVE_BYTES:
+            raise DiskFull(f"only {free_bytes >> 20} MiB are free: pages stay in the old format")
+        with self._database.begin(write=True) as transaction:
+            cursor = store.cursor(transaction)
+            found = cursor.set_range(transaction.get(CONVERTED_KEY, b""))
+            rows = list(islice(cursor.iternext(), _CONVERTED_PER_STEP + 1)) if found else []
+            following = rows.pop()[0] if len(rows) > _CONVERTED_PER_STEP else ALL
+            contents = [
+                (key, content)
+                for key, value in rows
+                if len(value) != LOCATION.size
+                and (content := legacy_content(key, value, store.format)) is not None
+            ]
+            store.put(transaction, contents)
+            transaction.put(CONVERTED_KEY, following)
