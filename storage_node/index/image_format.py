@@ -21,7 +21,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 from itertools import accumulate, pairwise
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import google_crc32c
 import lz4.block
@@ -69,10 +69,11 @@ class ImageFormat:
             ctypes.c_size_t(self.page_bytes),
             _pointer(buffer),
         )
+        encoded = memoryview(buffer)[: sum(lengths)].tobytes()
         if not self.cipher.encrypted:
-            return memoryview(buffer)[: sum(lengths)].tobytes(), lengths
+            return encoded, lengths
         records = []
-        for key, plain in zip(keys, self._values(bytes(buffer), lengths), strict=True):
+        for key, plain in zip(keys, self._values(encoded, lengths), strict=True):
             value = self.cipher.encrypt(plain, self.aad_prefix + key)
             records.append(self.head(key, self.head_bytes + len(value)) + value)
         return b"".join(records), array("I", map(len, records))
@@ -83,7 +84,7 @@ class ImageFormat:
         if value is None or len(value) < _VALUE_HEAD_BYTES:
             return None
         crc = int.from_bytes(value[:_CRC_BYTES], "little")
-        if crc != google_crc32c.value(key + value[_CRC_BYTES:]):
+        if crc != google_crc32c.extend(google_crc32c.value(key), value[_CRC_BYTES:]):
             return None
         kind, content = value[_CRC_BYTES], value[_VALUE_HEAD_BYTES:]
         if kind == _NOTE:
@@ -151,6 +152,14 @@ class ImageFormat:
         if len(joined) != len(keys) * self.key_bytes:
             raise ValueError(f"a key has {self.key_bytes} bytes")
         return ctypes.c_size_t(len(keys)), joined, ctypes.c_size_t(self.key_bytes)
+
+
+def split_pages(pages: bytes, page_bytes: int) -> list[bytes]:
+    """The pages in a buffer, as views of it, for `ImageFormat.encode`."""
+    if len(pages) % page_bytes:
+        raise ValueError(f"{len(pages)} bytes are not whole pages")
+    view = cast("bytes", memoryview(bytes(pages)))  # only a mutable buffer is copied
+    return [view[at : at + page_bytes] for at in range(0, len(view), page_bytes)]
 
 
 @cache

@@ -30,7 +30,7 @@ from boreal.types import Lsn, PageKey, RelationFork
 from storage_node.disk import raising_disk_full, sync_directory, sync_file
 from storage_node.index.database import Database, raising_no_space
 from storage_node.index.entries import PAGE_KEY_BYTES, fork_key, fork_of_key, page_key
-from storage_node.index.image_format import ImageFormat
+from storage_node.index.image_format import ImageFormat, split_pages
 from storage_node.index.image_store import FILES_TABLE, ImageStore
 from storage_node.index.stored_run import StoredRun
 
@@ -140,10 +140,7 @@ class PageStore:
         """Add whole pages to a fork. With no pages, this still creates the fork."""
         if self._sparse:
             self._fill_gap(fork, first_block)
-        size = self.page_bytes
-        if len(pages) % size:
-            raise MalformedRequest(f"{len(pages)} bytes of {fork} are not whole pages")
-        self._add(fork, first_block, [pages[at : at + size] for at in range(0, len(pages), size)])
+        self._add(fork, first_block, split_pages(pages, self.page_bytes))
 
     def leave_out(self, fork: RelationFork, block: int) -> None:
         """Mark a page as not materializable."""

@@ -23,7 +23,7 @@ from boreal.errors import CorruptData, NotMaterializable
 from boreal.types import Lsn, PageKey, format_lsn
 from storage_node.index.database import Database
 from storage_node.index.entries import FORK_KEY_BYTES, PAGE_KEY_BYTES
-from storage_node.index.image_format import ImageFormat
+from storage_node.index.image_format import ImageFormat, split_pages
 from storage_node.index.image_store import ImageStore
 from storage_node.index.relation_metadata import seek_last
 
@@ -115,11 +115,8 @@ def image_rows(
     page_keys: Iterable[bytes], lsns: Iterable[int], pages: bytes, page_format: PageFormat
 ) -> list[tuple[bytes, bytes]]:
     """`image_row` for the pages of one buffer, in its order."""
-    size = page_format.page_bytes
-    return [
-        image_row(key, lsn, pages[at : at + size], page_format)
-        for key, lsn, at in zip(page_keys, lsns, range(0, len(pages), size), strict=True)
-    ]
+    contents = split_pages(pages, page_format.page_bytes)
+    return list(zip(map(image_key, page_keys, lsns), contents, strict=True))
 
 
 def refusal_row(page_key: bytes, lsn: int, reason: Refusal, about: int) -> tuple[bytes, bytes]:

@@ -21,7 +21,7 @@ from tests.e2e.clones import clone
 from tests.e2e.local import LocalCluster
 from tests.released.archive import unpack
 from tests.support.ports import free_ports
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 RELEASED = Path(__file__).parents[1] / "released"
 FORMATS = sorted(path.name.removesuffix(".tar.xz") for path in RELEASED.glob("*.tar.xz"))
@@ -68,6 +68,12 @@ def answers(cluster: LocalCluster, name: str) -> str:
     return asked.stdout
 
 
+def converted(cluster: LocalCluster) -> bool:
+    """Whether no node's LMDB is large enough to hold pages."""
+    sizes = [x.stat().st_size for x in cluster.directory.glob("*/volumes/*/pages/*/data.mdb")]
+    return max(sizes) < 4 << 20
+
+
 def shop(cluster: LocalCluster) -> str:
     return cluster.dsn.removesuffix("/postgres") + "/shop"
 
@@ -82,6 +88,7 @@ def test_a_released_format_opens_whole(released: tuple[str, LocalCluster]) -> No
         assert cluster.query("select pg_has_role('rds_superuser', 'usage')", shop(cluster)) == [
             (True,)
         ]
+        until(lambda: converted(cluster), "the nodes to convert their pages")
         cluster.boreal("verify", timeout_s=TIMEOUT_S)
         with clone(cluster, "dev") as dev:
             assert answers(dev, name) == expected

@@ -112,6 +112,8 @@ async def test_a_record_under_another_key_is_damage(tmp_path, pages, cipher):
             assert list(view.images(fork_key(FORK), range(2), START).present) == [1, 0]
 
 
+@pytest.mark.long
+@pytest.mark.safety
 async def test_random_updates_take_bounded_space_and_writes(tmp_path):
     rng, blocks, rounds = random.Random(1), range(128), 40
     with open_index(tmp_path) as index:
