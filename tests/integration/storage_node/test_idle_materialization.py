@@ -280,6 +280,7 @@ async def test_killed_at_any_write_it_continues(
     tmp_path: Path, durable: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each run is killed one write later than the one before, until one runs to its end."""
+    monkeypatch.setattr("storage_node.pages.image_builder.PAGES_PER_BATCH", 3)
     monkeypatch.setattr("storage_node.pages.idle_materialization.IMAGES_PER_COMMIT", 3)
     history = make_history(24, 500 * 1024, states=5)
     segment = history_segment(tmp_path, history)
