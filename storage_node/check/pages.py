@@ -22,9 +22,7 @@ from storage_node.index.layer_file import SealedLayer, layer_path
 from storage_node.index.page_index import StoredIndex, stored_index
 from storage_node.log.state_file import Base
 
-_STAYS = (
-    "nothing: the file is not compacted until its pages are replaced. Check the disk"
-)
+_STAYS = "nothing: the file is not compacted until its pages are replaced. Check the disk"
 _START = "start the node: it rebuilds this layer from its WAL"
 _SERVED_BY_PEERS = (
     "nothing on this node: it refuses the page and its peers serve it, until the page's next base "
