@@ -158,4 +158,5 @@ def has_new_mappings(pgdata: Path) -> bool:
 
     A reader does not have the slots that need them, so its next restartpoint would remove them.
     """
-    return time.time() - (pgdata / _MAPPINGS).stat().st_mtime < _STORED_WITHIN_S
+    directory = pgdata / _MAPPINGS
+    return time.time() - directory.stat().st_mtime < _STORED_WITHIN_S and any(directory.iterdir())
