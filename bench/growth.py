@@ -11,7 +11,7 @@ import sys
 import time
 from collections import Counter
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from statistics import median
@@ -45,6 +45,15 @@ _LOAD_SLACK = 1.2
 """The load time may grow by this much more than the size."""
 _FLAT = 1.5
 _NOT_RECLAIMABLE = ("Pss_Anon:", "Pss_Shmem:")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Limits:
+    """The options that both sizes share."""
+
+    rounds: int
+    reserve_bytes: int
+    quiet_timeout_s: int
 
 
 class _Peaks:
@@ -83,9 +92,10 @@ def _memory(boreal: Boreal) -> Counter[str]:
 
 
 def _measure(
-    engine: PostgresBinaries, boreal: Boreal, found: dict[str, Any], rounds: int, peaks: _Peaks
+    engine: PostgresBinaries, boreal: Boreal, found: dict[str, Any], limits: _Limits
 ) -> None:
     """Fill `found` step by step, so that a failure loses no earlier figure."""
+    peaks, rounds = _Peaks(boreal, limits.reserve_bytes), limits.rounds
 
     def fill() -> None:
         began, scale = time.monotonic(), found["scale"]
@@ -93,11 +103,13 @@ def _measure(
         found["load_s"] = time.monotonic() - began
 
     try:
-        found |= storage.measure_load(boreal, fill, peaks.sample)
+        found |= storage.measure_load(boreal, fill, peaks.sample, limits.quiet_timeout_s)
         peaks.sample()
     finally:
         found["peak_disk_bytes"] = peaks.disk_bytes
         found["peak_memory_bytes"] = dict(peaks.memory_bytes)
+    if not found["quiet"]:
+        log("the page processes are NOT quiet; they disturb the following figures")
     found["memory_bytes"] = dict(_memory(boreal))
     found["clone_s"] = [_clone_s(boreal) for _ in range(rounds)]
     log(f"clones: {', '.join(f'{each:.2f} s' for each in found['clone_s'])}")
@@ -154,12 +166,26 @@ def compare(small: dict[str, Any], large: dict[str, Any]) -> list[Row]:
 @click.option(
     "--reserve-gb", default=5, type=click.IntRange(1), help="Stop when less of the disk is free."
 )
+@click.option(
+    "--quiet-timeout",
+    default=storage.QUIET_TIMEOUT_S,
+    type=click.IntRange(1),
+    help="Seconds after a load that the page processes get to become quiet; then it goes on.",
+)
 @dir_option
 @results_option
 def main(
-    *, scale: int, times: int, rounds: int, reserve_gb: int, directory: Path, results: Path
+    *,
+    scale: int,
+    times: int,
+    rounds: int,
+    reserve_gb: int,
+    quiet_timeout: int,
+    directory: Path,
+    results: Path,
 ) -> None:
     """Compare two sizes of database on temporary clusters, and write a JSON file."""
+    limits = _Limits(rounds=rounds, reserve_bytes=reserve_gb * 2**30, quiet_timeout_s=quiet_timeout)
     date = datetime.now(UTC)
     path = results / f"growth-{date:%Y%m%d-%H%M%S}.json"
     sizes: list[dict[str, Any]] = [{"scale": scale}, {"scale": scale * times}]
@@ -169,8 +195,10 @@ def main(
         content["machine"] = machine.describe_machine(directory)
         try:
             for found in sizes:
-                _run(found, content, directory, rounds, reserve_gb * 2**30)
+                _run(found, content, directory, limits)
                 write_json(path, content)
+                if "failed" in found:
+                    break
         finally:
             rows = compare(*sizes)
             write_json(path, {**content, "table": [asdict(row) for row in rows]})
@@ -180,20 +208,16 @@ def main(
 
 
 def _run(
-    found: dict[str, Any],
-    content: dict[str, object],
-    directory: Path,
-    rounds: int,
-    reserve_bytes: int,
+    found: dict[str, Any], content: dict[str, object], directory: Path, limits: _Limits
 ) -> None:
     log(f"loading at scale {found['scale']}")
     with make_workspace(directory) as workspace:
         engine, boreal = find_binaries(workspace), Boreal(workspace / "boreal")
         content["versions"] = machine.describe_versions(engine)
         try:
-            require_space(directory, 0, reserve_bytes)
+            require_space(directory, 0, limits.reserve_bytes)
             boreal.start()
-            _measure(engine, boreal, found, rounds, _Peaks(boreal, reserve_bytes))
+            _measure(engine, boreal, found, limits)
         except BorealError as error:
             found["failed"] = error.message
             log(f"FAILED: {error.message}")

@@ -14,10 +14,10 @@ from bench import accounting, cold
 from bench.accounting import Kind
 from bench.goals.deployments import BorealDeployment
 from bench.goals.plan import GoalsPlan
-from bench.harness import drain, log
+from bench.harness import log
 from bench.load import Target
 from bench.postgres import connected, query
-from bench.systems import Boreal
+from bench.systems import Boreal, await_indexed
 from bench.workspace import stored_bytes
 from boreal.errors import ProcessFailed
 from boreal.local import cluster
@@ -27,17 +27,20 @@ _GB = 2**30
 _QUIET_CORES = 0.06
 """Of all six page processes together."""
 _QUIET_STEP_S = 3.0
-_QUIET_S_PER_GB = 180.0
+QUIET_TIMEOUT_S = 300
 _RANDOM_ROW_BYTES = 2000
 """Four such rows fill a page, and are too short for TOAST."""
 _CLONE = "copy"
 
 
 def measure_load(
-    boreal: Boreal, fill: Callable[[], None], on_tick: Callable[[], None] = lambda: None
+    boreal: Boreal,
+    fill: Callable[[], None],
+    on_tick: Callable[[], None] = lambda: None,
+    timeout_s: float = QUIET_TIMEOUT_S,
 ) -> dict[str, Any]:
     """Call `fill`, and wait until the page processes are quiet. Sizes are what it added."""
-    _await_quiet(boreal, _QUIET_S_PER_GB, on_tick)
+    _await_quiet(boreal, timeout_s, on_tick)
     empty, size_before = disk_by_part(boreal.directory), database_bytes(boreal.target)
     before, began = accounting.usages(boreal.trees()), time.monotonic()
     fill()
@@ -45,7 +48,7 @@ def measure_load(
     size_bytes = database_bytes(boreal.target) - size_before
     log(f"loaded {size_bytes / 2**20:,.0f} MiB in {load_s:.0f} s; waiting for the page processes")
     boreal.take_bundle()  # it moves the GC horizon, so that garbage collection is counted
-    quiet = _await_quiet(boreal, _QUIET_S_PER_GB * max(1, size_bytes / _GB), on_tick)
+    quiet = _await_quiet(boreal, timeout_s, on_tick)
     cpu_s = accounting.spent(before, accounting.usages(boreal.trees()))
     disk = disk_by_part(boreal.directory)
     pages_bytes = (disk["storage pages"] - empty["storage pages"]) / SIX_WAY.copies
@@ -64,15 +67,19 @@ def measure_load(
 
 def _await_quiet(boreal: Boreal, timeout_s: float, on_tick: Callable[[], None]) -> bool:
     """Wait until all pages are materialized, and the page processes use next to no CPU."""
-    drain(boreal)
     deadline, trees = time.monotonic() + timeout_s, boreal.trees()
     while time.monotonic() < deadline:
         before = accounting.usages(trees)
         time.sleep(_QUIET_STEP_S)
         used_s = accounting.spent(before, accounting.usages(trees))[Kind.STORAGE_PAGES]
-        if used_s < _QUIET_CORES * _QUIET_STEP_S and boreal.unsettled_layers() == 0:
-            return True
         on_tick()
+        is_idle = used_s < _QUIET_CORES * _QUIET_STEP_S
+        if (
+            is_idle
+            and boreal.unsettled_layers() == 0
+            and await_indexed(boreal, _QUIET_STEP_S) is not None
+        ):
+            return True
     return False
 
 

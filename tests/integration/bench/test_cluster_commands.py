@@ -95,3 +95,10 @@ def test_mysql_soak(tmp_path: Path) -> None:
     assert {"sn-1", "db-1", "db-2"} < found["verdict"]["flatness"].keys()
     assert "db-2 mysqld" in found["verdict"]["memory_last_bytes"]
     assert found["verdict"]["tps_mean"] > 0
+
+
+def test_growth(tmp_path: Path) -> None:
+    found, _ = experiment(tmp_path, "growth", "--scale=1", "--times=2", "--rounds=1")
+    assert [size["scale"] for size in found["sizes"]] == [1, 2]
+    assert len(found["table"]) == 8
+    assert all(row["result"] > 0 for row in found["table"])

@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
@@ -18,6 +19,7 @@ import psycopg
 import pytest
 
 from boreal.errors import BadUsage
+from lab.checkers import EXPECTATIONS
 from lab.history import Outcome
 from lab.sessions import SqlError, connect, retrying
 from lab.workloads import KINDS, TransactionError
@@ -200,6 +202,44 @@ def test_the_final_read_waits_for_a_lagging_reader(postgres: StockPostgres) -> N
             violations.result(timeout=1)
         standby.run("select pg_wal_replay_resume()")
         assert violations.result(timeout=TIMEOUT_S) == []
+
+
+@pytest.mark.long
+def test_planted_pages_are_found_on_a_standby(postgres: StockPostgres) -> None:
+    """One table's file is from before the writes that the standby has, and one's from after."""
+    stale, future = (KINDS["versions"](name=name, options={}, seed=1) for name in ("old", "new"))
+
+    def write(workload):
+        run = Run(dsn(postgres), workload, TIMEOUT_S, prepare=False)
+        run.wait_for(Outcome.OK, 100)
+        return run.stop()
+
+    def file_of(workload):
+        ((path,),) = postgres.run(
+            "checkpoint", f"select pg_relation_filepath('lab_{workload.name}')"
+        )
+        return path, (postgres.data / path).read_bytes()
+
+    for workload in (stale, future):
+        retrying(dsn(postgres), workload.prepare)
+    planted = [file_of(stale)]
+    history = write(stale)
+    postgres.stop()
+    with stock_standby(postgres) as standby:
+        postgres.start()
+        with postgres.connect() as held:  # as a standby's feedback does, it prevents pruning
+            held.execute("begin isolation level repeatable read; select 1")
+            write(future)
+        for path, content in (*planted, file_of(future)):
+            (standby.data / path).write_bytes(content)
+        standby.start()
+        with closing(connect(dsn(standby), TIMEOUT_S)) as session:
+            for workload, told in ((stale, "a stale page"), (future, "a page from the future")):
+                read = replace(history[-1], workload=workload.name, steps=(
+                    workload._do(session, ("table", 0)),
+                ))  # fmt: skip
+                verdict = EXPECTATIONS["pages-are-current"].judge([*history, read])
+                assert any(told in each for each in verdict.evidence), verdict
 
 
 def test_options() -> None:

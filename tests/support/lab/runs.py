@@ -20,10 +20,13 @@ def make(kind: str, **options: object) -> Workload:
 class Run:
     """Clients of a workload, until they are stopped."""
 
-    def __init__(self, dsn: str, workload: Workload, timeout_s: float = 2.0) -> None:
+    def __init__(
+        self, dsn: str, workload: Workload, timeout_s: float = 2.0, *, prepare: bool = True
+    ) -> None:
         self._dsn = dsn
         self._workload = workload
-        retrying(dsn, workload.prepare)
+        if prepare:
+            retrying(dsn, workload.prepare)
         self._clients = Clients(workload, dsn, clients=3, rate=None, timeout_s=timeout_s)
         self._clients.start()
 
