@@ -33,6 +33,7 @@ _DIFFERENCES = {
     **dict.fromkeys(("config_file", "data_directory", "hba_file", "ident_file"), _PLACES),
     **dict.fromkeys(("unix_socket_directories", "unix_socket_permissions"), _PLACES),
     **dict.fromkeys(("fsync", "full_page_writes", "restart_after_crash"), _LOCAL),
+    **dict.fromkeys(("wal_init_zero", "wal_recycle"), _LOCAL),
     **dict.fromkeys(("checkpoint_timeout", "max_wal_size"), "bundles take the checkpoints"),
     **dict.fromkeys(("primary_conninfo", "recovery_end_command", "hot_standby_feedback"), _REPLAY),
     **dict.fromkeys(("wal_receiver_status_interval", "wal_receiver_timeout"), _REPLAY),
