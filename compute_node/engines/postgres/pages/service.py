@@ -178,7 +178,7 @@ class PageService:
     @property
     def user_misses(self) -> int:
         """How often queries have requested pages of user relations, by any path."""
-        return self.counters.user_requests + sum(self.direct.took)
+        return self.counters.user_requests + int(sum(self.direct.took))
 
     async def close(self) -> None:
         """Stop listening and drop the connections; pending reads fail with EIO."""
