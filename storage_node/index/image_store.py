@@ -206,5 +206,17 @@ class ImageStore:
         return transaction.cursor(self.database.tables[FILES_TABLE])
 
 
+def stored_share(stores: Iterable[ImageStore]) -> float:
+    """What the pages in these stores take, as a share of their size. 1 if that is unknown."""
+    live_bytes = plain_bytes = 0
+    for store in stores:
+        if store.converting:
+            return 1.0
+        with store.database.begin() as transaction:
+            live_bytes += sum(file.live_bytes for file in store.usage(transaction))
+            plain_bytes += store.count(transaction) * store.format.page_bytes
+    return live_bytes / plain_bytes if plain_bytes else 1.0
+
+
 def _usage(key: bytes, value: bytes) -> FileUsage:
     return FileUsage(*_NUMBER.unpack(key), *_USAGE.unpack(value))

@@ -57,7 +57,7 @@ async def copy_parent_pages(branch: PageVolume, base: PageVolume, held_bytes: in
     if branch.store.imported is None:
         await base.wait_for(lsn, base.shared.lineage_epoch, MAX_WAIT_S)
         size_bytes = sum(base.relations(lsn).values()) * base.page_bytes
-        if held_bytes < _MIN_GAIN * size_bytes:
+        if held_bytes < _MIN_GAIN * size_bytes * base.stored_share:
             return False
         free_bytes = shutil.disk_usage(branch.store.directory).free
         if free_bytes < 2 * size_bytes:

@@ -25,6 +25,7 @@ from boreal.threads import in_thread
 from boreal.types import Epoch, Lsn, PageKey, RelationFork, VolumeId, format_lsn
 from storage_node.config import StorageConfig, VolumeLayout
 from storage_node.index.image_reclaim import Reclaimer
+from storage_node.index.image_store import stored_share
 from storage_node.index.imported_pages import Imported, PageStore
 from storage_node.index.ingest import Ingest
 from storage_node.index.page_index import PageIndex
@@ -294,6 +295,12 @@ class PageVolume:
     def reads(self) -> Materializer | None:
         """The materializer, for its counters. None before the import."""
         return None if self._materialization is None else self._materialization.materializer
+
+    @property
+    def stored_share(self) -> float:
+        """How well this volume's own pages compress; see `stored_share`."""
+        imported = () if self.store.imported is None else (self.store.images,)
+        return stored_share((self._made().index.images, *imported))
 
     @property
     def gauges(self) -> IndexGauges | None:

@@ -25,7 +25,7 @@ from tests.support.aws_account import Account
 from tests.support.waiting import TIMEOUT_S, until
 
 WORD = "zebrafinch"
-_STORED_BYTES = 64 * 1024
+_STORED_BYTES = 192 * 1024
 
 
 @pytest.fixture(scope="module")

@@ -198,9 +198,11 @@ async def test_a_branch_detaches_from_its_parent(
         branch = await make_branch(config, volumes, VOLUME, parent, BRANCH, middle)
         pages = await volumes.get(BRANCH, Epoch(2))
         before = await content(pages, branch.state.scl)
-        assert not await copy_parent_pages(pages, volumes.opened(VOLUME), held_bytes=1 << 20)
+        base = volumes.opened(VOLUME)
+        size_bytes = sum(base.relations(middle).values()) * base.page_bytes
+        assert not await copy_parent_pages(pages, base, held_bytes=size_bytes // 100)
         assert pages.store.imported is None
-        assert await copy_parent_pages(pages, volumes.opened(VOLUME), held_bytes=1 << 40)
+        assert await copy_parent_pages(pages, base, held_bytes=size_bytes)  # the copy is compressed
     async with serving(config) as volumes:  # killed before this was noted
         pages = await volumes.get(BRANCH, Epoch(2))
         assert await content(pages, branch.state.scl) == before
