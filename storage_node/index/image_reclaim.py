@@ -21,14 +21,16 @@ from typing import Final, NoReturn
 
 from boreal.errors import DiskFull
 from boreal.observability import logs
+from boreal.threads import in_thread
 from storage_node.index.database import raising_no_space
 from storage_node.index.image_files import LOCATION
 from storage_node.index.image_store import ALL, CONVERTED_KEY, FileUsage, ImageStore
 from storage_node.index.legacy_images import legacy_content
 
 DEAD_SHARE: Final = 0.25
-_BYTES_PER_STEP: Final = 4 << 20
-_RECORDS_PER_STEP: Final = 4096
+_BYTES_PER_STEP: Final = 16 << 20
+_RECORDS_PER_STEP: Final = 8192
+"""Steps take turns with the commits of images, so they must be larger than those to keep up."""
 _CONVERTED_PER_STEP: Final = 512
 _RESERVE_BYTES: Final = 256 << 20
 """The conversion frees nothing before its end, so it leaves this much of the disk to the WAL."""
@@ -79,7 +81,7 @@ class Reclaimer:
             full = [file for file in self._store.usage(transaction) if file.number != open_number]
         with raising_no_space():
             if not all(file.live_bytes for file in full):
-                await self._delete_dead_files()
+                await self._unlink(await self._database.write(self._drop_dead_files))
             elif (position := self._next_position(full)) is not None:
                 await self._compact(*position)
             elif self._store.converting:
@@ -90,19 +92,15 @@ class Reclaimer:
                 return False
         return True
 
-    async def _delete_dead_files(self) -> None:
-        def unlist() -> list[int]:
-            with self._database.begin(write=True) as transaction:
-                return self._store.drop_dead_files(transaction)
+    def _drop_dead_files(self) -> list[int]:
+        with self._database.begin(write=True) as transaction:
+            return self._store.drop_dead_files(transaction)
 
-        def unlink() -> None:
-            for number in dead:
-                self._store.files.path(number).unlink(missing_ok=True)
-
-        dead = await self._database.write(unlist)
+    async def _unlink(self, dead: Sequence[int]) -> None:
         self._store.files.close(dead)
         self._damaged.difference_update(dead)
-        await self._database.write(unlink)
+        for number in dead:
+            await in_thread(self._store.files.path(number).unlink, missing_ok=True)
 
     def _next_position(self, full: Sequence[FileUsage]) -> tuple[int, int] | None:
         if self._compacting is not None and self._compacting[0] in (x.number for x in full):
@@ -111,17 +109,18 @@ class Reclaimer:
         return None if file is None else (file.number, 0)
 
     async def _compact(self, number: int, offset: int) -> None:
-        end = await self._database.write(lambda: self._move_records(number, offset))
+        end, dead = await self._database.write(lambda: self._move_records(number, offset))
         self._compacting = (number, end) if end > offset else None
-        if end > offset:
-            return
-        with self._database.begin() as transaction:
-            if any(x.number == number and x.live_bytes for x in self._store.usage(transaction)):
-                self._damaged.add(number)
-                _log.error("image file is damaged", path=str(self._store.files.path(number)))
+        if end == offset and number not in dead:
+            self._damaged.add(number)
+            _log.error("image file is damaged", path=str(self._store.files.path(number)))
+        await self._unlink(dead)
 
-    def _move_records(self, number: int, offset: int) -> int:
-        """Move the live ones of the next records, as they are; return where those end."""
+    def _move_records(self, number: int, offset: int) -> tuple[int, list[int]]:
+        """Move the live ones of the next records, as they are.
+
+        Return where those records end, and the files that are no longer listed.
+        """
         store = self._store
         data = store.files.read_aside(number, offset, _BYTES_PER_STEP)
         records = list(islice(store.format.records(data), _RECORDS_PER_STEP))
@@ -134,7 +133,8 @@ class Reclaimer:
             )
             keys, moved = [key for key, _ in live], [record for _, record in live]
             store.put_records(transaction, keys, [b"".join(moved)], list(map(len, moved)))
-        return offset + sum(length for _, _, length in records)
+            dead = store.drop_dead_files(transaction)
+        return offset + sum(length for _, _, length in records), dead
 
     def _convert(self) -> None:
         """Convert the next values. A damaged one stays as it is."""

@@ -10,7 +10,10 @@ import os
 import random
 import shutil
 import signal
+import subprocess
+import sys
 from contextlib import closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import psutil
@@ -40,6 +43,10 @@ formats = pytest.mark.parametrize(("pages", "cipher"), [(SMALL, NO_CIPHER), (LAR
 
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch):
+    lower_limits(monkeypatch)
+
+
+def lower_limits(monkeypatch):
     monkeypatch.setattr(image_store, "MIN_FILE_BYTES", FILE_BYTES)
     monkeypatch.setattr(image_reclaim, "_BYTES_PER_STEP", 40_000)
     monkeypatch.setattr(image_reclaim, "_CONVERTED_PER_STEP", 16)
@@ -297,8 +304,13 @@ def killed_while_reclaiming(path, number):
 
 @pytest.mark.long
 @pytest.mark.safety
-@pytest.mark.parametrize("work", ["conversion", "compaction"])
-def test_a_kill_at_any_step_loses_nothing_and_leaves_nothing(tmp_path, work):
+def test_a_kill_at_any_step_loses_nothing_and_leaves_nothing(tmp_path):
+    """In a new process: other tests leave threads in this one, so it must not fork."""
+    command = [sys.executable, "-m", "tests.unit.storage_node.test_image_store", tmp_path]
+    subprocess.run(command, check=True, cwd=Path(__file__).parents[3])
+
+
+def kill_at_each_step(tmp_path, work):
     async def prepare(path):
         if work == "conversion":
             return await legacy_index(path)
@@ -319,3 +331,9 @@ def test_a_kill_at_any_step_loses_nothing_and_leaves_nothing(tmp_path, work):
         assert file_bytes(path, "*") < 1.34 * len(model) * 8192 + 200_000
         number += 1
     assert number > 10
+
+
+if __name__ == "__main__":
+    lower_limits(pytest.MonkeyPatch())
+    for each in ("conversion", "compaction"):
+        kill_at_each_step(Path(sys.argv[1], each), each)
