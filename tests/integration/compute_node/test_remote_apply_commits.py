@@ -12,7 +12,7 @@ from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from tests.support.compute_node.agent_kit import cluster
 from tests.support.waiting import TIMEOUT_S, until_async
 
-pytestmark = [pytest.mark.long, pytest.mark.safety]
+pytestmark = pytest.mark.long
 
 
 class ScriptedReader:
