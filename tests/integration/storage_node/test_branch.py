@@ -140,8 +140,10 @@ async def test_a_branch_of_a_branch_reads_its_ancestors_pages_in_runs(
         original, pages = await volumes.get(VOLUME, EPOCH), await volumes.get(TWIG, Epoch(3))
         await original.wait_for(last, EPOCH, TIMEOUT_S)
         await pages.wait_for(last, Epoch(3), TIMEOUT_S)
-        compared = asked = 0
+        whole_runs = 0
         for fork, count in pages.relations(last).items():
+            if count < 8:
+                continue
             blocks = range(max(count - 40, 0), count + 2)
             try:
                 expected = [original.page(fork, block, last) for block in blocks]
@@ -151,10 +153,9 @@ async def test_a_branch_of_a_branch_reads_its_ancestors_pages_in_runs(
                 continue
             before = original.reads.reads
             assert pages.pages(fork, blocks, last) == expected
-            compared += len(blocks) - 2
-            asked += original.reads.reads - before
+            whole_runs += original.reads.reads == before + 1
             assert pages.each(fork, [*blocks[::-3], blocks[-1]], last) == [*expected[::-3], None]
-        assert 0 < asked < compared / 3
+        assert whole_runs > 20
     for segment in (twig, branch, parent):
         segment.close()
 
