@@ -11,13 +11,12 @@ import google_crc32c
 
 from boreal.types import Lsn, PageKey, RelationFork
 from storage_node.index.chains import Chains, collect_chains
-from storage_node.index.entries import PAGE_KEY_BYTES, fork_key, page_key
+from storage_node.index.entries import fork_key, page_key
 from storage_node.index.layer_file import SealedLayer
 from storage_node.index.map_clears import MapClears
 from storage_node.index.page_images import (
     PageImage,
     last_image,
-    lsn_of_row,
     newest_images,
     positions_of_rows,
 )
@@ -145,41 +144,6 @@ class IndexView:
         ):
             return None
         return image.intact()
-
-    def stored(self, fork: RelationFork, blocks: range, lsn: int) -> StoredRun:
-        """`stored_page` for a range of blocks; may miss some. CorruptData as `entries`."""
-        at = self.fork_at(fork, lsn)
-        within = range(blocks.start, min(blocks.stop, at.blocks))
-        locations = newest_images(self._images, at.key, within, lsn)
-        origin = at.origin.to_bytes(8, "big")
-        keys = [key for key in locations if key[PAGE_KEY_BYTES:] >= origin]
-        keys = self._still_newest(at, within, keys, lsn)
-        run = StoredRun(len(blocks), self._index.page_format.page_bytes)
-        places = [block - blocks.start for block, _ in positions_of_rows(keys)]
-        self._store.fill(run, places, keys, list(map(locations.__getitem__, keys)))
-        return run
-
-    def _still_newest(
-        self, fork: ForkAt, blocks: range, rows: list[bytes], lsn: int
-    ) -> list[bytes]:
-        """Filter image keys to those whose page has no later record up to `lsn`."""
-        places = list(positions_of_rows(rows))
-        bounds, first = self._last_written.bounds(fork.key, blocks), blocks.start
-        newest: dict[bytes, int] = {}  # oldest layer first, so the newest entry wins
-        doubted = {
-            row[:PAGE_KEY_BYTES]: since
-            for row, (block, since) in zip(rows, places, strict=True)
-            if bounds[block - first] > since
-        }
-        if doubted:
-            keys = list(doubted)
-            for layer in self._layers_within(min(doubted.values()), min(max(bounds), lsn)):
-                newest.update(layer.newest(keys))
-        for memory in self._memory:
-            newest.update(memory.pages.newest_of(fork.key, blocks))
-        if not newest:
-            return rows
-        return [row for row in rows if newest.get(row[:PAGE_KEY_BYTES], 0) < lsn_of_row(row)]
 
     def _layers_within(self, since: int, until: int) -> Sequence[SealedLayer]:
         """The sealed layers that may have entries in [since, until)."""

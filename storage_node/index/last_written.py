@@ -4,8 +4,8 @@ Most pages have an image newer than this bound, so a read skips the layers. With
 would probe every layer since the page's last image, and `--history-size` keeps many. Pages that
 share a slot get a bound that is too high, which costs a probe and never misses an entry.
 
-Slots are hashed by extents of 256 blocks and are contiguous within one. A scan reads them as one
-slice, and a small volume touches little of the table.
+Slots are hashed by extents of 256 blocks and are contiguous within one. So a scan reads adjacent
+slots, and a small volume touches little of the table.
 """
 
 from __future__ import annotations
@@ -53,12 +53,3 @@ class LastWrittenLsns:
     def bound(self, key: bytes) -> int:
         """All sealed entries of the page are below this LSN."""
         return max(self._marks[_slot_of(key)], self.unmarked_to)
-
-    def bounds(self, fork: bytes, blocks: range) -> list[int]:
-        """`bound` for each of these blocks. `fork` is a fork key."""
-        found: list[int] = []
-        while (block := blocks.start + len(found)) < blocks.stop:
-            slot = _slot_of(fork + block.to_bytes(4, "big"))
-            count = min(_EXTENT_BLOCKS - block % _EXTENT_BLOCKS, blocks.stop - block)
-            found += self._marks[slot : slot + count].tolist()
-        return [max(each, self.unmarked_to) for each in found] if self.unmarked_to else found

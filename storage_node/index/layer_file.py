@@ -14,8 +14,8 @@ from __future__ import annotations
 import os
 import struct
 from array import array
-from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from bisect import bisect_right
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -38,8 +38,6 @@ _ENTRY = struct.Struct("<Q")
 _KEY = struct.Struct(f"{PAGE_KEY_BYTES}s")
 _NATIVE = struct.Struct("QQPiIIII0Q")
 """`struct sealed` (boreal/engines/postgres/native/chains.c)."""
-_MIN_RANGE_KEYS: Final = 4
-"""From this many keys on, a range scan beats probing the filter for each."""
 _PAGES_PER_BLOCK: Final = 64  # as in boreal/engines/postgres/native/table.h
 _FILTER_BITS_PER_PAGE = 8
 SUFFIX: Final = ".layer"
@@ -139,37 +137,6 @@ class SealedLayer:
         if at < 0:
             return ()
         return _entries_of(block, count, (at - _BLOCK_HEAD.size) // PAGE_KEY_BYTES)
-
-    def newest(self, keys: Sequence[bytes]) -> Iterator[tuple[bytes, int]]:
-        """The newest entry of each of these adjacent pages that has one, in key order.
-
-        Much cheaper than calling `entries` for each. CorruptData as there.
-        """
-        if len(keys) < _MIN_RANGE_KEYS:
-            for key in keys:
-                if entries := self.entries(key, google_crc32c.value(key)):
-                    yield key, entries[-1]
-            return
-        first, last = keys[0], keys[-1]
-        number = max(bisect_right(self._firsts, first) - 1, 0)
-        while number < len(self._firsts) and self._firsts[number] <= last:
-            block = self._block(number)
-            count = int.from_bytes(block[4:8], "little")
-            ends_at = _BLOCK_HEAD.size + count * PAGE_KEY_BYTES
-            entries_at = ends_at + 4 * count
-
-            def key_at(place: int, block: bytes = block) -> bytes:
-                at = _BLOCK_HEAD.size + place * PAGE_KEY_BYTES
-                return block[at : at + PAGE_KEY_BYTES]
-
-            begin = bisect_left(range(count), first, key=key_at)
-            ends = struct.unpack_from(f"<{count - begin}I", block, ends_at + 4 * begin)
-            for place, end in enumerate(ends, start=begin):
-                if (key := key_at(place)) > last:
-                    return
-                (entry,) = _ENTRY.unpack_from(block, entries_at + _ENTRY.size * (end - 1))
-                yield key, entry
-            number += 1
 
     def all(self) -> Iterator[PageEntries]:
         """Every page, in key order."""

@@ -32,7 +32,6 @@ _HOLDING_GIL: Final[dict[str, tuple[Any, ...]]] = {
     "roll_back": (None, c_void_p, c_uint64),
     "take_hot": (None, c_void_p, c_void_p),
     "newest": (c_uint64, c_void_p, c_char_p),
-    "newest_of": (c_bool, c_void_p, c_char_p, c_uint32, c_uint32, c_void_p),
     "entries": (c_size_t, c_void_p, c_char_p, c_uint64, c_size_t, c_void_p, c_void_p),
 }
 """These calls keep the GIL: getting it back could take a thousand times longer than the call."""
@@ -122,14 +121,6 @@ class PageTable:
         """The page's last entry; 0: it has none."""
         entry: int = self._c.newest(self._table, key)
         return entry
-
-    def newest_of(self, fork: bytes, blocks: range) -> dict[bytes, int]:
-        """`newest` by page key, for the blocks that have an entry. `fork` is a fork key."""
-        newest = _words(len(blocks))
-        if not self._c.newest_of(self._table, fork, blocks.start, len(blocks), address_of(newest)):
-            return {}
-        pairs = zip(blocks, newest, strict=True)
-        return {fork + block.to_bytes(4, "big"): entry for block, entry in pairs if entry}
 
     def entries(self, key: bytes, since: int = 0) -> list[int]:
         """The page's entries from `since` on, ascending."""

@@ -24,10 +24,13 @@ class InitialPages(Protocol):
         """
 
 
-def copy_pages(source: StoredRun, target: StoredRun, places: Sequence[int]) -> None:
-    """Put the pages that `source` has into `target`: page `n` at the ascending `places[n]`."""
+def move_pages(source: StoredRun, target: StoredRun, places: Sequence[int]) -> None:
+    """Put the pages that `source` has into `target`: page `n` at the ascending `places[n]`.
+
+    `source` must not be used afterwards.
+    """
     if len(places) == len(target.present) and 0 not in source.present:
-        target.pages[:], target.present[:] = source.pages, source.present
+        target.pages, target.present[:] = source.pages, source.present
         return
     for at, place in enumerate(places):
         if source.present[at]:

@@ -177,19 +177,19 @@ class Materializer:
         self.reads += 1
         began, lengths, run = monotonic(), batch.lengths, batch.run
         hot = [at for at, length in enumerate(lengths) if length > _LONGEST_IN_BATCH]
-        batch.begin([at for at, n in enumerate(lengths) if n <= _LONGEST_IN_BATCH], self.initial)
+        batch.begin(_without(range(len(lengths)), hot), self.initial)
         while batch.step(self.redo_run):
             pass
-        alone = {*hot, *batch.unfinished()}
-        self._observe([n for at, n in enumerate(lengths) if at not in alone], monotonic() - began)
-        for at in sorted(alone):
+        alone = sorted((*hot, *batch.unfinished()))
+        self._observe(_without(lengths, alone), monotonic() - began)
+        for at in alone:
             run.put(at, self.page(view, batch.page(at), batch.lsn))
         if beyond := count - len(lengths):
             run.pages += bytes(beyond * self._page_bytes)
             run.present += bytes(beyond)
         return run
 
-    def _observe(self, lengths: list[int], seconds: float) -> None:
+    def _observe(self, lengths: Sequence[int], seconds: float) -> None:
         """Count the pages that one batch has made, by the lengths of their chains."""
         self.stored += lengths.count(0)
         for length in filter(None, lengths):
@@ -357,6 +357,12 @@ class Materializer:
         self._cache[place] = (content, end)
         if len(self._cache) > self._cached_pages:
             self._cache.popitem(last=False)
+
+
+def _without(values: Sequence[int], places: Sequence[int]) -> Sequence[int]:
+    """The values that are not at these places."""
+    left_out = {*places}
+    return [value for at, value in enumerate(values) if at not in left_out] if places else values
 
 
 def _apply_cached_clears(redo: Redo, content: bytearray, chain: RedoChain, until: int) -> bool:

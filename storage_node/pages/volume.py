@@ -34,7 +34,7 @@ from storage_node.log.encrypted_reader import open_log
 from storage_node.log.state_file import read_state
 from storage_node.pages.compaction import Compaction
 from storage_node.pages.garbage_collection import GarbageCollector
-from storage_node.pages.initial_pages import InitialPages, copy_pages
+from storage_node.pages.initial_pages import InitialPages, move_pages
 from storage_node.pages.materialize import Materializer
 from storage_node.pages.reader_points import ReaderPoints, is_reader_point
 from storage_node.pages.throttle import Throttle
@@ -447,7 +447,7 @@ class _ParentPages:
         places = list(places)
         with suppress(BorealError):  # `page` raises it for the page that it concerns
             (found,) = self.parent.runs([(fork, [blocks[at] for at in places])], self.lsn)
-            copy_pages(found, run, places)
+            move_pages(found, run, places)
 
 
 def _report_failure(layout: VolumeLayout, failure: str) -> None:

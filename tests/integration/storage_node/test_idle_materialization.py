@@ -88,13 +88,13 @@ def _pages(view: IndexView) -> Iterator[PageKey]:
 
 
 def _read_as_stored(parts: Indexed) -> int:
-    """Pages of which a run's read takes the stored image, looking no further."""
+    """Pages of which a read takes the stored image, looking no further."""
     found = 0
     with parts.index.view() as view:
         for fork, blocks in view.relations(view.indexed).items():
-            run = view.stored(fork, range(blocks), view.indexed)
+            at = view.fork_at(fork, view.indexed)
             for block in range(blocks):
-                if (content := run.page(block)) is not None:
+                if (content := view.stored_page(at, block, view.indexed)) is not None:
                     page = PageKey(fork, BlockNumber(block))
                     assert content == parts.materializer.page(view, page, view.indexed)
                     found += 1

@@ -69,10 +69,6 @@ def _compare(layer: OpenLayer, model: Model, chance: random.Random) -> None:
         assert table.entries(key) == entries
         assert table.entries(key, since) == [entry for entry in entries if entry >= since]
         assert table.newest(key) == entries[-1]
-        first = max(KEY.unpack(key)[-1] - 2, 0)
-        blocks = range(first, min(first + 5, 1 << 32))
-        near = (key[:13] + block.to_bytes(4, "big") for block in blocks)
-        assert table.newest_of(key[:13], blocks) == {k: model[k][-1] for k in near if k in model}
     stranger = chance.randbytes(KEY.size)
     assert (table.entries(stranger), table.newest(stranger)) == ([], 0)
     with tempfile.TemporaryDirectory() as directory:

@@ -17,7 +17,7 @@ from boreal.encryption import NO_CIPHER
 from boreal.engines.interface import EntryKind
 from boreal.engines.postgres.engine import ENGINE
 from boreal.engines.postgres.wal import WalRecord
-from boreal.errors import BorealError
+from boreal.errors import BorealError, CorruptWal
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
 from storage_node.index.entries import fork_key, page_key
 from storage_node.index.image_format import ImageFormat
@@ -98,12 +98,16 @@ async def test_many_at_a_time_are_what_each_is_alone(tmp_path: Path, seed: int) 
             for _ in range(30):
                 first, lsn = chance.randrange(BLOCKS), Lsn(START + chance.randrange(0, 1000, 8))
                 blocks = range(first, chance.randrange(first + 1, BLOCKS + 1))
-                run = view.stored(fork, blocks, lsn)
-                for at, block in enumerate(blocks):
+                expected = {block: one_by_one(made, view, fork, block, lsn) for block in blocks}
+                good = [block for block in blocks if not isinstance(expected[block], type)]
+                run = made.run(view, fork, good, lsn)
+                for at, block in enumerate(good):
                     alone = view.stored_page(view.fork_at(fork, lsn), block, lsn)
-                    for got in filter(None, (run.page(at), alone)):
-                        assert got == one_by_one(made, view, fork, block, lsn)
-                        found += 1
+                    assert run.page(at) == expected[block] == (alone or expected[block])
+                    found += alone is not None
+                if len(good) < len(blocks):
+                    with pytest.raises(BorealError):
+                        made.run(view, fork, blocks, lsn)
                 sparse = sorted(chance.sample(blocks, chance.randint(1, len(blocks))))
                 run = view.images(fork_key(fork), sparse, lsn)
                 for at, block in enumerate(sparse):
@@ -115,7 +119,7 @@ async def test_many_at_a_time_are_what_each_is_alone(tmp_path: Path, seed: int) 
 
 
 def _no_log(start: Lsn, limit: Lsn) -> WalRecord:
-    raise AssertionError(f"the log was read at {start}, up to {limit}")
+    raise CorruptWal(f"there is no WAL at {start}, up to {limit}")
 
 
 def test_rows_that_are_none_are_left_out() -> None:

@@ -204,7 +204,7 @@ async def test_maps_grow_on_demand(tmp_path, monkeypatch):
         rows = [image_row(key_of(block), START, zeros, SMALL) for block in range(4000)]
         await asyncio.gather(index.store(rows[::2]), index.store(rows[1::2]))
         with index.view() as view:
-            assert all(view.stored(FORK, range(4000), START).present)
+            assert all(view.images(fork_key(FORK), range(4000), START).present)
     with closing(PageStore(tmp_path, LARGE)) as store:
         store.begin()
         store.add(FORK, 3999, b"x" * 16384)

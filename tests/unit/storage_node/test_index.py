@@ -273,25 +273,6 @@ async def test_a_large_layer_gives_back_every_page(tmp_path: Path) -> None:
     index.close()
 
 
-async def test_pages_side_by_side_are_found_as_each_alone(tmp_path: Path) -> None:
-    index = _open(tmp_path / "index")
-    choose = random.Random(5)
-    for start in range(1104, 1104 + 8 * 900, 8):
-        for fork in (HEAP, MAP):
-            index.layer.add(_page(fork, 50 + choose.randrange(400)), start, EntryKind.CHANGE)
-    index.layer.end = Lsn(1104 + 8 * 900 + 64)
-    await _seal(index)
-    (layer,) = index.layers
-    for _ in range(200):
-        fork, first = choose.choice((HEAP, MAP, OTHER)), choose.randrange(500)
-        pages = [_page(fork, block) for block in range(first, first + choose.randrange(1, 200))]
-        with index.view() as view:
-            alone = [(page_key(page), view.entries(page, 0, 1 << 40)) for page in pages]
-        together = list(layer.newest([page_key(page) for page in pages]))
-        assert together == [(key, entries[-1]) for key, entries in alone if entries]
-    index.close()
-
-
 async def test_only_layers_that_may_have_a_page_are_asked_for_it(tmp_path: Path) -> None:
     """All of them when the index was opened again, and ever fewer while they are marked."""
     index, choose = _open(tmp_path / "index"), random.Random(7)

@@ -231,23 +231,6 @@ boreal_table_newest(const struct table *table, const uint8_t *key)
 	return table_page(table, key)->newest;
 }
 
-/* The newest entry of each of `count` blocks of a fork; whether any has one. */
-EXPORT bool
-boreal_table_newest_of(const struct table *table, const uint8_t *fork, uint32_t first,
-					   uint32_t count, uint64_t *newest)
-{
-	uint8_t key[PAGE_KEY];
-	uint64_t any = 0;
-
-	memcpy(key, fork, KEY_BLOCK_AT);
-	for (uint32_t number = 0; number < count; number++)
-	{
-		put_big_endian(key + KEY_BLOCK_AT, first + number);
-		any |= newest[number] = table_page(table, key)->newest;
-	}
-	return any != 0;
-}
-
 /*
  * Count the page's entries from `since` on, and store up to `capacity` of them, newest first. With
  * `cleared`: the starts of the records with cached map bits, and those bits.
