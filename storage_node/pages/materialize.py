@@ -38,6 +38,8 @@ _CHAIN_STARTS = frozenset((int(EntryKind.BASE), int(EntryKind.UNKNOWN)))
 """History before an entry of these kinds is irrelevant."""
 _LONGEST_IN_BATCH = 64
 """A page with more records is hot: it is read on its own, which uses and fills the page cache."""
+_SHORTEST_BATCH = 5
+"""Planning a batch costs about as much as reading so many stored pages one by one."""
 _FEW_RECORDS = 512
 """C redoes so many in about a millisecond. A run of a bulk load has fewer."""
 _CACHED_RECORDS = 256
@@ -156,16 +158,19 @@ class Materializer:
         self, view: IndexView, fork: RelationFork, blocks: Sequence[int], lsn: Lsn
     ) -> StoredRun:
         """Like `one`, for ascending blocks, in one buffer."""
-        if len(blocks) != 1:
+        if len(blocks) >= _SHORTEST_BATCH:
             return self._finish(view, PageBatch(view, fork, blocks, lsn), len(blocks))
-        run = StoredRun(1, self._page_bytes)
-        run.put(0, self.one(view, fork, blocks[0], lsn))
+        run = StoredRun(len(blocks), self._page_bytes)
+        for at, block in enumerate(blocks):
+            run.put(at, self.one(view, fork, block, lsn))
         return run
 
     def stored_run(
         self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn, *, max_redo: int
     ) -> StoredRun | None:
         """Like `run`, but None if more than `max_redo` pages need redo, and much of it."""
+        if len(blocks) <= max_redo:
+            return self.run(view, fork, blocks, lsn)
         batch = PageBatch(view, fork, blocks, lsn)
         lengths = batch.lengths
         if len(lengths) - lengths.count(0) > max_redo and sum(lengths) > _FEW_RECORDS:
