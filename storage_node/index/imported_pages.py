@@ -193,8 +193,8 @@ class PageStore:
                 f"the import has {stored} pages where its forks have {sum(self._sizes.values())}"
             )
         with raising_no_space():
-            for file in files:
-                sync_file(images.files.path(file.number))
+            for listed in files:
+                sync_file(images.files.path(listed.number))
             images.database.flush()
         sync_directory(self._path)
         body = _MARKER.pack(0, lsn, len(self._sizes), self._page_count)[4:]
