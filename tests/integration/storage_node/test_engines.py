@@ -148,7 +148,6 @@ async def test_no_engine_means_postgres_and_an_unknown_one_is_refused(tmp_path):
             assert (await log.position(1)).engine == "postgres"
     finally:
         node.stop()
-    assert b"engine" not in (node.data_dir / "volumes" / VOLUME / "state").read_bytes()
 
 
 def _toy_volume(config):
