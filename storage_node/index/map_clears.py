@@ -1,8 +1,7 @@
 """A cache of the visibility map bits that each record clears, for the in-memory layers.
 
 Nearly every update of a freshly vacuumed table clears bits, so map pages have the longest redo
-chains. Reading and parsing each record again for two bits would be half of a busy page process's
-work.
+chains. A read of such a page would otherwise fetch each record again for two bits.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ from boreal.errors import CorruptData, NotMaterializable
 from boreal.types import Lsn, PageKey, format_lsn
 from storage_node.index.database import Database
 from storage_node.index.entries import FORK_KEY_BYTES, PAGE_KEY_BYTES
-from storage_node.index.image_format import ImageFormat, split_pages
+from storage_node.index.image_format import ImageFormat
 from storage_node.index.image_store import ImageStore
 from storage_node.index.relation_metadata import seek_last
 
@@ -109,14 +109,6 @@ def image_row(
     if len(content) != page_format.page_bytes:
         raise ValueError(f"a page has {page_format.page_bytes} bytes, not {len(content)}")
     return page_key + _LSN.pack(lsn), content
-
-
-def image_rows(
-    page_keys: Iterable[bytes], lsns: Iterable[int], pages: bytes, page_format: PageFormat
-) -> list[tuple[bytes, bytes]]:
-    """`image_row` for the pages of one buffer, in its order."""
-    contents = split_pages(pages, page_format.page_bytes)
-    return list(zip(map(image_key, page_keys, lsns), contents, strict=True))
 
 
 def refusal_row(page_key: bytes, lsn: int, reason: Refusal, about: int) -> tuple[bytes, bytes]:

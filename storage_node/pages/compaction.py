@@ -212,8 +212,6 @@ class Compaction:
 
     async def _maintain(self) -> bool:
         await self._count()
-        # Use a frozen layer's cached visibility map bits (storage_node.index.map_clears) before it
-        # goes.
         due = self._index.frozen is not None or time.monotonic() >= self._shorten_chains_at
         if due or self._idle_materializer.quiet:
             await self._shorten_chains()

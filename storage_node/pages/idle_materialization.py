@@ -195,6 +195,8 @@ class IdleMaterializer:
         Above the lowest readable LSN an image is only an optimization: its inputs still exist (see
         PageIndex).
         """
+        if max(batch.run.lsns, default=0) <= self._index.lowest:
+            return []
         images, blocks, since = [], [], []
         with self._index.view() as view:
             for place in places:
