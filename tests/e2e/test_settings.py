@@ -41,6 +41,7 @@ _DIFFERENCES = {
     **dict.fromkeys(("synchronous_standby_names", "wal_sender_timeout"), "the quorum of storage"),
     **dict.fromkeys(("effective_io_concurrency", "maintenance_io_concurrency"), _READ_AHEAD),
     "recovery_prefetch": "it would fetch the pages whose records a reader skips",
+    "boreal.skip_redo": "a reader replays only the records of pages that it holds",
     "wal_level": "logical replication works at once",
     "max_standby_streaming_delay": "as Aurora has it",
     "max_prepared_transactions": "two-phase commit works",
