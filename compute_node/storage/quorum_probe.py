@@ -19,9 +19,10 @@ from boreal.waiting import until_beat_s
 from compute_node.storage.volume_client import VolumeClient
 
 _INTERVAL_S = 2.0
-_CUT_OFF_AFTER = 2.0
-"""In intervals. This is less than it takes to replace a writer that lost its nodes at the same
-moment (LEASE_S plus the control plane's CUT_OFF_S).
+_CUT_OFF_AFTER = 1.75
+"""In intervals. An idle reader's heartbeats are in step with the pings, so it reports this 4 s
+after the last answered one. That is less than it takes to replace a writer that lost its nodes at
+the same moment (LEASE_S plus the control plane's CUT_OFF_S).
 """
 _PING = frame(b"")
 
