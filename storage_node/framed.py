@@ -33,6 +33,7 @@ class StreamSpec(Generic[_Request]):
     """The maximum size of a request."""
     write_buffer_bytes: int = 64 * 1024
     """With more unsent response bytes than this, no further requests are read."""
+    max_connections: int = MAX_CONNECTIONS
 
 
 class FramedServer:
@@ -103,11 +104,11 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
         ):  # a handshake may outlast the stop
             self.transport.abort()
             return
-        if len(self._connections) >= MAX_CONNECTIONS:
+        if len(self._connections) >= self._spec.max_connections:
             _log.warning(
                 "connection closed: too many connections",
                 spec=self._spec.name,
-                limit=MAX_CONNECTIONS,
+                limit=self._spec.max_connections,
             )
             self.transport.abort()
             return

@@ -11,15 +11,21 @@ from typing import Final, cast
 
 from boreal.errors import BorealError
 from boreal.frames import frame
+from boreal.names import MAX_CLUSTERS, MAX_INSTANCES
 from boreal.rpc.edge import error_to_wire
 from boreal.rpc.generated import storage_pb2
-from storage_node.framed import FramedConnection, FramedServer, StreamSpec
+from storage_node.framed import MAX_CONNECTIONS, FramedConnection, FramedServer, StreamSpec
 from storage_node.log.append import AppendHandler
 from storage_node.log.append_fast_path import fast_append
 from storage_node.log.append_thread import AppendThread
 from storage_node.log.segment import Segment
 
-_STREAM: Final = StreamSpec(name="Append", decode=storage_pb2.AppendRequest.FromString)
+_STREAM: Final = StreamSpec(
+    name="Append",
+    decode=storage_pb2.AppendRequest.FromString,
+    # Every reader keeps a connection for its quorum probe, and must not take a writer's place.
+    max_connections=MAX_CONNECTIONS + MAX_CLUSTERS * MAX_INSTANCES,
+)
 _ATTACH_AFTER: Final = 4
 """The append thread is attached after this many fast-path appends."""
 _POLL_S: Final = 0.25

@@ -10,7 +10,7 @@ import asyncio
 import random
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -20,6 +20,7 @@ from boreal.rpc import framed_streams
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import storage_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn
+from storage_node.framed import MAX_CONNECTIONS
 from storage_node.log.append_stream import append_server
 from tests.integration.storage_node.test_append_fast_path import (
     START,
@@ -29,7 +30,7 @@ from tests.integration.storage_node.test_append_fast_path import (
     some_request,
 )
 from tests.support.storage_node.segment_kit import reopened
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 HOST = "127.0.0.1"
 
@@ -192,3 +193,17 @@ async def test_a_keepalive_keeps_the_writer_heard(tmp_path: Path, tcp: bool) -> 
         assert copy.segment._thread is not None
         assert copy.segment.state.vdl == before.scl
         assert copy.segment.appends == appends
+
+
+async def test_the_probes_of_many_readers_leave_room_for_a_writer(tmp_path: Path) -> None:
+    copy = Copy(tmp_path / "lent", START)
+    server = append_server(copy.handler)
+    port = await server.start(HOST, 0)
+    with ExitStack() as stack:
+        for _ in range(MAX_CONNECTIONS + 1):
+            writer = await framed_streams.connect(Writer, HOST, port)
+            stack.callback(writer.transport.close)
+        await until_async(lambda: len(server.open) > MAX_CONNECTIONS)
+        await writer.ask(next_append(copy, 100))
+        assert copy.segment.state.scl == START + 100
+    await server.stop()
