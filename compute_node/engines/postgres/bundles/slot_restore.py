@@ -104,4 +104,4 @@ def _remove_preamble(context: InstanceContext) -> None:
     first = wal_file_name(0, wal_segment_start(context.restored_redo))[8:]
     for path in (context.config.pgdata / "pg_wal").glob("[0-9A-F]" * 24):
         if path.name[8:] < first:
-            path.unlink()
+            path.unlink(missing_ok=True)  # `local_wal` may be deleting it too
