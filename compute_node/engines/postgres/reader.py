@@ -102,6 +102,8 @@ class Reader:
 
     def _on_standby_progress(self, standby: StandbyProgress) -> None:
         if standby.oldest_xmin is not None:
+            if standby.oldest_xmin and not self._oldest_xmin:
+                self._follower.report_now()  # until then, vacuum ignores this reader's queries
             self._oldest_xmin = standby.oldest_xmin
         self._lag.replay(standby.applied)
         self._follower.replayed(standby.applied)
