@@ -55,7 +55,8 @@ def test_lag(tmp_path: Path) -> None:
     assert "VIOLATED" not in printed
     (lag,) = found["lags"].values()
     assert lag["commits"] > 100
-    assert 0 < lag["p50_ms"] <= lag["p99_ms"]
+    assert 0 <= lag["p50_ms"] <= lag["p99_ms"] <= lag["worst_ms"]
+    assert lag["worst_ms"] > 0
 
 
 def test_readers(tmp_path: Path) -> None:
