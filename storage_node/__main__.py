@@ -34,6 +34,7 @@ from storage_node.config import (
     RETAIN_LOG_BYTES,
     StorageConfig,
 )
+from storage_node.index.image_format import lz4_library
 from storage_node.log.append import AppendHandler
 from storage_node.log.append_stream import append_server
 from storage_node.log.branching import Branching
@@ -149,6 +150,8 @@ def run(
         take_identity(config.tls_dir, insecure=insecure)
         config.keys.check()
         libraries.path("boreal_native")  # report a broken installation here, not in the child
+        if config.keeps_pages:
+            lz4_library()
         with only_process_of(config.data_dir):
             uvloop.run(serve(config, start_pages))
     except BorealError as error:

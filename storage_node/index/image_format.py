@@ -18,6 +18,7 @@ import ctypes
 import struct
 from array import array
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from itertools import accumulate, pairwise
@@ -28,12 +29,14 @@ import lz4.block
 
 from boreal import libraries
 from boreal.encryption import VolumeCipher
+from boreal.errors import BadUsage
 from storage_node.index.stored_run import StoredRun
 
 _LENGTH: Final = struct.Struct("<H")
 _CRC_BYTES: Final = 4
 _VALUE_HEAD_BYTES: Final = _CRC_BYTES + 1
 _RAW, _LZ4, _NOTE = range(3)
+_LZ4_FUNCTIONS: Final = ("LZ4_compress_default", "LZ4_decompress_safe")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,7 +65,7 @@ class ImageFormat:
             raise ValueError("each key needs a page or a note")
         buffer = bytearray(len(joined) + len(keys) * (self.head_bytes + _VALUE_HEAD_BYTES))
         libraries.load("boreal_native").boreal_encode_pages(
-            _lz4().LZ4_compress_default,
+            lz4_library().LZ4_compress_default,
             *self._keys(keys),
             joined,
             _pointer(lengths),
@@ -120,7 +123,7 @@ class ImageFormat:
             ]
             records, lengths, head_bytes = b"".join(values), list(map(len, values)), 0
         libraries.load("boreal_native").boreal_decode_pages(
-            _lz4().LZ4_decompress_safe,
+            lz4_library().LZ4_decompress_safe,
             *self._keys(keys),
             records,
             array("I", lengths).tobytes(),
@@ -163,9 +166,20 @@ def split_pages(pages: bytes, page_bytes: int) -> list[bytes]:
 
 
 @cache
-def _lz4() -> ctypes.CDLL:
-    """liblz4, which the package's extension module contains or links to."""
-    return ctypes.CDLL(lz4.block._block.__file__)  # noqa: SLF001
+def lz4_library() -> ctypes.CDLL:
+    """liblz4, which the package's extension module contains or links to.
+
+    The package does not promise that. BadUsage if this build of it hides the functions.
+    """
+    with suppress(AttributeError, OSError):
+        library = ctypes.CDLL(lz4.block._block.__file__)  # noqa: SLF001
+        if all(hasattr(library, name) for name in _LZ4_FUNCTIONS):
+            return library
+    raise BadUsage(
+        f"this build of the Python package lz4 does not export {' and '.join(_LZ4_FUNCTIONS)}, "
+        "which stored pages need. Install its wheel: pip install --force-reinstall "
+        "--only-binary lz4 lz4==4.4.5"
+    )
 
 
 def _pointer(buffer: bytearray | array[int]) -> Any:
