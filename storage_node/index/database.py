@@ -83,15 +83,20 @@ class Database:
         self._environment.sync(True)
 
     @property
-    def oversized(self) -> bool:
-        """Whether most of the file is free pages, which LMDB never returns to the file system."""
+    def used_bytes(self) -> int:
+        """What the tables take of the file."""
         with self.begin() as transaction:
             stats = [transaction.stat(table) for table in self.tables.values()]
         used_bytes: int = sum(
             each["psize"] * (each["branch_pages"] + each["leaf_pages"] + each["overflow_pages"])
             for each in stats
         )
-        return self._file.stat().st_size > _SHRINK_FACTOR * used_bytes + _SLACK_BYTES
+        return used_bytes
+
+    @property
+    def oversized(self) -> bool:
+        """Whether most of the file is free pages, which LMDB never returns to the file system."""
+        return self._file.stat().st_size > _SHRINK_FACTOR * self.used_bytes + _SLACK_BYTES
 
     async def shrink(self) -> None:
         """Replace the file with a copy that has no free pages. Writes wait meanwhile."""

@@ -33,7 +33,7 @@ _RECORDS_PER_STEP: Final = 8192
 """Steps take turns with the commits of images, so they must be larger than those to keep up."""
 _CONVERTED_PER_STEP: Final = 512
 _RESERVE_BYTES: Final = 256 << 20
-"""The conversion frees nothing before its end, so it leaves this much of the disk to the WAL."""
+"""What a conversion leaves of the disk to the WAL."""
 _RETRY_S: Final = 10.0
 
 _log = logs.Log()
@@ -85,6 +85,7 @@ class Reclaimer:
             elif (position := self._next_position(full)) is not None:
                 await self._compact(*position)
             elif self._store.converting:
+                self._check_room_to_convert()
                 await self._database.write(self._convert)
             elif self._database.oversized:
                 await self._database.shrink()
@@ -136,12 +137,19 @@ class Reclaimer:
             dead = store.drop_dead_files(transaction)
         return offset + sum(length for _, _, length in records), dead
 
+    def _check_room_to_convert(self) -> None:
+        """A conversion frees nothing before its end: one that cannot end would fill the disk."""
+        free_bytes = shutil.disk_usage(self._database.directory).free
+        needed_bytes = self._database.used_bytes + _RESERVE_BYTES
+        if free_bytes < needed_bytes:
+            raise DiskFull(
+                f"pages stay in the old format until {needed_bytes >> 20} MiB of the disk are "
+                f"free; {free_bytes >> 20} MiB are"
+            )
+
     def _convert(self) -> None:
         """Convert the next values. A damaged one stays as it is."""
         store = self._store
-        free_bytes = shutil.disk_usage(self._database.directory).free
-        if free_bytes < _RESERVE_BYTES:
-            raise DiskFull(f"only {free_bytes >> 20} MiB are free: pages stay in the old format")
         with self._database.begin(write=True) as transaction:
             cursor = store.cursor(transaction)
             found = cursor.set_range(transaction.get(CONVERTED_KEY, b""))

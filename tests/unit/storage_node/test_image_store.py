@@ -19,13 +19,15 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
+from boreal import libraries
 from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.engines.interface import PageFormat
-from boreal.errors import DiskFull, NotMaterializable
+from boreal.errors import BadUsage, DiskFull, NotMaterializable
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
 from lab.faults import bits
 from storage_node.index import database, image_files, image_reclaim, image_store
 from storage_node.index.entries import fork_key
+from storage_node.index.image_format import lz4_library
 from storage_node.index.image_reclaim import Reclaimer
 from storage_node.index.imported_pages import Imported, PageStore
 from storage_node.index.page_images import IMAGES_TABLE, Refusal, image_row, refusal_row
@@ -102,6 +104,12 @@ async def test_pages_take_little_more_than_their_entropy(tmp_path, pages, cipher
         assert run.pages == b"".join(page for _, page in rows)
     plain = any(b"secret" in path.read_bytes() for path in tmp_path.iterdir())
     assert plain != cipher.encrypted
+
+
+def test_an_lz4_package_that_hides_its_functions_is_refused(monkeypatch):
+    monkeypatch.setattr("lz4.block._block.__file__", str(libraries.path("boreal_native")))
+    with pytest.raises(BadUsage, match="does not export LZ4_compress_default"):
+        lz4_library.__wrapped__()
 
 
 @formats
@@ -265,9 +273,11 @@ async def test_old_imported_pages_convert_if_there_is_room(tmp_path, monkeypatch
 
     with closing(PageStore(tmp_path, pages, cipher)) as store:
         with monkeypatch.context() as full:
-            full.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1 << 20))
+            free = image_reclaim._RESERVE_BYTES + len(content) // 2
+            full.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=free))
             with pytest.raises(DiskFull):
                 await reclaim(store.images)
+        assert file_bytes(tmp_path / "imports") == 0
         check()
         await reclaim(*store.reclaimable)
         check()
