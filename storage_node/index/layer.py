@@ -59,7 +59,7 @@ class OpenLayer:
         """Add a batch of records from the C scanner."""
         self.pages.take(found)
         for name, pages in groupby(SCANNED_PAGE.iter_unpack(found.extensions), key=_fork_of):
-            fork = RelationFork(*name[:3], Fork(name[3]))
+            fork = RelationFork(name[0], name[1], name[2], Fork(name[3]))
             self._extend(fork, list(map(_block_and_end, pages)))
 
     # --- IndexWriter ---------------------------------------------------------------------------
