@@ -11,6 +11,7 @@ import random
 
 import pytest
 
+from boreal import engines
 from boreal.errors import DamagedIndex
 from boreal.types import Lsn
 from storage_node.pages.batch import PageBatch
@@ -40,6 +41,14 @@ async def test_random_histories(tmp_path, collect):
     assert (parts.index.gc_cutoff > history.import_lsn) == collect
     ends = [state.lsn for state in history.states]
     assert await compare_batches(parts, random.Random(1), 100, ends) > 100
+    parts.close()
+
+
+async def test_records_of_a_wal_file_that_c_cannot_read_are_left_to_python(tmp_path):
+    history = make_history(43, 150 * 1024, calm=True)
+    parts = await _indexed(tmp_path, history, collect=False)
+    parts.materializer.redo_run = engines.lookup().redo.batch(lambda _entries: None)
+    assert await compare_batches(parts, random.Random(1), 5, [history.wal.end]) > 0
     parts.close()
 
 

@@ -39,8 +39,7 @@ boreal_batch_choose(struct batch *batch, uint64_t *chosen, size_t capacity)
 	return count;
 }
 
-/* Apply the chosen step. Without `redo`, its segment cannot be read and its records are declined.
- */
+/* Apply the chosen step. Without `run`, its segment cannot be read and its records are declined. */
 EXPORT void
 boreal_batch_apply(struct batch *batch, redo_function *redo, struct run *run)
 {
@@ -50,10 +49,12 @@ boreal_batch_apply(struct batch *batch, redo_function *redo, struct run *run)
 
 		if (!batch->step[place])
 			continue;
-		run->block = batch->blocks[place];
-		if (redo)
+		if (run)
+		{
+			run->block = batch->blocks[place];
 			done = redo(batch->pages + (size_t) place * batch->page_bytes, run,
 						batch->entries + batch->next[place], batch->step[place]);
+		}
 		if (done)
 			batch->ends[place] = run->end;
 		batch->next[place] += (uint32_t) done;
