@@ -14,9 +14,6 @@
 #include "storage/freespace.h"
 #include "storage/standby.h"
 
-/* The estimate after a vacuum record. Any row that TOAST has shortened fits into it. */
-enum { FREED_BYTES = BLCKSZ / 2 };
-
 #define MAIN_DATA(type) ((const type *) XLogRecGetData(record))
 
 /* ---- record types ---------------------------------------------------------------------------- */
@@ -202,6 +199,25 @@ set_map_bits(XLogReaderState *record, const RedoEffects *effects)
 	FreeFakeRelcacheEntry(relation);
 }
 
+/*
+ * The free space after a vacuum record, which lists the freed items in ascending order. The page
+ * has at least as many items as the last one's number, and they are taken to be of equal size.
+ */
+static Size
+estimate_free_space(XLogReaderState *record)
+{
+	const DecodedBkpBlock *heap = XLogRecGetBlock(record, 0);
+	Size length, space;
+	const OffsetNumber *freed = (const OffsetNumber *) XLogRecGetBlockData(record, 0, &length);
+	const Size count = length / sizeof *freed; /* 0 if the record has the page's image instead */
+	Relation relation = CreateFakeRelcacheEntry(heap->rlocator);
+
+	space = GetRecordedFreeSpace(relation, heap->blkno);
+	FreeFakeRelcacheEntry(relation);
+	space += count ? BLCKSZ * count / freed[count - 1] : BLCKSZ / 2;
+	return Min(space, BLCKSZ - 1);
+}
+
 void
 apply_effects(XLogReaderState *record, const RedoEffects *effects)
 {
@@ -217,5 +233,6 @@ apply_effects(XLogReaderState *record, const RedoEffects *effects)
 		set_map_bits(record, effects);
 	if (effects->space != SPACE_UNCHANGED)
 		XLogRecordPageWithFreeSpace(first->rlocator, first->blkno,
-									effects->space == SPACE_FREED ? FREED_BYTES : 0);
+									effects->space == SPACE_FREED ? estimate_free_space(record)
+																  : 0);
 }
