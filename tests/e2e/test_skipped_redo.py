@@ -307,6 +307,9 @@ def test_a_promoted_reader_has_the_skipped_records(cluster, writer):
     create(writer, "emptied")
     writer.execute("delete from emptied where id % 2 = 0")
     vacuum_until_all_visible(writer, "emptied")
+    create(writer, "thinned")
+    writer.execute("delete from thinned where (ctid::text::point)[1] = 20")  # a row of each page
+    vacuum_until_all_visible(writer, "thinned")
     expected = totals(writer, "emptied", "seqscan")
     cluster.boreal("failover", f"--target={READER}")
     settled(cluster)
@@ -317,4 +320,9 @@ def test_a_promoted_reader_has_the_skipped_records(cluster, writer):
         size = value(promoted, "select pg_relation_size('emptied')")
         promoted.execute(f"insert into emptied {series(1, 1000)}")
         assert value(promoted, "select pg_relation_size('emptied')") == size
+        # A row that fits into none of the gaps does not try each page.
+        promoted.execute("vacuum thinned")
+        insert = "insert into thinned values (0, 0, repeat('y', 1900))"
+        plan = value(promoted, f"explain (analyze, buffers, format json) {insert}")[0]["Plan"]
+        assert plan["Shared Hit Blocks"] + plan["Shared Read Blocks"] < 100  # it has 118
     cluster.boreal("verify")
