@@ -6,6 +6,9 @@ from collections import deque
 
 from boreal.types import KEPT_BUNDLES, Lsn, record_end_before
 
+_OLDER_REDOS = 1024
+"""A node that is more bundles behind than this stops the PGMRPL until it has reached them."""
+
 
 class GcHorizons:
     """The writer's part in garbage collection. Pure.
@@ -22,6 +25,8 @@ class GcHorizons:
         Each storage node itself protects any bundles older than the restored one.
         """
         self._redos = deque([record_end_before(restored_redo)], KEPT_BUNDLES)
+        self._older_redos: deque[Lsn] = deque(maxlen=_OLDER_REDOS)
+        """Record ends by which the PGMRPL follows a node that stays behind."""
         self.read_point = start
         """The LSN at which the writer reads missing pages."""
         self.pgmrpl = Lsn(0)
@@ -29,6 +34,7 @@ class GcHorizons:
 
     def bundle_stored(self, redo: Lsn) -> None:
         """Record that a bundle is on a write quorum and its WAL is durable."""
+        self._older_redos.append(self._redos[0])
         self._redos.append(record_end_before(redo))
 
     @property
@@ -57,8 +63,12 @@ class GcHorizons:
             record_end_before(lsn) for lsn in (readers_horizon, slots_horizon) if lsn is not None
         ]
         horizon = min(self._redos[0], self.read_point, *others)
-        if held_everywhere is not None and held_everywhere >= horizon:
-            self.pgmrpl = max(self.pgmrpl, horizon)
+        if held_everywhere is None:
+            return
+        if held_everywhere < horizon:
+            held = (redo for redo in reversed(self._older_redos) if redo <= held_everywhere)
+            horizon = next(held, self.pgmrpl)
+        self.pgmrpl = max(self.pgmrpl, horizon)
 
     def _read_points(self) -> list[Lsn]:
         """Candidates for the read point, oldest first."""

@@ -34,6 +34,15 @@ def test_a_node_that_is_away_holds_the_gc_horizon_and_not_the_read_point() -> No
     assert horizons.pgmrpl == lsn(1100)
 
 
+def test_the_gc_horizon_follows_a_node_that_stays_behind() -> None:
+    horizons = GcHorizons(start=lsn(900), restored_redo=lsn(500))
+    for redo in range(1000, 3001, 100):
+        horizons.bundle_stored(lsn(redo))
+        horizons.raise_read_point(EVERYTHING)
+        horizons.advance(lsn(redo - 950), None)
+    assert horizons.pgmrpl == lsn(2000)
+
+
 def test_log_that_a_subscriber_lacks_is_kept() -> None:
     horizons = GcHorizons(start=lsn(900), restored_redo=lsn(500))
     for redo in (1000, 1100, 1200, 1300):
