@@ -216,8 +216,8 @@ class Compaction:
         if due or self._idle_materializer.quiet:
             await self._shorten_chains()
             self._shorten_chains_at = time.monotonic() + BUSY_PAUSE_S
-        await self._collect_garbage()
-        return await self._idle_materializer.run()
+        collected = await self._collect_garbage()
+        return await self._idle_materializer.run() or collected
 
     def _add_candidates(self, keys: Iterable[bytes]) -> None:
         candidates = self._candidates
@@ -269,19 +269,20 @@ class Compaction:
             self._counts.take(keys[place], lengths[place])
         return built.rows
 
-    async def _collect_garbage(self) -> None:
+    async def _collect_garbage(self) -> bool:
+        """Run a pass if one is due; return whether it dropped layers."""
         if time.monotonic() < self._collect_at:
-            return
+            return False
         try:
             if not await self._collector.run():
-                return
+                return False
         except DiskFull:
             raise  # tried again sooner
         except BorealError as error:
             self._collect_at = time.monotonic() + _BLOCKED_RETRY_S
             self.held = error.message
             _log.error("garbage collection is blocked", volume=self._volume, error=error.message)
-            return
+            return False
         finally:  # even after an error, some layers may have been dropped
             self._shared.gc_cutoff = self._index.gc_cutoff
         self.held = ""
@@ -290,6 +291,7 @@ class Compaction:
         if self._index.gc_cutoff >= self._recount_at:
             self._counts.clear()
             self._counted_to, self._recount_at = Lsn(0), self._index.sealed_to
+        return True
 
     async def _count(self) -> None:
         """Find the pages that have many records in the sealed layers."""

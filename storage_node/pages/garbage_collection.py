@@ -1,9 +1,9 @@
 """Garbage collection: replaces old index layers, and the WAL that they cover, with page images.
 
 No page is read below the GC horizon. When more than the configured amount of WAL lies below it, the
-older half of the layers there is collected. Each page with entries in them gets an image at the
-horizon, unless it already has a newer base. The same is done first for each pinned branch point in
-those layers.
+older half of the layers there is collected, up to a limit. Each page with entries in them gets an
+image at the horizon, unless it already has a newer base. The same is done first for each pinned
+branch point in those layers.
 
 This order makes a crash harmless and lets reads go on meanwhile. Every step is idempotent.
 1. Durably refuse reads below the horizon.
@@ -28,6 +28,9 @@ from storage_node.index.page_images import Refusal, image_row, refusal_row
 from storage_node.index.page_index import PageIndex
 from storage_node.pages.image_builder import IMAGES_PER_COMMIT, ImageBuilder, in_batches, merged
 from storage_node.pages.materialize import Materializer
+
+_LAYERS_PER_PASS = 32
+"""A pass frees no WAL until it ends, so a backlog is collected in several."""
 
 _log = logs.Log()
 
@@ -100,7 +103,7 @@ class GarbageCollector:
         below = [layer for layer in self._index.layers if layer.end <= gc_horizon]
         if not below or below[-1].end < self._index.lowest:
             return None  # after a restart the horizon is lower for a while
-        return _Job(below[: (len(below) + 1) // 2], below[-1].end)
+        return _Job(below[: min((len(below) + 1) // 2, _LAYERS_PER_PASS)], below[-1].end)
 
     # --- pages ---------------------------------------------------------------------------------
 
