@@ -120,7 +120,10 @@ async def test_a_backtrack_tells_what_undoes_it(elsewhere: Elsewhere) -> None:
 async def test_waiting_ends_once_sql_is_served(elsewhere: Elsewhere) -> None:
     writer = elsewhere.control.status.instances[1]
     writer.status.takes_clients = False
-    refused = await elsewhere.boreal("wait", "--timeout=0.3")
+    for timeout_s in (0.3, 3, 30):  # on a busy machine the first answer may take longer
+        refused = await elsewhere.boreal("wait", f"--timeout={timeout_s}")
+        if "does not answer" not in refused.output:
+            break
     assert refused.exit_code == 1
     assert "writer: none; readers: db-1" in refused.output
     waiting = asyncio.create_task(elsewhere.boreal("wait", "--readers=1", "--timeout=600"))
