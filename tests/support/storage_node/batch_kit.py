@@ -21,10 +21,15 @@ def _one_by_one(parts, view, page, lsn):
 
 
 async def compare_batches(parts, chance, rounds, ends):
-    """Compare both ways for random blocks; return how many pages needed redo."""
+    """Compare both ways for random blocks; return how many pages needed redo.
+
+    A server's WAL differs from run to run, so it goes on until that is more than `rounds`.
+    """
     index, redone = parts.index, 0
     builder = ImageBuilder(index, parts.materializer, lambda: False)
-    for _ in range(rounds):
+    for done in range(20 * rounds):
+        if done >= rounds and redone > rounds:
+            break
         lsn = Lsn(chance.choice([end for end in ends if end > index.lowest + 64]))
         lsn -= chance.choice((0, 8, 64))
         with index.view() as view:
