@@ -1,6 +1,6 @@
 """Reads the pages that releases before volume format 4 stored as values in LMDB.
 
-Such a value is told from a location (storage_node.index.image_files) by its length: 1 or 8 bytes,
+Such a value differs from a location (storage_node.index.image_files) in its length: 1 or 8 bytes,
 or at least 16. storage_node.index.image_reclaim converts them.
 """
 

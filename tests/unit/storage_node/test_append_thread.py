@@ -104,27 +104,27 @@ async def until_attached(copy: Copy, writer: Writer) -> None:
 @pytest.mark.parametrize("seed", range(4))
 async def test_the_log_is_the_same(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)
-    lent, python = Copy(tmp_path / "lent", START), Copy(tmp_path / "python", START)
+    fast, python = Copy(tmp_path / "fast", START), Copy(tmp_path / "python", START)
     python.segment.append_frame = lambda *_: None
     appends = 0
-    async with writer_of(lent, tcp=seed % 2 == 1) as writer:
+    async with writer_of(fast, tcp=seed % 2 == 1) as writer:
         while python.segment.state.scl < START + WAL_SEGMENT_BYTES:
             request = some_request(chance, python.segment.state.scl)
             pieces = chance.choice((1, 1, 3))
             assert await writer.ask(request, pieces=pieces) == python.ask(request)
-            appends += lent.segment._thread is not None
+            appends += fast.segment._thread is not None
             if chance.random() < 0.05:
-                assert lent.segment.state == python.segment.state
+                assert fast.segment.state == python.segment.state
             if chance.random() < 0.02:
-                for copy in (lent, python):
+                for copy in (fast, python):
                     copy.segment.fence(Epoch(copy.segment.state.promised))
                     copy.segment.detach_thread()
     assert appends > 10
-    assert lent.content() == python.content()
-    assert lent.segment.appends == python.segment.appends
-    counted, expected = (copy.segment.syncs.reading().observations for copy in (lent, python))
+    assert fast.content() == python.content()
+    assert fast.segment.appends == python.segment.appends
+    counted, expected = (copy.segment.syncs.reading().observations for copy in (fast, python))
     assert counted == expected
-    after, other = reopened(lent.segment), reopened(python.segment)
+    after, other = reopened(fast.segment), reopened(python.segment)
     assert after.state == other.state
     end = after.state.scl
     assert after.reader.read(START, end) == other.reader.read(START, end)
@@ -148,7 +148,7 @@ async def test_a_fence_ends_it_between_two_appends(tmp_path: Path) -> None:
 
 
 async def test_a_writer_that_goes_is_noticed(tmp_path: Path) -> None:
-    copy = Copy(tmp_path / "lent", START)
+    copy = Copy(tmp_path / "fast", START)
     async with writer_of(copy) as writer:
         await until_attached(copy, writer)
         assert writer.transport is not None
@@ -159,7 +159,7 @@ async def test_a_writer_that_goes_is_noticed(tmp_path: Path) -> None:
 
 
 async def test_growth_is_reported_to_the_page_process(tmp_path: Path) -> None:
-    copy = Copy(tmp_path / "lent", START)
+    copy = Copy(tmp_path / "fast", START)
     told: list[Lsn] = []
     copy.handler._on_advance = lambda: told.append(copy.segment.state.scl)
     async with writer_of(copy) as writer:
@@ -178,7 +178,7 @@ async def test_growth_is_reported_to_the_page_process(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("tcp", [False, True])
 async def test_a_keepalive_keeps_the_writer_heard(tmp_path: Path, tcp: bool) -> None:
-    copy = Copy(tmp_path / "lent", START)
+    copy = Copy(tmp_path / "fast", START)
     async with writer_of(copy, tcp=tcp) as writer:
         await until_attached(copy, writer)
         await asyncio.sleep(0.2)
@@ -196,7 +196,7 @@ async def test_a_keepalive_keeps_the_writer_heard(tmp_path: Path, tcp: bool) -> 
 
 
 async def test_the_probes_of_many_readers_leave_room_for_a_writer(tmp_path: Path) -> None:
-    copy = Copy(tmp_path / "lent", START)
+    copy = Copy(tmp_path / "fast", START)
     server = append_server(copy.handler)
     port = await server.start(HOST, 0)
     with ExitStack() as stack:
