@@ -13,9 +13,9 @@ ORACLE := tests/integration/redo/test_oracle.py
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
 PIP    := $(BIN)/pip --quiet --disable-pip-version-check
-PACKAGES := aws_api boreal boreal_cli boreal_console compute_node control_plane kubernetes_operator lab storage_node
+PACKAGES := aws_api boreal boreal_cli boreal_console compute_node control_plane kubernetes_operator lab storage_node warehouse
 C_FILES := $(shell find $(PACKAGES) -name "*.[ch]")
-EXTRAS := dev,console$(shell command -v cc >/dev/null || echo ,compiler)
+EXTRAS := dev,console,warehouse$(shell command -v cc >/dev/null || echo ,compiler)
 PYTEST := $(BIN)/python -m pytest
 WORKERS := --numprocesses=5 --dist=loadscope --no-loadscope-reorder
 DOWNLOAD := $(BIN)/python -m boreal.engines.postgres.installation
@@ -46,7 +46,7 @@ ENGINE_OF = for _ in $$(seq 120); do $(REMOTE) clusters --json 2>/dev/null && br
 DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connection_string(*sys.argv[1:]))' \
       "$$($(call ENGINE_OF,$(1)))" 127.0.0.1 $(2) "$$(cat $(SECRETS)/master-password)"
 
-.PHONY: test test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-packaging test-kubernetes
+.PHONY: test test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-zero-etl test-packaging test-kubernetes
 .PHONY: setup constraints up down global-up global-down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
 .PHONY: compose-global-up compose-global-down
@@ -65,7 +65,7 @@ $(STAMP): pyproject.toml constraints.txt CMakeLists.txt build_support/backend.py
 
 constraints:       ## pin the newest versions that pyproject.toml allows
 	@$(PYTHON) -m venv --clear build/constraints
-	@build/constraints/bin/pip install --quiet '.[dev,console,container,compiler]'
+	@build/constraints/bin/pip install --quiet '.[dev,console,warehouse,container,compiler]'
 	@sed -i '2,$$d' constraints.txt
 	@build/constraints/bin/pip freeze --exclude boreal >> constraints.txt
 	@rm -rf build/constraints
@@ -122,6 +122,9 @@ test-regions: setup  ## Global Database: linked fleets, switchover and region fa
 
 test-serverless: setup  ## capacity that follows load, reader auto scaling and minor upgrades
 	@$(PYTEST) tests/e2e/serverless -m 'serverless and not long' $(ARGS)
+
+test-zero-etl: setup  ## integrations, the warehouse and Iceberg targets, on both engines
+	@$(PYTEST) tests/e2e/zero_etl -m 'zero_etl and not long' $(ARGS)
 
 test-packaging: setup  ## install a wheel and a git URL as an ordinary user, and start a cluster
 	@$(PYTEST) -m packaging $(ARGS)

@@ -28,6 +28,7 @@ _SCHEMES: Final = {POSTGRES: "postgresql", MYSQL: "mysql"}
 CONTROL: Final = "control"
 ENDPOINTS: Final = "endpoints"
 REPLICATOR: Final = "replicator"
+WAREHOUSE: Final = "warehouse"
 IMPORT_NEEDS_SOURCE: Final = "waiting for the source's password"
 """RestoreState.step of a physical import until Replicator.GrantSource."""
 IMPORT_INTERRUPTED: Final = "the base backup was interrupted"

@@ -315,6 +315,27 @@ class ClusterSpec(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class IntegrationsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___IntegrationSpec: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___IntegrationSpec | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     UID_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     CREATED_UNIX_MS_FIELD_NUMBER: _builtins.int
@@ -344,6 +365,7 @@ class ClusterSpec(_message.Message):
     UPGRADE_FIELD_NUMBER: _builtins.int
     FAILED_BUILDS_FIELD_NUMBER: _builtins.int
     FLEET_INSTALLATION_FIELD_NUMBER: _builtins.int
+    INTEGRATIONS_FIELD_NUMBER: _builtins.int
     uid: _builtins.str
     """Set by the control plane.
     differs between two entries of the same name
@@ -422,6 +444,10 @@ class ClusterSpec(_message.Message):
     def failed_builds(self) -> _containers.RepeatedCompositeFieldContainer[Global___EngineBuild]:
         """Likewise: those that were rolled back or refused. They are not tried again automatically."""
 
+    @_builtins.property
+    def integrations(self) -> _containers.MessageMap[_builtins.str, Global___IntegrationSpec]:
+        """Zero-ETL, by id (a UUID). A cluster that has one cannot be deleted. Clones have none."""
+
     def __init__(
         self,
         *,
@@ -454,14 +480,109 @@ class ClusterSpec(_message.Message):
         upgrade: Global___Upgrade | None = ...,
         failed_builds: _abc.Iterable[Global___EngineBuild] | None = ...,
         fleet_installation: _builtins.str = ...,
+        integrations: _abc.Mapping[_builtins.str, Global___IntegrationSpec] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "origin", b"origin", "upgrade", b"upgrade"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backup_retention_days", b"backup_retention_days", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet_installation", b"fleet_installation", "generation", b"generation", "instances", b"instances", "maintenance_window", b"maintenance_window", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backup_retention_days", b"backup_retention_days", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet_installation", b"fleet_installation", "generation", b"generation", "instances", b"instances", "integrations", b"integrations", "maintenance_window", b"maintenance_window", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClusterSpec: _TypeAlias = ClusterSpec  # noqa: Y015
+
+@_typing.final
+class IntegrationSpec(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class TagsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class AttributesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    NAME_FIELD_NUMBER: _builtins.int
+    CREATED_UNIX_MS_FIELD_NUMBER: _builtins.int
+    NAMESPACE_FIELD_NUMBER: _builtins.int
+    ICEBERG_URL_FIELD_NUMBER: _builtins.int
+    DATA_FILTER_FIELD_NUMBER: _builtins.int
+    DEFAULT_DATABASE_FIELD_NUMBER: _builtins.int
+    DESCRIPTION_FIELD_NUMBER: _builtins.int
+    TAGS_FIELD_NUMBER: _builtins.int
+    ATTRIBUTES_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """unique in the fleet"""
+    created_unix_ms: _builtins.int
+    namespace: _builtins.str
+    """the id (a UUID) of a namespace of the warehouse"""
+    iceberg_url: _builtins.str
+    """never with a secret"""
+    data_filter: _builtins.str
+    """boreal.data_filter; empty: all tables of `default_database`"""
+    default_database: _builtins.str
+    """of PostgreSQL. For MySQL, an empty filter has all databases."""
+    description: _builtins.str
+    @_builtins.property
+    def tags(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    @_builtins.property
+    def attributes(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """as in ClusterSpec"""
+
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        created_unix_ms: _builtins.int = ...,
+        namespace: _builtins.str = ...,
+        iceberg_url: _builtins.str = ...,
+        data_filter: _builtins.str = ...,
+        default_database: _builtins.str = ...,
+        description: _builtins.str = ...,
+        tags: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["iceberg_url", b"iceberg_url", "namespace", b"namespace", "target", b"target"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "created_unix_ms", b"created_unix_ms", "data_filter", b"data_filter", "default_database", b"default_database", "description", b"description", "iceberg_url", b"iceberg_url", "name", b"name", "namespace", b"namespace", "tags", b"tags", "target", b"target"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_target: _TypeAlias = _typing.Literal["namespace", "iceberg_url"]  # noqa: Y015
+    _WhichOneofArgType_target: _TypeAlias = _typing.Literal["target", b"target"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_target) -> _WhichOneofReturnType_target | None: ...
+
+Global___IntegrationSpec: _TypeAlias = IntegrationSpec  # noqa: Y015
 
 @_typing.final
 class EngineBuild(_message.Message):

@@ -84,6 +84,11 @@ class ComputeStub:
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ControlImportRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ImportChannel.FromString,
                 _registered_method=True)
+        self.GrantIntegration = channel.unary_unary(
+                '/boreal.Compute/GrantIntegration',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.GrantIntegrationRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.IntegrationLogin.FromString,
+                _registered_method=True)
 
 
 class ComputeServicer:
@@ -171,6 +176,14 @@ class ComputeServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GrantIntegration(self, request, context):
+        """The login with which the warehouse reads every table and the log. The writer creates or repairs
+        the account if necessary; open sessions go on. Fails with NotWriter.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ComputeServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -223,6 +236,11 @@ def add_ComputeServicer_to_server(servicer, server):
                     servicer.ControlImport,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ControlImportRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ImportChannel.SerializeToString,
+            ),
+            'GrantIntegration': grpc.unary_unary_rpc_method_handler(
+                    servicer.GrantIntegration,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.GrantIntegrationRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.IntegrationLogin.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -495,6 +513,33 @@ class Compute:
             '/boreal.Compute/ControlImport',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.ControlImportRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.ImportChannel.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GrantIntegration(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Compute/GrantIntegration',
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.GrantIntegrationRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.IntegrationLogin.FromString,
             options,
             channel_credentials,
             insecure,

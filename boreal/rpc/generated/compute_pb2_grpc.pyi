@@ -73,6 +73,10 @@ class ComputeStub:
     writers of the same volume continue it; those of a clone, backtrack or restore remove it.
     Fails with NotWriter, and with BadUsage if the engine has no such channel.
     """
+    GrantIntegration: _grpc.UnaryUnaryMultiCallable[_compute_pb2.GrantIntegrationRequest, _compute_pb2.IntegrationLogin]
+    """The login with which the warehouse reads every table and the log. The writer creates or repairs
+    the account if necessary; open sessions go on. Fails with NotWriter.
+    """
 
 @_typing.type_check_only
 class ComputeAsyncStub(ComputeStub):
@@ -114,6 +118,10 @@ class ComputeAsyncStub(ComputeStub):
     """Controls the writer's replication from a server outside Boreal, for `boreal import`. Later
     writers of the same volume continue it; those of a clone, backtrack or restore remove it.
     Fails with NotWriter, and with BadUsage if the engine has no such channel.
+    """
+    GrantIntegration: _aio.UnaryUnaryMultiCallable[_compute_pb2.GrantIntegrationRequest, _compute_pb2.IntegrationLogin]  # type: ignore[assignment]
+    """The login with which the warehouse reads every table and the log. The writer creates or repairs
+    the account if necessary; open sessions go on. Fails with NotWriter.
     """
 
 class ComputeServicer(metaclass=_abc_1.ABCMeta):
@@ -213,6 +221,16 @@ class ComputeServicer(metaclass=_abc_1.ABCMeta):
         """Controls the writer's replication from a server outside Boreal, for `boreal import`. Later
         writers of the same volume continue it; those of a clone, backtrack or restore remove it.
         Fails with NotWriter, and with BadUsage if the engine has no such channel.
+        """
+
+    @_abc_1.abstractmethod
+    def GrantIntegration(
+        self,
+        request: _compute_pb2.GrantIntegrationRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_compute_pb2.IntegrationLogin, _abc.Awaitable[_compute_pb2.IntegrationLogin]]:
+        """The login with which the warehouse reads every table and the log. The writer creates or repairs
+        the account if necessary; open sessions go on. Fails with NotWriter.
         """
 
 def add_ComputeServicer_to_server(servicer: ComputeServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -1,0 +1,18 @@
+"""The errors that sources and targets add to `boreal.errors`."""
+
+from __future__ import annotations
+
+from boreal.errors import Failed
+from warehouse.model import TableId
+
+
+class PositionLost(Failed):
+    """The source cannot continue from there: everything must be copied again."""
+
+
+class TableFailed(Failed):
+    """One table cannot be copied or applied, while the others can. The message is its reason."""
+
+    def __init__(self, table: TableId, message: str) -> None:
+        super().__init__(message)
+        self.table = table

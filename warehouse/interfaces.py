@@ -1,0 +1,120 @@
+"""What replication needs of a source and of a target.
+
+A stream is one database of PostgreSQL, or all of a MySQL cluster. It has one source and one target.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Protocol
+
+import pyarrow as pa
+
+from warehouse.model import Change, Event, Position, Table, TableId
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Access:
+    """How to reach a cluster's writer now."""
+
+    host: str
+    port: int
+    user: str
+    password: str = field(repr=False)
+    authority: Path | None
+    """The CA that must have signed the server's certificate; None: TLS if the server has it."""
+    volume: str
+    """The volume that the writer serves."""
+
+
+Connect = Callable[[], Awaitable[Access]]
+"""Called for every new connection. Raises a retryable BorealError while there is no writer."""
+Includes = Callable[[str, str], bool]
+"""Whether the data filter includes a schema's table."""
+
+
+class Snapshot(Protocol):
+    """One table's rows at one moment. They have all commits up to `start`, and none after `end`.
+
+    Replaying the commits after `start` on them gives the source's rows once `end` is reached.
+    """
+
+    table: Table
+    start: Position
+    end: Position
+    estimated_rows: int
+
+    def rows(self) -> AsyncGenerator[pa.RecordBatch, None]:
+        """Batches of a bounded size, with a string column for each of the table's."""
+
+
+class Source(Protocol):
+    """The methods raise BorealError, and may be called again afterwards."""
+
+    async def create(self) -> tuple[Position, Sequence[Table]]:
+        """Start retaining the log, in place of any earlier position. Lists the tables there."""
+
+    def events(
+        self, after: Position, known: Sequence[Table]
+    ) -> AsyncGenerator[Sequence[Event], None]:
+        """The commits after a position, in order, for the tables as they were `known` there.
+
+        A transaction can span many of the lists, each of a bounded size. A `Commit` comes at least
+        every second or two. Raises PositionLost.
+        """
+
+    def confirm(self, offset: int) -> None:
+        """The log up to here is no longer needed. It is passed on while `events` runs."""
+
+    def snapshot(self, table: TableId) -> AbstractAsyncContextManager[Snapshot | None]:
+        """Read a table as it is now, beside `events`. None if it is gone. Raises TableFailed."""
+
+    async def drop(self) -> None:
+        """Stop retaining the log. It can be repeated."""
+
+
+class Transaction(Protocol):
+    """Changes to a target that become visible and durable together.
+
+    After a TableFailed it can only be rolled back.
+    """
+
+    def apply(self, table: Table, changes: Sequence[Change]) -> None:
+        """Apply in order. Inserts and updates replace a row; a delete of none does nothing."""
+
+    def truncate(self, table: Table) -> None:
+        """Delete all rows."""
+
+    def alter(self, before: Table, after: Table) -> bool:
+        """Follow a `Defined` that keeps the rows. False, with nothing done, if it needs a copy."""
+
+    def publish(self, table: Table) -> None:
+        """Make a loaded table visible to queries, under its name."""
+
+    def drop(self, table: TableId) -> None:
+        """Remove a table, loaded or published, if there is one."""
+
+    def commit(self, state: Mapping[str, str | None]) -> None:
+        """Commit, with these entries of `Target.state` set, or removed if None."""
+
+
+class Target(Protocol):
+    """The methods block. `load` may run in one thread while a transaction runs in another."""
+
+    def state(self) -> Mapping[str, str]:
+        """What the commits have stored for replication: its position, and the tables' states."""
+
+    def begin(self) -> AbstractContextManager[Transaction]:
+        """It is rolled back unless it was committed."""
+
+    def load(self, table: Table) -> AbstractContextManager[Callable[[pa.RecordBatch], None]]:
+        """Fill a table that queries cannot see yet, in place of an unfinished one.
+
+        Afterwards transactions can change and publish it. Raises TableFailed.
+        """
+
+    def close(self) -> None:
+        """Release it. The data stays."""
