@@ -7,6 +7,8 @@ from pathlib import Path
 
 from boreal.types import InstanceName
 
+INTEGRATION = "boreal_integration"
+"""The account with which the warehouse reads all tables and the log."""
 ADMIN = "boreal_admin"
 """The internal superuser. Only the agent's OS account can use it, over the Unix socket."""
 MASTER = "boreal"

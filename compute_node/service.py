@@ -106,6 +106,12 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
         """Start, suspend, resume or remove the writer's replication from an import's source."""
         return await self._agent.writer.control_import(request)
 
+    async def GrantIntegration(
+        self, request: compute_pb2.GrantIntegrationRequest, context: _Context
+    ) -> compute_pb2.IntegrationLogin:
+        """The warehouse's login at the writer."""
+        return await self._agent.writer.grant_integration()
+
     async def Verify(
         self, request: compute_pb2.VerifyRequest, context: _Context
     ) -> AsyncIterator[compute_pb2.VerifyEvent]:

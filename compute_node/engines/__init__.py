@@ -156,6 +156,13 @@ class Instance(ABC):
     def verify(self, nodes: Collection[NodeName]) -> AsyncGenerator[compute_pb2.VerifyEvent]:
         """Compare the server's pages with those of `nodes` (empty: all). Writer only."""
 
+    async def grant_integration(self) -> compute_pb2.IntegrationLogin:
+        """Create or repair the account `INTEGRATION`, and return its login. Writer only.
+
+        Logins that this instance returned earlier stay valid.
+        """
+        raise BadUsage("this engine cannot be the source of an integration")
+
     async def control_import(
         self,
         request: compute_pb2.ControlImportRequest,  # noqa: ARG002
