@@ -22,7 +22,7 @@ from aws_api.engines.interface import EngineParameters
 from aws_api.engines.mysql import MysqlParameters
 from aws_api.engines.postgres import PostgresParameters
 from aws_api.rds import master_user
-from aws_api.rds.context import Deployment, RdsContext
+from aws_api.rds.context import Deployment, RdsContext, no_warehouse
 from aws_api.rds.migration import Migration
 from aws_api.records import FILE, FORMAT, Records
 from aws_api.regions import ports
@@ -35,6 +35,7 @@ from boreal.client.control import RemoteCluster, connect
 from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import BadUsage, BorealError, NotNow, UnknownOutcome, Unreachable
 from boreal.local import aws, cluster
+from boreal.local import warehouse as local_warehouse
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
@@ -166,6 +167,8 @@ def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:
         password=fleet.master_password,
         parameters=_parameters(PostgresParameters(fleet.engine_dir, fleet.postgres)),
         encrypted=lambda: fleet.encrypted or disk_encryption.is_encrypted(data_dir),
+        warehouse_address=partial(local_warehouse.address, data_dir),
+        start_warehouse=partial(local_warehouse.ensure, data_dir),
     )
 
 
@@ -224,6 +227,7 @@ _PORT = click.IntRange(1, 65535)
 @click.option(
     "--endpoint", type=_ADDRESS, help="Its writer endpoint for this service.  [default: --writer]"
 )
+@click.option("--warehouse", default="", metavar="HOST:PORT", help="The warehouse, for zero-ETL.")
 @click.option(
     "--public-url",
     default="",
@@ -254,6 +258,7 @@ def main(
     readers: str | None,
     global_host: str,
     endpoint: tuple[str, int] | None,
+    warehouse: str,
     public_url: str,
     password_file: Path | None,
     engine_dir: Path | None,
@@ -288,6 +293,8 @@ def main(
             public_url=public_url,
             first_placement=_placement(writer, readers, global_host, endpoint),
             authority=identity.directory / AUTHORITY_FILE if identity else None,
+            warehouse_address=lambda: warehouse,
+            start_warehouse=(lambda: warehouse) if warehouse else no_warehouse,
         )
         remote = RemoteCluster(control_address=control, identity=identity)
         uvloop.run(run(config, remote, deployment))

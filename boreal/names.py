@@ -49,6 +49,8 @@ CUSTOM_ENDPOINTS: Final = 5
 DEFAULT_RETENTION_DAYS: Final = 7
 """The backup retention period in a fleet with an archive URL."""
 MAX_RETENTION_DAYS: Final = 35
+ALLOW_UNENCRYPTED_TAG: Final = "boreal:allow-unencrypted"
+"""With the value `true`, an integration may copy an encrypted cluster to an unencrypted target."""
 CACHE_RECORD: Final = "cache-record"
 """A file in an instance's directory. Without it the instance starts with an empty page cache."""
 

@@ -15,9 +15,9 @@ from boreal.local import aws
 from boreal.local.aws import AwsService
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
+from boreal.local.ports import accepts
 from boreal.local.process_record import ProcessState
 from boreal.local.processes import LocalProcesses
-from boreal.names import HOST
 
 if TYPE_CHECKING:
     from boreal.client.control import Place
@@ -37,7 +37,7 @@ def serve(config: ClusterConfig) -> AwsService:
     for each in others:
         _start(each)
     if not peers:
-        _wait(config, partial(_listens, service.port))
+        _wait(config, partial(accepts, service.port))
         return service
     for each in (config, *others):  # a peer may hold the port, so that proves nothing
         _wait(each, partial(_takes_peers, each))
@@ -86,14 +86,6 @@ def environment(place: Place) -> Mapping[str, str]:
     if not control_plane_runs(place):
         raise BadUsage(f"the cluster in {place.fleet} is down; `boreal up` starts it")
     return serve(place).environment(place.region)
-
-
-def _listens(port: int) -> bool:
-    try:
-        with socket.create_connection((HOST, port), timeout=1):
-            return True
-    except OSError:
-        return False
 
 
 def _takes_peers(config: ClusterConfig) -> bool:

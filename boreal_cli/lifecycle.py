@@ -10,7 +10,7 @@ from pathlib import Path
 
 from boreal.client.control import connect, if_reachable
 from boreal.errors import BadUsage
-from boreal.local import aws, cluster
+from boreal.local import aws, cluster, warehouse
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import (
@@ -24,7 +24,7 @@ from boreal.local.command_lines import (
 from boreal.local.data_dir import delete_files, has_cluster, prepared, remove_partial
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
-from boreal.names import CACHE_RECORD, CONTROL, ENDPOINTS, REPLICATOR
+from boreal.names import CACHE_RECORD, CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE
 from boreal_cli.aws import serve, serve_if_used
 from boreal_cli.backups.fleet import apply_retention, check_archive, renew_replicator
 from boreal_cli.capacity import set_capacity
@@ -35,6 +35,9 @@ from boreal_cli.regions.membership import is_secondary
 from boreal_cli.reporter import Reporter, Silent
 from boreal_cli.settings import change, choose, look_at
 from boreal_cli.starting import Start
+
+_FIRST_TO_STOP = (CONTROL, ENDPOINTS, AWS)
+"""They start other processes, or cause them to be started."""
 
 
 def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterConfig:
@@ -133,7 +136,7 @@ def _stop_all(data_dir: Path, processes: LocalProcesses, reporter: Reporter) -> 
     again = f"interrupted: some processes may still run; `boreal down{where}` goes on stopping them"
     with on_interrupt(lambda: again):
         # The control plane first, or its reconciler could start an instance that is not listed.
-        leading = [name for name in (CONTROL, ENDPOINTS, AWS) if name in processes.names()]
+        leading = [name for name in _FIRST_TO_STOP if name in processes.names()]
         _stop_in_order(processes, leading, reporter)
         for clone in cluster.others(data_dir):
             its = LocalProcesses(clone, reporter.notice)
@@ -148,11 +151,12 @@ def _stop_in_order(
 ) -> None:
     """Stop the control plane first, or it would fail over when the writer stops.
 
+    The warehouse stops before its sources, whose shutdown would wait for its replication sessions.
     The storage nodes stop last, because the writer stores a last bundle and the replicator
     uploads the last WAL.
     """
     instances = sorted(filter(is_instance, present), key=lambda name: (len(name), name))
-    for group in ((CONTROL, ENDPOINTS, AWS), instances, (REPLICATOR,), storage_names()):
+    for group in (_FIRST_TO_STOP, (WAREHOUSE,), instances, (REPLICATOR,), storage_names()):
         names = [name for name in group if name in present]
         if not names:
             continue
@@ -193,6 +197,8 @@ def restart(
             "finds its work without. Before that, run: "
             f"boreal restart{where_option(config.data_dir)} {CONTROL}"
         )
+    if name == WAREHOUSE:
+        warehouse.check_installed()
     certify(config)
     if cold:
         (config.data_dir / name / CACHE_RECORD).unlink(missing_ok=True)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
@@ -13,12 +12,13 @@ from boreal.client.control import ControlClient, connect, if_reachable
 from boreal.client.upgrades import UNDER_WAY
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.load_aware_timeout import LoadAwareTimeout
-from boreal.local import fork_server
+from boreal.local import fork_server, warehouse
 from boreal.local.cluster import ClusterConfig, load, where_option
 from boreal.local.command_lines import command_line, is_instance, listed, ports_of, storage_names
+from boreal.local.ports import accepts
 from boreal.local.process_record import look, read
 from boreal.local.processes import LocalProcesses, ProcessState
-from boreal.names import CONTROL, ENDPOINTS, ENGINE_TITLES, FIRST, HOST, REPLICATOR
+from boreal.names import CONTROL, ENDPOINTS, ENGINE_TITLES, FIRST, REPLICATOR, WAREHOUSE
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
@@ -71,6 +71,9 @@ class Start:
         began = time.monotonic()
         self._continue_frozen()
         missing = [name for name in self._config.names if not self._processes.status(name).alive]
+        if WAREHOUSE in missing and not warehouse.is_installed():
+            missing.remove(WAREHOUSE)  # the databases must start all the same
+            self._reporter.notice(f"the warehouse was not started: {warehouse.NOT_INSTALLED}")
         self.started += missing
         self._processes.release(*self._config.instance_names)
         own = [name for name in missing if not is_instance(name)]
@@ -147,7 +150,7 @@ class Start:
         async with connect(self._config) as remote:
             if name == CONTROL:
                 await self._control_answers(remote)
-            elif name in {ENDPOINTS, REPLICATOR}:
+            elif name in {ENDPOINTS, REPLICATOR, WAREHOUSE}:
                 await self._listens(name)
             elif name in storage_names():
                 await self._node_reports(remote, name, pid)
@@ -274,7 +277,7 @@ class Start:
         """The writer endpoint leads to a writer, which `name` is thought to be."""
 
         def culprit() -> str:
-            return ENDPOINTS if _accepts(self._config.instance(name).postgres_port) else name
+            return ENDPOINTS if accepts(self._config.instance(name).postgres_port) else name
 
         return await self._answers(self._config.dsn, [name, ENDPOINTS], culprit, as_writer=True)
 
@@ -319,7 +322,7 @@ class Start:
         async def listening() -> bool | None:
             self._check_alive(name)
             ports = ports_of(self._config, name)
-            return all([await asyncio.to_thread(_accepts, port) for port in ports]) or None
+            return all([await asyncio.to_thread(accepts, port) for port in ports]) or None
 
         return await self._until(listening, "does not listen", [name], LISTENS_BOUND_S)
 
@@ -389,11 +392,3 @@ class Start:
             f"{where} {name}`; then `boreal up{where}` tries again, and `boreal down{where}` stops "
             "everything"
         )
-
-
-def _accepts(port: int) -> bool:
-    try:
-        with socket.create_connection((HOST, port), timeout=1):
-            return True
-    except OSError:
-        return False

@@ -20,7 +20,7 @@ from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import UnknownCall
 from boreal.local.cluster import ClusterConfig
 from boreal.local.process_record import ProcessState, ProcessStatus, look
-from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR
+from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn
@@ -134,9 +134,8 @@ def _from_outside(place: RemoteCluster, cluster: control_pb2.ClusterStatus | Non
 
 
 async def _from_here(config: ClusterConfig, remote: ControlClient) -> Gathered:
-    storage = (node.name for node in config.storage)
-    fleet = () if config.fleet_dir is None else (CONTROL, ENDPOINTS, *storage, *config.replicators)
-    processes = {name: look(config.home_of(name), name) for name in (*fleet, *config.names)}
+    names = (*config.services, *config.instance_names)
+    processes = {name: look(config.home_of(name), name) for name in names}
 
     def answers(name: str) -> bool:
         return processes[name].state is ProcessState.RUNNING
@@ -177,6 +176,7 @@ def to_json(found: Gathered) -> Json:
         },
         "endpoints": _endpoints(found),
         "replicator": _process(found, REPLICATOR) if REPLICATOR in found.processes else None,
+        "warehouse": _process(found, WAREHOUSE) if WAREHOUSE in found.processes else None,
         "backup": state_json(found.entry),
         "restore": _restore(found.entry),
         "global": _membership(found),

@@ -82,8 +82,12 @@ def _writer(report: Json) -> Cell:
 
 
 def _rows(report: Json) -> list[Json]:
-    own = filter(None, (report["control"], report["endpoints"], report["replicator"]))
+    own = (report["control"], report["endpoints"], *_on_demand(report))
     return [*own, *report["storage"], *report["compute"]]
+
+
+def _on_demand(report: Json) -> list[Json]:
+    return [report[name] for name in ("replicator", "warehouse") if report.get(name)]
 
 
 def services(report: Json, width: int) -> list[Line]:
@@ -97,8 +101,7 @@ def services(report: Json, width: int) -> list[Line]:
         ("endpoints", *_process_cells(endpoints), *_leads(endpoints["writer"], "writer", idle)),
         ("", "", "", *_leads(endpoints["reader"], "readers", idle and not report["compute"])),
     ]
-    if replicator := report["replicator"]:
-        rows.append(("replicator", *_process_cells(replicator), "", ""))
+    rows += [(each["name"], *_process_cells(each), "", "") for each in _on_demand(report)]
     return table(columns, rows, width)
 
 

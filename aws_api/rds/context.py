@@ -30,7 +30,7 @@ from aws_api.regions.peers import Peers
 from aws_api.wire.errors import AwsError
 from boreal.client.control import ControlClient
 from boreal.client.upgrades import BUSY
-from boreal.errors import BorealError, UnknownOutcome, Unreachable
+from boreal.errors import BadUsage, BorealError, UnknownOutcome, Unreachable
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import FIRST, MASTER_USER
 from boreal.observability import logs
@@ -52,6 +52,11 @@ _ARCHIVE_S: Final = 5.0
 _log = logs.Log()
 
 
+def no_warehouse() -> str:
+    """`Deployment.start_warehouse` where none is deployed."""
+    raise BadUsage("this fleet has no warehouse; deploy one, and give the AWS API --warehouse")
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Deployment:
     """What differs between a local fleet and containers."""
@@ -70,6 +75,10 @@ class Deployment:
     """The service's URL in SNS messages; by default the one that each Subscribe call used."""
     encrypted: Callable[[], bool] = lambda: False
     """Whether all volumes are encrypted, by the storage nodes or by their disk."""
+    warehouse_address: Callable[[], str] = lambda: ""
+    """HOST:PORT of the warehouse; empty until a local fleet's was first started."""
+    start_warehouse: Callable[[], str] = no_warehouse
+    """Blocks until the warehouse is started, and returns its address. Raises BorealError."""
 
 
 @dataclass(slots=True, kw_only=True)

@@ -194,6 +194,14 @@ def with_replicator(config: ClusterConfig) -> ClusterConfig:
     return replace(config, replicator_port=port, replicator_metrics_port=metrics_port)
 
 
+def with_warehouse(config: ClusterConfig) -> ClusterConfig:
+    """Give the warehouse ports, unless it has them."""
+    if config.warehouses:
+        return config
+    port, metrics_port = free_ports(2, avoid=ports_here(config))
+    return replace(config, warehouse_port=port, warehouse_metrics_port=metrics_port)
+
+
 def with_region_port(config: ClusterConfig) -> ClusterConfig:
     """Give the fleet a replication port, unless it has one."""
     if config.region_port:
@@ -215,6 +223,7 @@ def internal_ports(config: ClusterConfig) -> tuple[int, ...]:
         config.control_metrics_port,
         config.endpoints_metrics_port,
         *_replicator_ports(config),
+        *((config.warehouse_port, config.warehouse_metrics_port) if config.warehouses else ()),
         *(port for node in config.storage for port in node.ports),
         *instances,
     )
@@ -259,6 +268,8 @@ def with_free_ports(config: ClusterConfig) -> tuple[ClusterConfig, dict[int, int
         endpoints_metrics_port=now(config.endpoints_metrics_port),
         replicator_port=now(config.replicator_port),
         replicator_metrics_port=now(config.replicator_metrics_port),
+        warehouse_port=now(config.warehouse_port),
+        warehouse_metrics_port=now(config.warehouse_metrics_port),
         storage=tuple(map(settled, config.storage)),
         compute=tuple(map(settled, config.compute)),
     )

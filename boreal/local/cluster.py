@@ -24,6 +24,7 @@ from boreal.names import (
     ENDPOINTS,
     HOST,
     REPLICATOR,
+    WAREHOUSE,
     ZONES,
     check_engine,
     check_name,
@@ -56,7 +57,7 @@ _OWN = (
     "foreign_password",
 )
 """The fields in another cluster's file. It inherits the rest from the first cluster."""
-_OF_THE_FLEET = frozenset({CONTROL, ENDPOINTS, REPLICATOR, *ZONES})
+_OF_THE_FLEET = frozenset({CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE, *ZONES})
 _NOT_IN_PATHS = re.compile(r"""[\s:,'"\\]""")
 """LD_PRELOAD ends a path at a space or a colon; libpq's strings have more of the kind."""
 
@@ -178,6 +179,9 @@ class ClusterConfig:
     replicator_port: int = 0
     replicator_metrics_port: int = 0
     """Both are 0 while the fleet needs no replicator."""
+    warehouse_port: int = 0
+    warehouse_metrics_port: int = 0
+    """Both are 0 until the fleet's first integration or warehouse statement."""
     region: str = DEFAULT_REGION
     secondary_of: str = ""
     """The global cluster that the fleet's first cluster joined when it was created."""
@@ -235,6 +239,17 @@ class ClusterConfig:
     def replicators(self) -> tuple[str, ...]:
         """The replicator's name, if the fleet has one."""
         return (REPLICATOR,) if self.replicator_port else ()
+
+    @property
+    def warehouses(self) -> tuple[str, ...]:
+        """The warehouse's name, if the fleet has one."""
+        return (WAREHOUSE,) if self.warehouse_port else ()
+
+    @property
+    def services(self) -> tuple[str, ...]:
+        """The processes that all clusters of the fleet share, in display order."""
+        storage = (entry.name for entry in self.storage)
+        return (CONTROL, ENDPOINTS, *storage, *self.replicators, *self.warehouses)
 
     @property
     def tls_dir(self) -> Path:
@@ -309,10 +324,7 @@ class ClusterConfig:
     @property
     def names(self) -> tuple[str, ...]:
         """Every process of the cluster, in display order."""
-        if self.fleet_dir:
-            return self.instance_names
-        storage = (entry.name for entry in self.storage)
-        return (CONTROL, ENDPOINTS, *storage, *self.replicators, *self.instance_names)
+        return (*(() if self.fleet_dir else self.services), *self.instance_names)
 
     @property
     def metrics_ports(self) -> dict[str, int]:
@@ -323,6 +335,7 @@ class ClusterConfig:
             CONTROL: self.control_metrics_port,
             ENDPOINTS: self.endpoints_metrics_port,
             **dict.fromkeys(self.replicators, self.replicator_metrics_port),
+            **dict.fromkeys(self.warehouses, self.warehouse_metrics_port),
             **{node.name: node.metrics_port for node in self.storage},
             **{f"{node.name}/pages": node.pages_metrics_port for node in self.storage},
             **{entry.name: entry.metrics_port for entry in self.compute},
@@ -332,6 +345,8 @@ class ClusterConfig:
         """Write cluster.json and the password file, atomically and readable by the owner only."""
         content = asdict(self)
         del content["data_dir"], content["fleet_dir"]  # it is where the file is
+        if not self.warehouses:  # so that a release without a warehouse can still read the file
+            del content["warehouse_port"], content["warehouse_metrics_port"]
         if self.fleet_dir:
             content = {name: content[name] for name in _OWN}
         write_atomic(self.password_file, self.master_password + "\n")

@@ -11,7 +11,7 @@ from boreal.local.aws import find as find_aws
 from boreal.local.aws import keys_file
 from boreal.local.cluster import ClusterConfig, InstanceEntry, StorageEntry
 from boreal.local.process_record import look
-from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, ZONES
+from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE, ZONES
 from boreal.regions import DEFAULT_REGION
 
 _AS_MODULE = ("-P", "-m")
@@ -24,6 +24,7 @@ _PROGRAMS = frozenset(
         "compute_node",
         "compute_node.replicator",
         "aws_api",
+        "warehouse",
     }
 )
 
@@ -40,7 +41,7 @@ def storage_names() -> tuple[str, ...]:
 
 def is_instance(name: str) -> bool:
     """Whether a process of that name is an instance, one that `cluster.json` forgot included."""
-    return name not in (CONTROL, ENDPOINTS, AWS, REPLICATOR, *ZONES)
+    return name not in (CONTROL, ENDPOINTS, AWS, REPLICATOR, WAREHOUSE, *ZONES)
 
 
 def control_plane_runs(config: ClusterConfig) -> bool:
@@ -92,6 +93,8 @@ def command_line(config: ClusterConfig, name: str) -> tuple[str, ...]:
         return (*python, "control_plane.endpoints", identity, *_endpoints_options(config))
     if name == REPLICATOR:
         return (*python, "compute_node.replicator", identity, *_replicator_options(config))
+    if name == WAREHOUSE:
+        return (*python, "warehouse", identity, *_warehouse_options(config))
     if name in storage_names():
         return (*python, "storage_node", identity, *_storage_options(config, _node(config, name)))
     return (*python, "compute_node", identity, *_compute_options(config, config.instance(name)))
@@ -105,6 +108,8 @@ def ports_of(config: ClusterConfig, name: str) -> tuple[int, ...]:
         return (config.postgres_port, config.reader_port, config.endpoints_metrics_port)
     if name == REPLICATOR:
         return (config.replicator_port, config.replicator_metrics_port)
+    if name == WAREHOUSE:
+        return (config.warehouse_port, config.warehouse_metrics_port)
     if name in storage_names():
         return _node(config, name).ports
     return config.instance(name).ports
@@ -160,6 +165,16 @@ def _region_options(config: ClusterConfig) -> tuple[str, ...]:
     return (
         f"--region-listen={config.region_host}:{config.region_port}",
         *((f"--region-address={config.region_address}",) if config.region_address else ()),
+    )
+
+
+def _warehouse_options(config: ClusterConfig) -> tuple[str, ...]:
+    return (
+        f"--data-dir={config.fleet / WAREHOUSE}",
+        f"--control={config.control_address}",
+        f"--host={HOST}",
+        f"--port={config.warehouse_port}",
+        f"--metrics-port={config.warehouse_metrics_port}",
     )
 
 

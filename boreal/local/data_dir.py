@@ -11,7 +11,7 @@ from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ENGINE, MASTER_KEY
-from boreal.names import CONTROL, INSTANCE_NAMES, REPLICATOR, ZONES
+from boreal.names import CONTROL, INSTANCE_NAMES, REPLICATOR, WAREHOUSE, ZONES
 
 _CLUSTER_FILE = "cluster.json"
 _CUSTOM_ENDPOINTS = "custom-endpoints.json"
@@ -27,6 +27,7 @@ _DATA = frozenset(
         "endpoints",
         AWS,
         REPLICATOR,
+        WAREHOUSE,
         _CUSTOM_ENDPOINTS,
         cluster.CLUSTERS,
         *ZONES,

@@ -1,7 +1,7 @@
 """The environment variables that each process of a local fleet gets.
 
-The object store's credentials are for the replicator, and for the control plane, which restarts it.
-They are never written to a file: they pass from one replicator to the next in memory.
+The object store's credentials are for the replicator and the warehouse, and for the control plane,
+which restarts them. They are never written to a file: they pass from process to process in memory.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 import psutil
 
 from boreal.local.ports import PORTS_VARIABLE
-from boreal.names import CONTROL, ENVIRONMENT_PREFIX, REPLICATOR
+from boreal.names import CONTROL, ENVIRONMENT_PREFIX, REPLICATOR, WAREHOUSE
 
 _STORE_PREFIXES: Final = (f"{ENVIRONMENT_PREFIX}_ARCHIVE_", "AWS_", "GOOGLE_", "AZURE_")
 _FOR_EVERY_PROCESS: Final = frozenset({PORTS_VARIABLE, "AWS_EC2_METADATA_DISABLED"})
@@ -35,7 +35,7 @@ def for_process(name: str, store: Mapping[str, str] | None = None) -> dict[str, 
         for key, value in os.environ.items()
         if key in _FOR_EVERY_PROCESS or not key.startswith(withheld)
     }
-    if name in {CONTROL, REPLICATOR}:
+    if name in {CONTROL, REPLICATOR, WAREHOUSE}:
         environment |= store or store_variables(os.environ)
     return environment
 

@@ -31,6 +31,15 @@ def is_free(port: int, host: str = LOOPBACK) -> bool:
     return True
 
 
+def accepts(port: int) -> bool:
+    """Whether a server listens there."""
+    try:
+        with socket.create_connection((LOOPBACK, port), timeout=1):
+            return True
+    except OSError:
+        return False
+
+
 def free_ports(
     count: int,
     *,

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from boreal.files import write_atomic
-from boreal.names import CONTROL, ENDPOINTS, FIRST, HOST, REPLICATOR
+from boreal.names import CONTROL, ENDPOINTS, FIRST, HOST, REPLICATOR, WAREHOUSE
 
 if TYPE_CHECKING:
     from boreal.local.cluster import ClusterConfig
@@ -38,6 +38,8 @@ def targets(config: ClusterConfig, started: Container[str] = ()) -> list[dict[st
     ]
     if config.replicators:
         groups.append(target(config.replicator_metrics_port, REPLICATOR, "replicator"))
+    if config.warehouses:
+        groups.append(target(config.warehouse_metrics_port, WAREHOUSE, "warehouse"))
     for node in config.storage:
         groups.append(target(node.metrics_port, node.name, "storage", zone=node.zone))
         if node.keeps_pages:

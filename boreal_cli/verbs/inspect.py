@@ -42,6 +42,7 @@ def status(data_dir: Path, as_json: bool, watch: bool) -> None:
       endpoints  name, process, pid; writer and reader, each with its address
                  and the instances it leads to
       replicator name, process, pid; null if a local fleet has none
+      warehouse  likewise
       backup     retention_days, windows and gaps (from, to), lag_bytes (not
                  archived yet), size_bytes, error; null without a backup
       restore    step, done_bytes, total_bytes, error, failed; null unless the

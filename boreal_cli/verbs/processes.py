@@ -10,10 +10,15 @@ from boreal.client.durations import Timeout
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
-from boreal.names import CONTROL, ENDPOINTS, REPLICATOR
+from boreal.names import CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE
 from boreal_cli.common import GlobalOptions, cluster_option
 
 _FOLLOW_POLL_S = 0.1
+_MEANWHILE = {
+    ENDPOINTS: "; connections that are open are not touched",
+    REPLICATOR: ", and backups and replication continue where they were",
+    WAREHOUSE: ", and integrations continue where they were",
+}
 
 
 @click.command()
@@ -59,7 +64,7 @@ def _follow(path: Path, position: int) -> None:
 def kill(data_dir: Path, name: str | None, everything: bool) -> None:
     """Kill -9 a process and its children, as a crash would.
 
-    NAME is sn-1 to sn-6, db-1 and so on, endpoints, replicator, or control.
+    NAME is sn-1 to sn-6, db-1 and so on, endpoints, replicator, warehouse, or control.
     """
     from boreal.local.command_lines import check_name
     from boreal.local.processes import LocalProcesses
@@ -83,10 +88,8 @@ def _after_kill(config: ClusterConfig, name: str) -> str:
     where = cluster.where_option(config.data_dir)
     if name == CONTROL:
         return f"Reads and writes go on without it. Start it with `boreal restart{where} control`"
-    if name == ENDPOINTS:
-        return "It comes back by itself; connections that are open are not touched"
-    if name == REPLICATOR:
-        return "It comes back by itself, and backups and replication continue where they were"
+    if name in _MEANWHILE:
+        return f"It comes back by itself{_MEANWHILE[name]}"
     if name not in config.instance_names:
         return f"Start it with `boreal restart{where} {name}`; it will catch up by itself"
     if config.secondary or len(config.compute) == 1:

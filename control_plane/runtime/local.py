@@ -27,7 +27,7 @@ from boreal.local.master_key import ensure_master_key
 from boreal.local.ports import is_free
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.local.tls_files import certify
-from boreal.names import ENDPOINTS, FIRST, MAX_CLUSTERS, REPLICATOR
+from boreal.names import ENDPOINTS, FIRST, MAX_CLUSTERS, REPLICATOR, WAREHOUSE
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec, Placement
 from boreal.rpc.via import detoured
@@ -38,7 +38,7 @@ from control_plane.runtime.supervisor import Supervisor
 
 _ROTATE_S: Final = 5.0
 _PORT_RELEASE_S: Final = 3.0
-_SERVICES: Final = (ENDPOINTS, AWS, REPLICATOR)
+_SERVICES: Final = (ENDPOINTS, AWS, REPLICATOR, WAREHOUSE)
 
 _T = TypeVar("_T")
 _log = logs.Log()

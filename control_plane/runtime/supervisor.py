@@ -1,4 +1,4 @@
-"""Restarts local processes that died: instances, the endpoints, the replicator, the AWS API.
+"""Restarts local processes that died: instances, endpoints, replicator, warehouse, AWS API.
 
 Storage nodes are left dead: the volume serves without them, and users should be able to study
 that. `boreal restart` starts them.
