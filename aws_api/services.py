@@ -66,6 +66,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
     """Run the services. They keep their files in `directory`."""
     async with AsyncExitStack() as stack:
         stack.callback(context.account.close)
+        stack.push_async_callback(context.warehouse.close)
         data = DataApi(partial(target, context), strict=context.strict)
         secrets = SecretsManager(context)
         metrics = MetricStore(directory, context.clock)

@@ -25,6 +25,7 @@ from aws_api.rds.resources import (
     from_entry,
 )
 from aws_api.records import BackupDeletion, Private, Records
+from aws_api.redshift.warehouse import Warehouse
 from aws_api.regions.account import Account
 from aws_api.regions.peers import Peers
 from aws_api.wire.errors import AwsError
@@ -93,6 +94,7 @@ class RdsContext:
     """Unix time."""
     peers: Peers = field(default_factory=Peers)
     account: Account = field(init=False)
+    warehouse: Warehouse = field(init=False)
     strict: Callable[[], bool] = lambda: False
     """Whether AWS's defaults hold. It can change between two calls."""
     watched: Inventory | None = None
@@ -122,6 +124,11 @@ class RdsContext:
 
     def __post_init__(self) -> None:
         self.account = Account(self.region, self.records, self.peers)
+        self.warehouse = Warehouse(
+            address=self.deployment.warehouse_address,
+            start=self.deployment.start_warehouse,
+            connect=self.control.open_channel,
+        )
 
     def identities(self, origin: str = "") -> Directory:
         """IAM's entities, to be used before the next await. `origin` is as in `Caller`."""

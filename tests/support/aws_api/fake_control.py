@@ -19,6 +19,7 @@ from aws_api.wire.errors import AwsError
 from aws_api.wire.model import service
 from boreal.errors import BadUsage, Unreachable
 from boreal.names import FIRST, INSTANCE_NAMES
+from boreal.rpc.edge import open_channel
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, ClusterState
 from boreal.rpc.generated.control_pb2 import ClusterStatus
 from boreal.rpc.generated.replicator_pb2 import BackupListing
@@ -128,6 +129,9 @@ class FakeControl:
         other = copy(self)
         other.cluster = cluster
         return other
+
+    def open_channel(self, address):
+        return open_channel(address)
 
     async def cluster_status(self):
         entry = self.catalog.entries[self.cluster]

@@ -1,0 +1,1 @@
+"""Redshift: namespaces and workgroups, the Data API, and the client of the warehouse."""
