@@ -10,6 +10,10 @@ class PositionLost(Failed):
     """The source cannot continue from there: everything must be copied again."""
 
 
+class DatabaseMissing(PositionLost):
+    """The source has no such database, yet or any more. The message names it."""
+
+
 class TableFailed(Failed):
     """One table cannot be copied or applied, while the others can. The message is its reason."""
 

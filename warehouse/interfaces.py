@@ -5,7 +5,7 @@ A stream is one database of PostgreSQL, or all of a MySQL cluster. It has one so
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -13,6 +13,7 @@ from typing import Protocol
 
 import pyarrow as pa
 
+from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus
 from warehouse.model import Change, Event, Position, Table, TableId
 
 
@@ -40,9 +41,11 @@ class Snapshot(Protocol):
     """One table's rows at one moment. They have all commits up to `start`, and none after `end`.
 
     Replaying the commits after `start` on them gives the source's rows once `end` is reached.
+    `start` is not before the last `Commit` that `events` had yielded when it was asked for.
     """
 
     table: Table
+    """Equal to the stream's last `Defined`. If it is not, the snapshot is taken again later."""
     start: Position
     end: Position
     estimated_rows: int
@@ -55,7 +58,10 @@ class Source(Protocol):
     """The methods raise BorealError, and may be called again afterwards."""
 
     async def create(self) -> tuple[Position, Sequence[Table]]:
-        """Start retaining the log, in place of any earlier position. Lists the tables there."""
+        """Start retaining the log, in place of any earlier position. Lists the tables there.
+
+        Raises DatabaseMissing.
+        """
 
     def events(
         self, after: Position, known: Sequence[Table]
@@ -63,7 +69,11 @@ class Source(Protocol):
         """The commits after a position, in order, for the tables as they were `known` there.
 
         A transaction can span many of the lists, each of a bounded size. A `Commit` comes at least
-        every second or two. Raises PositionLost.
+        every second or two. Raises PositionLost. The caller may pause for long between two lists.
+
+        The data filter may have changed since `known`. An included table that is not known is
+        `Defined`, and a known one that is not included is `Dropped`. Such events may come with a
+        `Commit` that repeats the last offset; changes there count as duplicates.
         """
 
     def confirm(self, offset: int) -> None:
@@ -73,17 +83,21 @@ class Source(Protocol):
         """Read a table as it is now, beside `events`. None if it is gone. Raises TableFailed."""
 
     async def drop(self) -> None:
-        """Stop retaining the log. It can be repeated."""
+        """Stop retaining the log. It can be repeated, also if the database is gone."""
 
 
 class Transaction(Protocol):
     """Changes to a target that become visible and durable together.
 
-    After a TableFailed it can only be rolled back.
+    After a TableFailed it can only be rolled back. It never touches a table whose `load` is
+    running, and never gives a table a name that another published table still has at the source.
     """
 
     def apply(self, table: Table, changes: Sequence[Change]) -> None:
-        """Apply in order. Inserts and updates replace a row; a delete of none does nothing."""
+        """Apply in order. Inserts and updates replace a row; a delete of none does nothing.
+
+        An update of a missing row inserts it, with NULL for UNCHANGED.
+        """
 
     def truncate(self, table: Table) -> None:
         """Delete all rows."""
@@ -104,6 +118,10 @@ class Transaction(Protocol):
 class Target(Protocol):
     """The methods block. `load` may run in one thread while a transaction runs in another."""
 
+    @property
+    def commit_interval_s(self) -> float:
+        """The least time between two commits, unless replication is behind."""
+
     def state(self) -> Mapping[str, str]:
         """What the commits have stored for replication: its position, and the tables' states."""
 
@@ -113,8 +131,29 @@ class Target(Protocol):
     def load(self, table: Table) -> AbstractContextManager[Callable[[pa.RecordBatch], None]]:
         """Fill a table that queries cannot see yet, in place of an unfinished one.
 
-        Afterwards transactions can change and publish it. Raises TableFailed.
+        Afterwards transactions can change and publish it; an exception discards it. Raises
+        TableFailed. Entering, filling and leaving may happen in different threads, one at a time.
         """
 
     def close(self) -> None:
         """Release it. The data stays."""
+
+
+class Replication(Protocol):
+    """What statements need of replication. Call it on the event loop."""
+
+    def statuses(self, *, with_tables: bool) -> list[IntegrationStatus]:
+        """Of all integrations."""
+
+    async def refresh(
+        self,
+        integration: str,
+        source_database: str,
+        tables: Collection[tuple[str, str]] | None = None,
+        *,
+        failed_only: bool = False,
+    ) -> None:
+        """Have tables copied again: those named by schema and name, or all.
+
+        Returns once they are hidden. BadUsage if the stream or one of the tables does not exist.
+        """

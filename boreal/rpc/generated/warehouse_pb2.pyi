@@ -157,6 +157,8 @@ class StreamStatus(_message.Message):
     FAILED_TABLES_FIELD_NUMBER: _builtins.int
     COPYING_TABLES_FIELD_NUMBER: _builtins.int
     TABLES_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
     source_database: _builtins.str
     """empty for MySQL"""
     target_database: _builtins.str
@@ -170,6 +172,8 @@ class StreamStatus(_message.Message):
     failed_tables: _builtins.int
     copying_tables: _builtins.int
     """those that wait for it, too"""
+    state: Global___IntegrationStatus.State.ValueType
+    error: _builtins.str
     @_builtins.property
     def tables(self) -> _containers.RepeatedCompositeFieldContainer[Global___TableStatus]: ...
     def __init__(
@@ -185,10 +189,12 @@ class StreamStatus(_message.Message):
         failed_tables: _builtins.int = ...,
         copying_tables: _builtins.int = ...,
         tables: _abc.Iterable[Global___TableStatus] | None = ...,
+        state: Global___IntegrationStatus.State.ValueType = ...,
+        error: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_lag_ms", b"_lag_ms", "lag_ms", b"lag_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag_ms", b"_lag_ms", "applied_changes", b"applied_changes", "applied_commit_unix_ms", b"applied_commit_unix_ms", "applied_offset", b"applied_offset", "copying_tables", b"copying_tables", "failed_tables", b"failed_tables", "lag_ms", b"lag_ms", "source_database", b"source_database", "synced_tables", b"synced_tables", "tables", b"tables", "target_database", b"target_database"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag_ms", b"_lag_ms", "applied_changes", b"applied_changes", "applied_commit_unix_ms", b"applied_commit_unix_ms", "applied_offset", b"applied_offset", "copying_tables", b"copying_tables", "error", b"error", "failed_tables", b"failed_tables", "lag_ms", b"lag_ms", "source_database", b"source_database", "state", b"state", "synced_tables", b"synced_tables", "tables", b"tables", "target_database", b"target_database"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__lag_ms: _TypeAlias = _typing.Literal["lag_ms"]  # noqa: Y015
     _WhichOneofArgType__lag_ms: _TypeAlias = _typing.Literal["_lag_ms", b"_lag_ms"]  # noqa: Y015
