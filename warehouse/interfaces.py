@@ -90,7 +90,7 @@ class Transaction(Protocol):
     """Changes to a target that become visible and durable together.
 
     After a TableFailed it can only be rolled back. It never touches a table whose `load` is
-    running, and never gives a table a name that another published table still has at the source.
+    running. Two published tables may have the same name until the commit.
     """
 
     def apply(self, table: Table, changes: Sequence[Change]) -> None:
@@ -118,10 +118,6 @@ class Transaction(Protocol):
 class Target(Protocol):
     """The methods block. `load` may run in one thread while a transaction runs in another."""
 
-    @property
-    def commit_interval_s(self) -> float:
-        """The least time between two commits, unless replication is behind."""
-
     def state(self) -> Mapping[str, str]:
         """What the commits have stored for replication: its position, and the tables' states."""
 
@@ -142,18 +138,13 @@ class Target(Protocol):
 class Replication(Protocol):
     """What statements need of replication. Call it on the event loop."""
 
-    def statuses(self, *, with_tables: bool) -> list[IntegrationStatus]:
+    def statuses(self, with_tables: bool) -> list[IntegrationStatus]:
         """Of all integrations."""
 
     async def refresh(
-        self,
-        integration: str,
-        source_database: str,
-        tables: Collection[tuple[str, str]] | None = None,
-        *,
-        failed_only: bool = False,
+        self, integration: str, source_database: str, tables: Collection[tuple[str, str]]
     ) -> None:
-        """Have tables copied again: those named by schema and name, or all.
+        """Have tables copied again, given by schema and name.
 
-        Returns once they are hidden. BadUsage if the stream or one of the tables does not exist.
+        Returns once they are hidden. BadUsage if there is no such stream.
         """
