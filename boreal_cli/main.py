@@ -26,6 +26,7 @@ from boreal_cli.verbs import (
     settings,
     sql,
     upgrades,
+    zero_etl,
 )
 from boreal_cli.verbs.top import top
 
@@ -48,6 +49,8 @@ _ELSEWHERE = (
     "drop",
     "import",
     "global",
+    "integration",
+    "warehouse",
     "wait",
     "settings",
     "engines",
@@ -117,6 +120,8 @@ for _verb in (
     clusters.drop,
     imports.import_,
     regions.global_,
+    zero_etl.integration,
+    zero_etl.warehouse,
     settings.settings,
     upgrades.engines,
     upgrades.upgrade,

@@ -6,3 +6,8 @@ from __future__ import annotations
 def printable(text: str) -> str:
     """Escape control characters, so that foreign names and messages cannot drive a terminal."""
     return "".join(c if c.isprintable() or c == "\n" else ascii(c)[1:-1] for c in text)
+
+
+def on_one_line(text: str) -> str:
+    """`printable`, with line breaks escaped too: for a cell of a table."""
+    return text if text.isprintable() else printable(text).replace("\n", "\\n")

@@ -163,9 +163,7 @@ class Integrations:
         self, workgroup: Workgroup | None, integrations: Sequence[Integration]
     ) -> list[Integration]:
         if workgroup is None:
-            why = (
-                "there is no workgroup to ask; `aws redshift-serverless create-workgroup` adds one"
-            )
+            why = "its namespace has no workgroup; see `aws redshift-serverless create-workgroup`"
             return [replace(each, unavailable=why) for each in integrations]
         try:
             streams = self._view(workgroup, "svv_integration")

@@ -1,0 +1,1 @@
+"""`boreal integration` and `boreal warehouse`. Both are clients of the AWS API."""

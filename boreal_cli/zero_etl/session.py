@@ -1,0 +1,56 @@
+"""One command's connection to a fleet's AWS API."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+
+from boreal.client.aws import AwsClient
+from boreal.client.control import Place
+from boreal.client.integrations import Integration, Integrations
+from boreal.client.warehouse import Warehouse
+from boreal.errors import BadUsage, BorealError
+from boreal.local.cluster import ClusterConfig, where_option
+from boreal_cli.aws import environment
+from boreal_cli.printable import printable
+
+
+class Session:
+    """The clients, and the options with which a later command reaches the same fleet."""
+
+    def __init__(self, aws: AwsClient, where: str) -> None:
+        self.aws = aws
+        self.where = where
+        self.integrations = Integrations(aws)
+        self.warehouse = Warehouse(aws)
+
+    def command(self, verb: str, *arguments: str) -> str:
+        """A command to suggest, which can be pasted into a shell."""
+        return printable(f"boreal {verb}{self.where} {shlex.join(arguments)}".rstrip())
+
+    def find(self, name: str | None) -> Integration:
+        """The integration with this name or id; without one, the only one. BadUsage."""
+        listed = self.integrations.listed()
+        if not listed:
+            create = self.command("integration create")
+            raise BadUsage(f"there is no integration; `{create}` makes one")
+        found = [
+            each for each in listed if not name or name.lower() in (each.name.lower(), each.id)
+        ]
+        if len(found) == 1:
+            return found[0]
+        problem = f"there is no integration {name[:80]!r}" if name else "name an integration"
+        raise BadUsage(f"{problem}; there are: {', '.join(each.name for each in listed)}")
+
+
+@contextmanager
+def connected(place: Place) -> Iterator[Session]:
+    """A local fleet's AWS API is started if necessary."""
+    where = where_option(place.fleet) if isinstance(place, ClusterConfig) else ""
+    with closing(AwsClient(environment(place))) as aws:
+        try:
+            yield Session(aws, where)
+        except BorealError as error:
+            error.message = printable(error.message)  # it may quote users' names and values
+            raise
