@@ -39,7 +39,7 @@ class IcebergUrl(NamedTuple):
 
     def overlaps(self, other: IcebergUrl) -> bool:
         """Whether the locations are the same, or one is inside the other."""
-        shorter, longer = sorted((f"{self._path()}/", f"{other._path()}/"), key=len)  # noqa: SLF001
+        shorter, longer = sorted((f"{self._path()}/", f"{other._path()}/"), key=len)
         return longer.startswith(shorter)
 
     def _path(self) -> str:

@@ -35,14 +35,18 @@ class Store:
         credentials: Mapping[str, str] | None = None,
         *,
         request_s: float = REQUEST_S,
+        shared: bool = False,
     ) -> None:
-        """Without `credentials` it uses this process's, and follows their changes. BadUsage."""
+        """Without `credentials` it uses this process's, and follows their changes. BadUsage.
+
+        The files of a `shared` directory get the permissions that the umask allows.
+        """
         location = parse_url(url)
         self.url = str(location)
         self._request_s = request_s
         self._backend: Backend
         if location.scheme == "file":
-            self._backend = Directory(Path(location.prefix))
+            self._backend = Directory(Path(location.prefix), shared=shared)
         else:
             from boreal.archive.store.bucket import Bucket  # imports obstore
 

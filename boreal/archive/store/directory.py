@@ -36,10 +36,11 @@ _T = TypeVar("_T")
 
 
 class Directory:
-    """A `Backend` whose objects are files that only their owner can read."""
+    """A `Backend` whose objects are files that only their owner can read, unless `shared`."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, *, shared: bool = False) -> None:
         self._root = root
+        self._file_mode, self._directory_mode = (0o666, 0o777) if shared else (PRIVATE, 0o700)
 
     async def put(self, name: str, data: bytes) -> None:
         """See `Store.put`."""
@@ -72,13 +73,13 @@ class Directory:
 
     def _write(self, name: str, data: bytes) -> None:
         path = self._root / name
-        _make_directory(path.parent)
+        _make_directory(path.parent, self._directory_mode)
         if name.startswith(f"{VOLUMES}/"):  # not records: retention writes them to free space
             disk = shutil.disk_usage(path.parent)
             reserve = min(RESERVE_BYTES, disk.total // 8)
             if disk.free - len(data) < reserve:
                 raise OSError(errno.ENOSPC, f"the last {reserve >> 20} MiB of its disk stay free")
-        _replace(path, data)
+        _replace(path, data, self._file_mode)
 
     def _read(self, name: str) -> bytes:
         try:
@@ -116,9 +117,9 @@ class Directory:
                         empty.rmdir()
 
 
-def _replace(path: Path, data: bytes) -> None:
+def _replace(path: Path, data: bytes, mode: int) -> None:
     draft = path.with_name(f"{path.name}.{secrets.token_hex(4)}{PARTIAL}")
-    descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE)
+    descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     try:
         with os.fdopen(descriptor, "wb") as file:
             file.write(data)
@@ -131,8 +132,8 @@ def _replace(path: Path, data: bytes) -> None:
     sync_directory(path.parent)
 
 
-def _make_directory(directory: Path) -> None:
+def _make_directory(directory: Path, mode: int) -> None:
     if not directory.is_dir():
-        _make_directory(directory.parent)
-        directory.mkdir(mode=0o700, exist_ok=True)
+        _make_directory(directory.parent, mode)
+        directory.mkdir(mode=mode, exist_ok=True)
         sync_directory(directory.parent)

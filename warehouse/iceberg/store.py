@@ -1,0 +1,139 @@
+"""The directory or bucket of an Iceberg target, and the integration that owns it."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from collections.abc import Coroutine, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from boreal.archive.store import Store
+from boreal.archive.store.directory import RESERVE_BYTES
+from boreal.archive.url import Location
+from boreal.errors import ArchiveFull, Refused
+
+_OWNERS: Final = ".boreal"
+"""A directory with one file, named for the integration that writes here."""
+_NOTICE: Final = b"The Boreal integration that this file is named for writes these tables.\n"
+
+_T = TypeVar("_T")
+
+
+class NotOurs(Refused):
+    """Another writer's files are in the way. They are left as they are."""
+
+
+class Stopped(Exception):
+    """The target is being closed."""
+
+
+class TableStore:
+    """Blocking access to the store, for one thread. Calls raise ArchiveUnavailable or Stopped."""
+
+    def __init__(self, location: Location, owner: str) -> None:
+        # Unless the operator sets it to `false`, a client's URL must not get the machine's role.
+        os.environ.setdefault("AWS_EC2_METADATA_DISABLED", "true")
+        self.owner = owner
+        self._location = location
+        self._store = Store(str(location), shared=True)
+        self._loop = asyncio.new_event_loop()
+        self._stopped = asyncio.Event()
+        self._undecided: tuple[str, bytes] | None = None
+
+    def url(self, name: str = "") -> str:
+        """An object's location, as Iceberg's metadata has it."""
+        scheme, bucket, prefix = self._location
+        return f"{scheme}://{'/'.join(filter(None, (bucket, prefix, name)))}"
+
+    def claim(self) -> None:
+        """Take the location if it is empty, or confirm that it is ours. Raises NotOurs.
+
+        Each claimant writes its own file and then looks for others, so at most one goes on.
+        """
+        if self._undecided:
+            self.decide(*self._undecided)
+        if not (owners := self._owners()):
+            if self._run(self._has_other_files()):
+                raise NotOurs(f"{self.url()} is not empty. Use a new directory or prefix")
+            self.put(f"{_OWNERS}/{self.owner}", _NOTICE)
+            if (owners := self._owners()) != {self.owner}:
+                self.delete([f"{_OWNERS}/{self.owner}"])
+        if others := owners - {self.owner}:
+            raise NotOurs(
+                f"{self.url()} has the tables of another integration, {min(others)}. Use a new "
+                "directory or prefix, or empty this one"
+            )
+
+    def put(self, name: str, data: bytes) -> None:
+        """Create or replace an object."""
+        self._run(self._store.put(name, data))
+
+    def put_data(self, name: str, data: bytes) -> None:
+        """Like `put`, but leave room on a disk, which the source's storage nodes may share."""
+        if self._location.scheme == "file":
+            disk = shutil.disk_usage(Path(self._location.prefix))
+            if disk.free - len(data) < (reserve := min(RESERVE_BYTES, disk.total // 8)):
+                raise ArchiveFull(
+                    f"cannot write to {self.url()}: the last {reserve >> 20} MiB of its disk "
+                    "stay free. Free some space"
+                )
+        self.put(name, data)
+
+    def decide(self, name: str, data: bytes) -> None:
+        """Write an object that commits something.
+
+        A request that failed may still arrive. So the next `claim` repeats it, before anything
+        can be written in its place or the files that it names can be deleted.
+        """
+        self._undecided = (name, data)
+        self.put(name, data)
+        self._undecided = None
+
+    def get(self, name: str) -> bytes:
+        """Read an object. Raises MissingObject."""
+        return self._run(self._store.get(name))
+
+    def names(self, directory: str) -> list[str]:
+        """The objects below a directory, relative to it."""
+
+        async def listed() -> list[str]:
+            return [each.name[len(directory) + 1 :] async for each in self._store.list(directory)]
+
+        return self._run(listed())
+
+    def delete(self, names: Sequence[str]) -> None:
+        """Delete objects, in any order."""
+        self._run(self._store.delete(names))
+
+    def stop(self) -> None:
+        """From any thread: make the running call and all later ones raise Stopped."""
+        with suppress(RuntimeError):  # closed already
+            self._loop.call_soon_threadsafe(self._stopped.set)
+
+    def close(self) -> None:
+        """Wait for the writes to a directory that still run, and release the event loop."""
+        self._loop.run_until_complete(self._loop.shutdown_asyncgens())
+        self._loop.run_until_complete(self._loop.shutdown_default_executor())
+        self._loop.close()
+
+    def _owners(self) -> set[str]:
+        return {name.partition(".")[0] for name in self.names(_OWNERS)}
+
+    async def _has_other_files(self) -> bool:
+        async for each in self._store.list(""):
+            if not each.name.lstrip("/").startswith(f"{_OWNERS}/"):
+                return True
+        return False
+
+    def _run(self, call: Coroutine[Any, Any, _T]) -> _T:
+        tasks = (work := self._loop.create_task(call), self._loop.create_task(self._stopped.wait()))
+        self._loop.run_until_complete(asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))
+        for task in tasks:
+            task.cancel()
+        self._loop.run_until_complete(asyncio.gather(*tasks, return_exceptions=True))
+        if self._stopped.is_set():
+            raise Stopped
+        return work.result()
