@@ -20,6 +20,7 @@ from boreal_console.pages import (
     clusters,
     cost,
     editor,
+    integrations,
     load,
     logs,
     metrics,
@@ -45,6 +46,7 @@ class Page:
 PAGES: Final = (
     Page("/", "Clusters", "account_tree", clusters.build, of_cluster=False),
     Page("/regions", "Regions", "public", regions.build, of_cluster=False),
+    Page("/zero-etl", "Zero-ETL", "sync_alt", integrations.build, of_cluster=False),
     Page("/cost", "Cost", "payments", cost.build, of_cluster=False),
     Page("/topology", "Topology", "hub", topology.build),
     Page("/load", "Database load", "stacked_bar_chart", load.build),
@@ -89,7 +91,7 @@ class _Frame:
                 self._clusters.on_value_change(lambda event: self._open(event.value))
                 self._bottom = tab.view(ui.element("div").classes("contents"))
             with ui.element("div").classes("page stack"):
-                tab.view(ui.element("div").classes("contents")).show([self._heading()])
+                self._title = tab.view(ui.element("div").classes("contents"))
                 tab.live(self._ask_control, _EVERY_S, ui.element("div").classes("contents"))
                 tab.live(self._ask_aws, 2 * _EVERY_S, ui.element("div").classes("contents"))
                 page.build(tab)
@@ -97,10 +99,12 @@ class _Frame:
         tab.on_select = self._show
 
     def _heading(self) -> Node:
-        cluster = (
-            node("span.of", f" {self._tab.selection.cluster}") if self._page.of_cluster else None
-        )
-        return node("h1", self._page.title, cluster, id="content", tabindex="-1")
+        selection = self._tab.selection
+        subject = selection.cluster
+        if self._page.build is editor.build:
+            subject = selection.warehouse or subject
+        of = node("span.of", f" {subject}") if self._page.of_cluster else None
+        return node("h1", self._page.title, of, id="content", tabindex="-1")
 
     def _open(self, cluster: str) -> None:
         path = self._page.path if self._page.of_cluster else "/topology"
@@ -115,6 +119,7 @@ class _Frame:
         theme = choice("Theme", _THEMES, tab.selection.theme, lambda x: tab.select(theme=x))
         known = tab.fleet.known  # two regions' consoles look alike otherwise
         region = node(".detail.region", known.region if known.linked_regions else "")
+        self._title.show([self._heading()])
         self._top.show([*_TOP, region, *(self._link(p) for p in PAGES if not p.of_cluster)])
         links = (self._link(each) for each in PAGES if each.of_cluster)
         self._bottom.show([*links, node(".foot", node(".services", *services), theme)])

@@ -39,6 +39,8 @@ class Selection:
     """The selected log group."""
     filter: str = ""
     """A filter pattern for that log group."""
+    warehouse: str = ""
+    """WORKGROUP/DATABASE, in which the editor runs statements; empty: on the cluster."""
 
     @classmethod
     def parse(cls, query: Mapping[str, str]) -> Selection:

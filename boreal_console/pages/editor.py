@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 from nicegui import ui
 
@@ -10,11 +11,19 @@ from boreal.errors import BadUsage, BorealError
 from boreal_console.dialogs import command_box, text_input
 from boreal_console.formatting import counted, number, sentence
 from boreal_console.nodes import BAD, GOOD, WARNING, badge, button, card, empty, node, notice
-from boreal_console.sql import execution, routes
-from boreal_console.sql.execution import MOST_ROWS, TEXT_CHARACTERS, TIME_LIMIT_S, Outcome, Result
+from boreal_console.sql import execution, routes, warehouse
+from boreal_console.sql.execution import (
+    MOST_ROWS,
+    TEXT_CHARACTERS,
+    TIME_LIMIT_S,
+    Outcome,
+    Result,
+    Session,
+)
 from boreal_console.tab import Tab
 
 _ROWS_PER_PAGE = 50
+_TARGETS_S = 15.0
 _CELL = """
 <q-td :props="props" :class="{null: props.value === null}">{{ props.value ?? 'NULL' }}</q-td>
 """
@@ -32,6 +41,10 @@ class _Editor:
         """Exists while a statement runs."""
         with ui.element("section").classes("panel editor").props("aria-label=Editor"):
             with ui.element("div").classes("fields"):
+                self._target = ui.select(
+                    self._targets([]), label="Run on", value=tab.selection.warehouse
+                ).props("outlined dense options-dense stack-label")
+                self._target.on_value_change(lambda event: self._choose(event.value))
                 self._options = {
                     "database": text_input("Database", hint="the default one"),
                     "user": text_input("User", hint="the master user"),
@@ -46,6 +59,8 @@ class _Editor:
             self._buttons = tab.view(ui.element("div").classes("toolbar"))
         self._output = ui.element("div").classes("stack")
         self._show_buttons()
+        self._show_options()
+        ui.timer(_TARGETS_S, self._find_targets)
         explanation = (
             "Statements run on the writer at once, and resume a paused cluster. On a secondary "
             "they run on a reader."
@@ -54,6 +69,27 @@ class _Editor:
             intro = card("Results", empty("table_rows", "Nothing has run yet", explanation))
             tab.view(ui.element("div")).show([intro])
         ui.context.client.on_disconnect(self._cancel)
+
+    def _targets(self, databases: list[str]) -> dict[str, str]:
+        """The labels of the cluster and of the warehouse's databases, the selected one included."""
+        selection = self._tab.selection
+        choices = filter(None, sorted({*databases, selection.warehouse}))
+        return {"": f"Cluster {selection.cluster}"} | {x: f"Warehouse {x}" for x in choices}
+
+    async def _find_targets(self) -> None:
+        # The cluster must stay usable without the warehouse. A run there says what is wrong.
+        with suppress(BorealError):
+            targets = self._targets(await self._tab.fleet.with_aws(warehouse.choices))
+            if targets != self._target.options:
+                self._target.set_options(targets)
+
+    async def _choose(self, choice: str) -> None:
+        self._show_options()
+        await self._tab.select(warehouse=choice)
+
+    def _show_options(self) -> None:
+        for each in self._options.values():
+            each.set_visibility(not self._target.value)
 
     def _show_buttons(self) -> None:
         running = self._cancelled is not None
@@ -90,7 +126,12 @@ class _Editor:
             if len(text) > TEXT_CHARACTERS:
                 raise BadUsage(f"the text has more than {TEXT_CHARACTERS:,} characters")
             tab = self._tab
-            session, command = await routes.route(tab.fleet, tab.selection.cluster, given, text)
+            session: Session
+            if choice := self._target.value:
+                session = warehouse.WarehouseSession(tab.fleet.aws_client(), choice)
+                command = session.command(text)
+            else:
+                session, command = await routes.route(tab.fleet, tab.selection.cluster, given, text)
         except BorealError as error:
             refused = Outcome()
             refused.error = error.message

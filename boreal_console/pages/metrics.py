@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import time
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import cycle
-from typing import Any, Final
+from typing import Final
 
 from boreal.capacity import CapacityRange
 from boreal.client.aws import AwsClient
 from boreal.client.capacity import range_of
-from boreal_console import alarms
+from boreal_console import alarms, cloudwatch
 from boreal_console.charts import LINE_COLORS, Series, chart, legend
 from boreal_console.fleet import described, instances_of
 from boreal_console.formatting import number
@@ -44,7 +43,6 @@ _METRICS: Final = (
     _Metric("Deadlocks", "Deadlocks", "per second"),
     _Metric("VolumeBytesUsed", "Volume size", "MiB", 2**-20, of_cluster=True),
 )
-_PERIODS_S: Final = {"5m": 10, "15m": 30, "1h": 60, "6h": 300, "24h": 900, "7d": 3600}
 
 
 def build(tab: Tab) -> None:
@@ -57,9 +55,7 @@ def build(tab: Tab) -> None:
 
     async def charts() -> list[Node]:
         cluster = await tab.fleet.identifier(tab.selection.cluster)
-        period_s = _PERIODS_S[tab.selection.range]
-        end_s = (int(time.time()) // period_s + 1) * period_s
-        times = range(end_s - tab.selection.range_s, end_s, period_s)
+        times = cloudwatch.periods(tab.selection)
         found = await tab.fleet.with_aws(lambda client: _fetch(client, cluster, times))
         bounds = {_CAPACITY: range_of((await tab.fleet.entry(tab.selection.cluster)).spec)}
         panels = node(".charts", *(_panel(x, found[x], times, bounds.get(x)) for x in _METRICS))
@@ -70,27 +66,13 @@ def build(tab: Tab) -> None:
 
 
 def _fetch(client: AwsClient, cluster: str, times: range) -> Mapping[_Metric, list[Series]]:
-    lines = dict(enumerate(_lines(cluster, instances_of(described(client, cluster)))))
-    answer = client.every_page(
-        "cloudwatch",
-        "get_metric_data",
-        MetricDataQueries=[_query(n, x, name, times.step) for n, (x, name, _) in lines.items()],
-        StartTime=times.start,
-        EndTime=times.stop,
-    )
-    values: dict[str, dict[int, float]] = defaultdict(dict)
-    for result in answer["MetricDataResults"]:
-        stamps = (int(each.timestamp()) for each in result["Timestamps"])
-        values[result["Id"]].update(zip(stamps, result["Values"], strict=True))
+    lines = _lines(cluster, instances_of(described(client, cluster)))
+    wanted = {(metric, name, color): _named(metric, name) for metric, name, color in lines}
     found = defaultdict(list)
-    for index, (metric, name, color) in lines.items():
-        if known := values[f"m{index}"]:
-            # CloudWatch aligns periods to the start time, which it may have rounded down.
-            first_s = times.start + (min(known) - times.start) % times.step
-            steps = range(first_s, times.stop, times.step)
-            points = [(s, known[s] * metric.scale if s in known else None) for s in steps]
+    for (metric, name, color), points in cloudwatch.fetch(client, wanted, times).items():
+        if scaled := [(s, value and value * metric.scale) for s, value in points]:
             found[metric].append(
-                Series(name=name.removeprefix(f"{cluster}-"), color=color, points=points)
+                Series(name=name.removeprefix(f"{cluster}-"), color=color, points=scaled)
             )
     return found
 
@@ -101,17 +83,9 @@ def _lines(cluster: str, instances: Sequence[str]) -> Iterator[tuple[_Metric, st
             yield metric, name, color
 
 
-def _query(index: int, metric: _Metric, identifier: str, period_s: int) -> dict[str, Any]:
+def _named(metric: _Metric, identifier: str) -> cloudwatch.Metric:
     dimension = "DBClusterIdentifier" if metric.of_cluster else "DBInstanceIdentifier"
-    named = {
-        "Namespace": "AWS/RDS",
-        "MetricName": metric.name,
-        "Dimensions": [{"Name": dimension, "Value": identifier}],
-    }
-    return {
-        "Id": f"m{index}",
-        "MetricStat": {"Metric": named, "Period": period_s, "Stat": "Average"},
-    }
+    return cloudwatch.Metric("AWS/RDS", metric.name, dimension, identifier)
 
 
 def _panel(
