@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from boreal.errors import Failed
+from boreal.errors import Failed, NotNow
 from warehouse.model import TableId
 
 
@@ -12,6 +12,10 @@ class PositionLost(Failed):
 
 class DatabaseMissing(PositionLost):
     """The source has no such database, yet or any more. The message names it."""
+
+
+class SourceInactive(NotNow):
+    """The source cluster has no writer until a user acts, as when it is stopped."""
 
 
 class TableFailed(Failed):

@@ -135,6 +135,32 @@ class Target(Protocol):
         """Release it. The data stays."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Export:
+    """What a target has committed, but not yet written to where its readers look."""
+
+    behind_s: float = 0.0
+    error: str = ""
+    failed: Mapping[TableId, str] = field(default_factory=dict)
+    unwritten: Collection[TableId] = ()
+
+
+class Destination(Protocol):
+    """Where a stream's target is."""
+
+    def open(self) -> Target:
+        """It blocks. The last target is closed before."""
+
+    def database(self) -> str:
+        """Its name in the namespace; empty if it has none."""
+
+    def export(self) -> Export:
+        """Nothing is outstanding for a target that is queried itself."""
+
+    def release(self) -> None:
+        """Remove what only replication needed. It blocks; the target is closed before."""
+
+
 class Replication(Protocol):
     """What statements need of replication. Call it on the event loop."""
 

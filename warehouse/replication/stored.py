@@ -1,0 +1,82 @@
+"""A stream's state as entries of `Target.state`: JSON, one for its progress and one a table."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from enum import StrEnum
+from typing import Any, Final
+
+from boreal.errors import CorruptData, NewerFormat
+from warehouse.model import Column, Kind, Position, Table, TableId, TableState
+from warehouse.replication.tables import Entry
+
+FORMAT: Final = 1
+_PROGRESS: Final = "stream"
+_TABLE: Final = "table/"
+
+
+class Phase(StrEnum):
+    """A stream is ACTIVE once no table of its first copy, or of a later full one, is waiting."""
+
+    CREATING = "creating"
+    SYNCING = "syncing"
+    ACTIVE = "active"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Progress:
+    """How far a stream has come."""
+
+    phase: Phase = Phase.CREATING
+    position: Position | None = None
+    """None until the source retains its log. There are no tables then."""
+    commit_unix_s: float | None = None
+    """Of the last commit that was applied."""
+    reason: str = ""
+    """Why it is SYNCING."""
+
+
+def encode(progress: Progress, changed: Mapping[TableId, Entry | None]) -> dict[str, str | None]:
+    """The argument of `Transaction.commit`."""
+    tables = {
+        _TABLE + table: json.dumps(asdict(entry)) if entry else None
+        for table, entry in changed.items()
+    }
+    return {_PROGRESS: json.dumps({"format": FORMAT, **asdict(progress)}), **tables}
+
+
+def decode(state: Mapping[str, str]) -> tuple[Progress, dict[TableId, Entry]]:
+    """Raises NewerFormat or CorruptData."""
+    try:
+        progress = _progress(json.loads(state[_PROGRESS])) if _PROGRESS in state else Progress()
+        entries = [_entry(json.loads(state[key])) for key in state if key.startswith(_TABLE)]
+    except (ValueError, TypeError, LookupError) as error:
+        raise CorruptData(
+            f"the stored state of replication cannot be read ({error!r}); delete the integration "
+            "and create it again"
+        ) from error
+    return progress, {each.table.id: each for each in entries}
+
+
+def describe(state: Mapping[str, str]) -> tuple[Position, list[tuple[str, str]]] | None:
+    """The position, and schema and name of every table there; None if there is no position."""
+    progress, entries = decode(state)
+    tables = [each.table for each in entries.values() if each.state is not TableState.DELETED]
+    names = [(each.schema, each.name) for each in tables]
+    return (progress.position, names) if progress.position else None
+
+
+def _progress(fields: dict[str, Any]) -> Progress:
+    if fields.pop("format") > FORMAT:
+        raise NewerFormat("a newer release has replicated into this database; update Boreal")
+    position = fields["position"] and Position(**fields["position"])
+    return Progress(**{**fields, "phase": Phase(fields["phase"]), "position": position})
+
+
+def _entry(fields: dict[str, Any]) -> Entry:
+    table = fields["table"]
+    columns = tuple(Column(**{**each, "kind": Kind(each["kind"])}) for each in table["columns"])
+    table = Table(**{**table, "columns": columns, "key": tuple(table["key"])})
+    return Entry(**{**fields, "table": table, "state": TableState(fields["state"])})

@@ -1,0 +1,81 @@
+"""Finds the writers of source clusters, and gets a login from their agents."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from boreal.errors import NotNow
+from boreal.load_aware_timeout import stretched_s
+from boreal.rpc.edge import calling, identity_directory, open_channel
+from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec
+from boreal.rpc.identity import AUTHORITY_FILE
+from warehouse.errors import SourceInactive
+from warehouse.interfaces import Access
+
+_GRANT_S: Final = 15.0
+
+
+class Writers:
+    """It goes by the last listing of the catalog, so it works while the control plane is down.
+
+    An endpoint is named only after its writer's agent has answered: a connection to the endpoint
+    of a paused cluster would resume it.
+    """
+
+    def __init__(self) -> None:
+        self._entries: dict[str, CatalogEntry] | None = None
+
+    def update(self, listing: CatalogListing) -> None:
+        """Take a listing of all clusters."""
+        self._entries = {each.spec.uid: each for each in listing.entries}
+
+    def is_gone(self, uid: str) -> bool:
+        """Whether the cluster is known to be deleted."""
+        if self._entries is None:
+            return False
+        return uid not in self._entries or self._entries[uid].spec.deleting
+
+    async def access(self, uid: str) -> Access:
+        """A `Connect`, for the cluster with this uid."""
+        if self._entries is None:
+            raise NotNow("the control plane has not answered since the warehouse started")
+        if (entry := self._entries.get(uid)) is None:
+            raise SourceInactive("the source cluster is deleted")
+        agent = _agent_address(entry)
+        async with open_channel(agent) as channel:
+            with calling(entry.state.writer, "GrantIntegration"):
+                login = await compute_pb2_grpc.ComputeStub(channel).GrantIntegration(
+                    compute_pb2.GrantIntegrationRequest(), timeout=stretched_s(_GRANT_S)
+                )
+        host, _, port = entry.state.placement.internal_endpoint.rpartition(":")
+        identity = identity_directory()
+        return Access(
+            host=host,
+            port=int(port),
+            user=login.user,
+            password=login.password,
+            authority=identity / AUTHORITY_FILE if identity else None,
+            volume=login.volume_id,
+        )
+
+
+def _agent_address(entry: CatalogEntry) -> str:
+    name, state = entry.spec.name, entry.state
+    if entry.spec.power != ClusterSpec.RUNNING:
+        power = ClusterSpec.Power.Name(entry.spec.power).lower()
+        raise SourceInactive(f"the cluster {name} is {power}; replication continues when it runs")
+    if state.HasField("membership") and not state.membership.primary:
+        raise SourceInactive(
+            f"the cluster {name} is a secondary of a global cluster; replication continues when "
+            "it is the primary"
+        )
+    writer = next((each for each in state.instances if each.name == state.writer), None)
+    if writer is None or not (writer.serving and writer.agent_address):
+        raise NotNow(f"the cluster {name} has no writer that takes clients")
+    if not state.placement.internal_endpoint:
+        raise SourceInactive(
+            f"the address of {name} is unknown, because the control plane does not start its "
+            "endpoints; zero-ETL needs a control plane with a runtime"
+        )
+    return writer.agent_address
