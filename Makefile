@@ -28,7 +28,7 @@ unexport PYTHONDONTWRITEBYTECODE
 IMAGE  ?= boreal:dev
 WHEELS := deploy/wheels
 SECRETS ?= deploy/secrets
-CONTAINERS := control endpoints sn-1 sn-2 sn-3 sn-4 sn-5 sn-6 db-1 db-2 db-3 aws replicator
+CONTAINERS := control endpoints sn-1 sn-2 sn-3 sn-4 sn-5 sn-6 db-1 db-2 db-3 aws replicator warehouse
 COMPOSE  = $(shell docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose) \
            --file deploy/docker-compose.yml $(COMPOSE_FILES) --project-name $(PROJECT)
 PROJECT := $${COMPOSE_PROJECT_NAME:-boreal}
@@ -180,7 +180,7 @@ wheels: setup      ## the packages for building the image without PyPI (Linux, P
 	@$(BIN)/python -c 'import sys; sys.version_info[:2] == (3, 11) or sys.exit("Python 3.11 is needed: it is the image'"'"'s")'
 	@rm -f $(WHEELS)/*.whl
 	@$(PIP) wheel --wheel-dir $(WHEELS) --constraint constraints.txt \
-		'.[container,compiler]' 'scikit-build-core<2' cmake ninja
+		'.[container,compiler,warehouse]' 'scikit-build-core<2' cmake ninja
 	@rm -f $(WHEELS)/boreal-*.whl
 
 # The files are world-readable inside a closed directory, because containers have their own account.
@@ -227,7 +227,7 @@ compose-clone: setup  ## a clone of it, in a container of its own (NAME=dev PORT
 
 compose-down:      ## stop it and remove the containers; what is stored stays (ARGS=--volumes: or not)
 	@# The control plane stops first, or it would replace the containers that it started.
-	@$(COMPOSE) stop control
+	@$(COMPOSE) stop control warehouse
 	@$(RUNTIME_CONTAINERS) | xargs -r docker stop | xargs -r docker rm --volumes >/dev/null
 	@# The replicator uploads the last commits while the storage nodes still run.
 	@$(COMPOSE) stop db-1 db-2 db-3 && $(COMPOSE) stop replicator

@@ -14,7 +14,7 @@ RUN set -eu; \
     python3 -m venv /opt/boreal; \
     python3 -c 'import tomllib; project = tomllib.load(open("pyproject.toml", "rb"))["project"]; \
 extra = project["optional-dependencies"]; \
-print(*project["dependencies"], *extra["container"], sep="\n")' > /needed.txt; \
+print(*project["dependencies"], *extra["container"], *extra["warehouse"], sep="\n")' > /needed.txt; \
     if ls /wheels/*.whl >/dev/null 2>&1; then \
         printf '[global]\nno-index = true\nfind-links = /wheels\n' > /etc/pip.conf; \
     fi; \
@@ -33,6 +33,7 @@ COPY control_plane/ control_plane/
 COPY kubernetes_operator/ kubernetes_operator/
 COPY aws_api/ aws_api/
 COPY lab/ lab/
+COPY warehouse/ warehouse/
 # The engine directory is filled here, because it is read-only at run time.
 RUN set -eu; \
     /opt/boreal/bin/pip install --quiet --no-deps .; \

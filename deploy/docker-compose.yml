@@ -1,7 +1,7 @@
 # A cluster in containers: six storage nodes over three availability zones, the control plane, the
-# endpoints, three instances, the replicator, and AWS's API. `make compose-up` builds the image,
-# makes the secrets, starts it and waits until SQL is served; `make compose-down` stops it. Profile
-# `observe`: Prometheus and Grafana. Profile `object-store`: an S3 server for the backups.
+# endpoints, three instances, the replicator, the warehouse, and AWS's API. `make compose-up` builds
+# the image, makes the secrets, starts it and waits until SQL is served; `make compose-down` stops it.
+# Profile `observe`: Prometheus and Grafana. Profile `object-store`: an S3 server for the backups.
 #
 # Zones are networks. A storage node is on its zone's and on `peers`, where only storage nodes are;
 # all other containers are on all three zones'. So `docker network disconnect boreal_az-a sn-1` cuts sn-1 off
@@ -76,6 +76,16 @@ x-compute-environment: &compute-environment
     localhost:${BOREAL_WRITER_PORT:-54320} 127.0.0.1:${BOREAL_WRITER_PORT:-54320}
     localhost:${BOREAL_READER_PORT:-54321} 127.0.0.1:${BOREAL_READER_PORT:-54321}
     127.0.16.128:${BOREAL_WRITER_PORT:-54320} 127.0.16.127:${BOREAL_WRITER_PORT:-54320}
+
+# From the shell or deploy/.env, if they are set. Not the AWS_* keys, which aws.env sets for Boreal's
+# own API.
+x-s3-environment: &s3-environment
+  BOREAL_ARCHIVE_ENDPOINT:
+  BOREAL_ARCHIVE_REGION:
+  BOREAL_ARCHIVE_ACCESS_KEY_ID:
+  BOREAL_ARCHIVE_SECRET_ACCESS_KEY:
+  BOREAL_ARCHIVE_SESSION_TOKEN:
+  AWS_EC2_METADATA_DISABLED:
 
 services:
   control:
@@ -246,6 +256,7 @@ services:
       BOREAL_READERS: 127.0.16.128
       BOREAL_GLOBAL_HOST: 127.0.16.127
       BOREAL_ENDPOINT: ${BOREAL_PREFIX-}endpoints:5432
+      BOREAL_WAREHOUSE: ${BOREAL_PREFIX-}warehouse:7600
     restart: always
     networks: *all-zones
     ports: ["127.0.0.1:${BOREAL_AWS_PORT:-7300}:7300"]
@@ -263,6 +274,7 @@ services:
     container_name: ${BOREAL_PREFIX-}replicator
     command: [compute_node.replicator, "--advertise=${BOREAL_PREFIX-}replicator"]
     environment:
+      <<: *s3-environment
       BOREAL_CONTROL: ${BOREAL_PREFIX-}control:7000
       BOREAL_TLS_DIR: /etc/boreal/tls
       BOREAL_PORT: "7400"
@@ -274,15 +286,8 @@ services:
       BOREAL_MASTER_KEY: /etc/boreal/master.key
       BOREAL_ENCRYPT_ON_REQUEST: "true"
       # From the shell or deploy/.env, if they are set. Without a URL the archive is on its volume.
-      # Not the AWS_* variables, which aws.env sets for Boreal's own API.
       BOREAL_ARCHIVE:
       BOREAL_ARCHIVE_TIMEOUT:
-      BOREAL_ARCHIVE_ENDPOINT:
-      BOREAL_ARCHIVE_REGION:
-      BOREAL_ARCHIVE_ACCESS_KEY_ID:
-      BOREAL_ARCHIVE_SECRET_ACCESS_KEY:
-      BOREAL_ARCHIVE_SESSION_TOKEN:
-      AWS_EC2_METADATA_DISABLED:
       GOOGLE_SERVICE_ACCOUNT_KEY:
       AZURE_STORAGE_ACCOUNT_NAME:
       AZURE_STORAGE_ACCOUNT_KEY:
@@ -300,7 +305,26 @@ services:
       - ${BOREAL_SECRETS:-./secrets}/tls/replicator:/etc/boreal/tls:ro
     healthcheck: *healthcheck
 
-  # SeaweedFS with the bucket `boreal`, at http://object-store:8333. Only the replicator reaches it.
+  warehouse:
+    <<: *service
+    container_name: ${BOREAL_PREFIX-}warehouse
+    command: [warehouse]
+    environment:
+      <<: *s3-environment  # for Iceberg targets
+      BOREAL_CONTROL: ${BOREAL_PREFIX-}control:7000
+      BOREAL_TLS_DIR: /etc/boreal/tls
+      BOREAL_PORT: "7600"
+      BOREAL_METRICS_PORT: "9101"
+    restart: always
+    networks: [az-a, az-b, az-c, archive]
+    # For a store on this machine.
+    extra_hosts: ["host.docker.internal:host-gateway"]
+    volumes:
+      - warehouse:/var/lib/boreal/data
+      - ${BOREAL_SECRETS:-./secrets}/tls/warehouse:/etc/boreal/tls:ro
+    healthcheck: *healthcheck
+
+  # SeaweedFS with the bucket `boreal`, at http://object-store:8333, for replicator and warehouse.
   object-store:
     image: ${BOREAL_OBJECT_STORE_IMAGE:-chrislusf/seaweedfs:4.18}
     logging: *logging
@@ -377,3 +401,4 @@ volumes:
   sn-4:
   sn-5:
   sn-6:
+  warehouse:

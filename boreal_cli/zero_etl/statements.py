@@ -1,4 +1,4 @@
-"""`boreal warehouse sql`: reads a statement, chooses its database, runs it and prints the result."""
+"""`boreal warehouse sql`: reads a statement, chooses its database, and prints the result."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ umask 077
 mkdir -p "$directory"
 "$boreal" certificates "$directory" \
   --name control --name storage --name compute --name endpoints --name etcd --name aws \
-  --name replicator "${names[@]/#/--server-name=}"
+  --name replicator --name warehouse "${names[@]/#/--server-name=}"
 password=$directory/master-password
 if [ ! -s "$password" ]; then
   head -c 18 /dev/urandom | base64 | tr '+/' '-_' >"$password.new"

@@ -41,7 +41,7 @@ if [ "${address:-None}" != None ]; then
 fi
 "${kubectl[@]}" apply --kustomize "$overlay"
 for workload in statefulset/etcd statefulset/control statefulset/sn statefulset/db deployment/endpoints \
-  deployment/aws statefulset/replicator; do
+  deployment/aws statefulset/replicator statefulset/warehouse; do
   "${kubectl[@]}" --namespace boreal rollout status "$workload" --timeout 600s || fail \
     "$workload is not ready; see: kubectl --context kind-boreal --namespace boreal get pods,events"
 done

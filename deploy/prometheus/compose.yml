@@ -12,6 +12,7 @@ scrape_configs:
       - {targets: ["endpoints:9101"], labels: {component: endpoints}}
       - {targets: ["aws:9101"], labels: {component: aws}}
       - {targets: ["replicator:9101"], labels: {component: replicator}}
+      - {targets: ["warehouse:9101"], labels: {component: warehouse}}
       - {targets: ["sn-1:9101", "sn-2:9101"], labels: {component: storage, zone: a}}
       - {targets: ["sn-3:9101", "sn-4:9101"], labels: {component: storage, zone: b}}
       - {targets: ["sn-5:9101", "sn-6:9101"], labels: {component: storage, zone: c}}

@@ -18,7 +18,7 @@ from tests.kubernetes.programs import program
 DEPLOY = Path(__file__).parents[2] / "deploy"
 NAMESPACE = "boreal"
 COMPONENT = "app.kubernetes.io/component"
-SECRETS = ("control", "storage", "compute", "endpoints", "etcd", "aws", "replicator")
+SECRETS = ("control", "storage", "compute", "endpoints", "etcd", "aws", "replicator", "warehouse")
 """The components that have a certificate."""
 ZONES = "abc"
 

@@ -12,7 +12,7 @@ import json
 import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from itertools import combinations
 from pathlib import Path
@@ -97,14 +97,14 @@ def test_what_is_to_last_is_on_volumes_and_nothing_else(running: Running) -> Non
             mount["Destination"]: mount["Type"] for mount in running.cluster.inspect(name)["Mounts"]
         }
 
-    for name in (*NODES, "control", "aws", "replicator"):
+    for name in (*NODES, "control", "aws", "replicator", "warehouse"):
         assert mounts(name)["/var/lib/boreal/data"] == "volume"
     for name in INSTANCES:
         assert "/var/lib/boreal/data" not in mounts(name)
 
 
 def test_nothing_runs_as_root(running: Running) -> None:
-    for name in ("control", "endpoints", "aws", "replicator", NODES[0], INSTANCES[0]):
+    for name in ("control", "endpoints", "aws", "replicator", "warehouse", NODES[0], INSTANCES[0]):
         _, *rows = docker("top", running.cluster.prefix + name, "-o", "pid,uid").splitlines()
         assert {row.split()[1] for row in rows} == {"10001"}
 
@@ -377,6 +377,29 @@ def test_sns_reaches_a_subscriber_on_this_machine(running: Running) -> None:
         until(confirmed, "the confirmation")
         sns.publish(**topic, Message="hello")
         assert [each.document["Message"] for each in subscriber.wait(1)] == ["hello"]
+
+
+def test_an_integration_outlasts_a_failover_and_a_restart(running: Running) -> None:
+    cluster = running.cluster
+
+    def write(statement: str) -> None:
+        with psycopg.connect(cluster.dsn, autocommit=True) as session:
+            session.execute(statement.encode())
+
+    def total() -> str | None:
+        with suppress(AssertionError):  # the warehouse is starting
+            return cluster.boreal("warehouse", "sql", "--csv", "select sum(n) s from numbers")
+        return None
+
+    write("create table numbers (n int primary key); insert into numbers values (1), (2)")
+    cluster.boreal("integration", "create", "--filter=include: postgres.public.numbers")
+    assert total() == "s\n3\n"
+    cluster.boreal("failover")
+    cluster.restart("warehouse")
+    whole(cluster)
+    write("insert into numbers values (4)")
+    until(lambda: total() == "s\n7\n", "the new row to arrive")
+    assert "dropped main" in cluster.boreal("integration", "drop", "--yes")
 
 
 def test_without_a_runtime_the_refusal_says_how_to_opt_in(running: Running) -> None:

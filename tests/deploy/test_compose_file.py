@@ -70,9 +70,10 @@ def test_a_process_takes_its_environment(
     assert {path for path in mounted if path.startswith("/etc/")} <= set(told.values())
 
 
-def test_only_the_replicator_gets_the_stores_credentials() -> None:
+def test_only_the_replicator_and_the_warehouse_get_the_stores_credentials() -> None:
     given = {name: set(VARIABLES) & set(each["environment"]) for name, each in SERVICES.items()}
-    assert {name: each for name, each in given.items() if each} == {"replicator": set(VARIABLES)}
+    expected = {name: set(VARIABLES) for name in ("replicator", "warehouse")}
+    assert {name: each for name, each in given.items() if each} == expected
 
 
 def test_there_are_certificates_for_each() -> None:

@@ -184,7 +184,7 @@ def test_volumes_are_there_and_secrets_hold_what_is_read(manifests: Manifests) -
 
 
 def test_durable_state_is_on_retained_claims(manifests: Manifests) -> None:
-    for name in ("control", "sn", "etcd", "replicator"):
+    for name in ("control", "sn", "etcd", "replicator", "warehouse"):
         workload = manifests.of_kind("StatefulSet")[name]
         assert [
             claim["metadata"]["name"] for claim in workload["spec"]["volumeClaimTemplates"]
@@ -247,6 +247,12 @@ def test_processes_take_their_command_lines(
         if pod.component in {"storage", "replicator"}:
             assert options["master_key"] == mounted / "etc/boreal/master-key"
             assert options["encrypt_on_request"]
+
+
+def test_the_aws_api_is_told_of_the_warehouse_only_with_its_component(manifests):
+    (port,) = manifests.of_kind("Service")["warehouse"]["spec"]["ports"]
+    assert manifests.one("aws").environment["BOREAL_WAREHOUSE"] == f"warehouse:{port['port']}"
+    assert "warehouse" not in str(render(DEPLOY / "k8s" / "base").objects)
 
 
 def test_a_regions_replicator_has_its_port_and_the_password(in_region, mounted, monkeypatch):

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from tests.deploy.manifests import NAMESPACE, Manifests, matches
+from tests.deploy.manifests import NAMESPACE, SECRETS, Manifests, matches
 
 DNS = 53
 METRICS = {9101, 9102}
@@ -42,6 +42,10 @@ FLOWS = {
     ("replicator", "control", 7000),
     ("control", "replicator", 7400),  # forwarded calls
     *(("replicator", "storage", port) for port in (7001, 7002, 7003, 7004)),
+    ("aws", "warehouse", 7600),
+    ("warehouse", "control", 7000),
+    ("warehouse", "compute", 7101),  # its account at the source
+    ("warehouse", "compute", 5432),
     ("etcd", "etcd", 2379),
     ("etcd", "etcd", 2380),
 }
@@ -85,6 +89,7 @@ class Network:
                 "operator",
                 "aws",
                 "replicator",
+                "warehouse",
             )
         }
 
@@ -143,7 +148,7 @@ def network(manifests: Manifests) -> Network:
 def test_every_flow_there_is_and_no_other(request, which, flows) -> None:
     manifests = request.getfixturevalue(which)
     network = Network(manifests)
-    components = ("control", "storage", "compute", "endpoints", "aws", "replicator")
+    components = ("control", "storage", "compute", "endpoints", "aws", "replicator", "warehouse")
     for source, target in product(components, repeat=2):
         for port in set(manifests.one(target).ports.values()) - METRICS:
             expected = (source, target, port) in flows
@@ -159,7 +164,7 @@ def test_clients_reach_the_endpoints_and_awss_api_only(
     for component, ports in CLIENTS.items():
         for port in ports:
             assert network.allows(who, network.party(component), port) == (who is not NEIGHBOUR)
-    for component in ("control", "storage", "compute", "replicator"):
+    for component in ("control", "storage", "compute", "replicator", "warehouse"):
         for port in set(manifests.one(component).ports.values()) - METRICS:
             assert not network.allows(who, network.party(component), port), (component, port)
 
@@ -174,7 +179,7 @@ def test_other_regions_reach_the_replication_port_only(in_region) -> None:
 
 
 def test_metrics_are_for_the_monitoring_namespace(manifests: Manifests, network: Network) -> None:
-    for component in ("control", "storage", "compute", "endpoints", "etcd", "aws", "replicator"):
+    for component in SECRETS:
         for port in METRICS & set(manifests.one(component).ports.values()):
             assert network.allows(PROMETHEUS, network.party(component), port)
             assert not network.allows(STRANGER, network.party(component), port)
@@ -188,14 +193,15 @@ def test_every_pod_resolves_names_and_only_two_reach_the_api_server(network: Net
         assert network.allows(network.party(component), STRANGER, 443) == calls_api_server
 
 
-def test_the_replicator_reaches_stores_by_https_and_namespaces_that_opt_in(
-    network: Network,
+@pytest.mark.parametrize("component", ["replicator", "warehouse"])
+def test_stores_are_reached_by_https_and_in_namespaces_that_opt_in(
+    network: Network, component: str
 ) -> None:
-    replicator, (labels, namespace) = network.party("replicator"), STRANGER
+    client, (labels, namespace) = network.party(component), STRANGER
     peer = (labels, namespace | {"boreal.dev/replicator-peers": "true"})
-    assert network.allows(replicator, STRANGER, 443)
-    assert network.allows(replicator, peer, 9000)
-    assert not network.allows(replicator, STRANGER, 9000)
+    assert network.allows(client, STRANGER, 443)
+    assert network.allows(client, peer, 9000)
+    assert not network.allows(client, STRANGER, 9000)
 
 
 def test_sns_delivers_only_to_namespaces_that_opt_in(network: Network) -> None:

@@ -79,6 +79,18 @@ def as_ordinary_user(home):
     return {"env": environment, "cwd": home, **account.popen_arguments()}
 
 
+def check_the_extra_warehouse(requirement, user):
+    create = ("boreal", "integration", "create")
+    refused = subprocess.run(create, capture_output=True, text=True, check=False, **user)
+    assert (refused.returncode, "pip install 'boreal[warehouse]'" in refused.stderr) == (2, True)
+    run("pip", "install", f"{requirement}[warehouse]", **user)
+    run("boreal", "psql", "--", "-c", "create table t (id int primary key)", **user)
+    run(*create, **user)
+    assert (
+        run("boreal", "warehouse", "sql", "--csv", "select count(*) n from t", **user) == "n\n0\n"
+    )
+
+
 @pytest.mark.parametrize("source", [wheel, git_url])
 def test_an_installed_boreal_has_contrib_and_pgvector(home, source):
     requirement = source(home)
@@ -99,6 +111,8 @@ def test_an_installed_boreal_has_contrib_and_pgvector(home, source):
             "current_setting('rds.force_ssl') is not null"  # defined by Boreal's extension
         )
         assert "32|2|t" in run("boreal", "psql", "--", "-At", "-c", query, **user)
+        if source is wheel:
+            check_the_extra_warehouse(requirement, user)
     finally:
         run("boreal", "down", **user)
     assert list(home.glob(".cache/boreal/postgresql-16*/bin/postgres"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import shutil
 import subprocess
 import sys
@@ -36,7 +37,7 @@ class Installation:
         make_secrets(self.secrets, node.address("boreal-aws"))
 
     def install(self, manifests=DEPLOY / "k8s"):
-        """Apply the overlay for kind with one control plane, instance and endpoint."""
+        """Apply the overlay for kind with one control plane, instance and endpoint, no warehouse."""
         shutil.copytree(
             manifests,
             self.overlay.parents[1],
@@ -45,7 +46,8 @@ class Installation:
         )
         shutil.copytree(self.secrets, self.overlay / "secrets", dirs_exist_ok=True)
         file = self.overlay / "kustomization.yaml"
-        file.write_text(file.read_text().replace("  - ../../three-controls\n", "") + _SMALLER)
+        unused = re.compile(r"  - \.\./\.\./(three-controls|warehouse)\n")
+        file.write_text(unused.sub("", file.read_text()) + _SMALLER)
         self.kubectl("apply", f"--kustomize={self.overlay}")
         self.kubectl("wait", "--for=condition=Established", "crd/borealclusters.boreal.dev")
 

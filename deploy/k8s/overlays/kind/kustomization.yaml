@@ -7,6 +7,7 @@ resources:
 components:
   - ../../encryption
   - ../../three-controls
+  - ../../warehouse
 # The names get a hash of the contents: what mounts a Secret is restarted when that changes.
 secretGenerator:
   - name: boreal-tls-control
@@ -33,6 +34,12 @@ secretGenerator:
       - secrets/replicator/ca.crt
       - secrets/replicator/tls.crt
       - secrets/replicator/tls.key
+  - name: boreal-tls-warehouse
+    type: kubernetes.io/tls
+    files:
+      - secrets/warehouse/ca.crt
+      - secrets/warehouse/tls.crt
+      - secrets/warehouse/tls.key
   - name: boreal-tls-compute
     type: kubernetes.io/tls
     files:
