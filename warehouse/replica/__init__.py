@@ -1,0 +1,9 @@
+"""The DuckDB target of a stream.
+
+Rows are in tables of a hidden schema, under generated names. What users query is a view of each.
+So publishing and renaming cost the same at any size, and no source name reaches a table's storage.
+"""
+
+from warehouse.replica.names import HIDDEN_SCHEMA, is_hidden
+
+__all__ = ["HIDDEN_SCHEMA", "is_hidden"]

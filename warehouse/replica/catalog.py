@@ -1,0 +1,173 @@
+"""What a stream's database stores beside rows: its tables, their views, and replication's state.
+
+Every function takes a connection whose default database is the stream's.
+"""
+
+from __future__ import annotations
+
+import json
+import uuid
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
+from typing import Final
+
+from duckdb import DuckDBPyConnection
+
+from boreal.errors import NewerFormat
+from warehouse.errors import TableFailed
+from warehouse.model import Column, Kind, Table, TableId
+from warehouse.replica.names import HIDDEN_SCHEMA, fold, quote, stored_name
+from warehouse.replica.types import Scales
+
+FORMAT: Final = 1
+
+_FORMAT: Final = f"{HIDDEN_SCHEMA}.format"
+_STATE: Final = f"{HIDDEN_SCHEMA}.state"
+_TABLES: Final = f"{HIDDEN_SCHEMA}.tables"
+_ROWS_PREFIX: Final = "rows_"
+_PERMANENT_SCHEMAS: Final = frozenset({"main", "public"})
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoredTable:
+    """A source table, and where its rows are."""
+
+    table: Table
+    name: str = field(default_factory=lambda: _ROWS_PREFIX + uuid.uuid4().hex)
+    """Of the hidden table. It is never used again, so that a load conflicts with nothing."""
+    scales: Scales = field(default_factory=dict)
+    is_published: bool = False
+
+    @property
+    def sql_name(self) -> str:
+        """The hidden table's name with its schema."""
+        return f"{HIDDEN_SCHEMA}.{self.name}"
+
+
+Tables = Mapping[TableId, StoredTable]
+
+
+def prepare(connection: DuckDBPyConnection) -> None:
+    """Create the hidden schema, or check its format and drop what unfinished loads have left."""
+    listed = connection.execute(
+        "SELECT table_name FROM duckdb_tables() "
+        "WHERE database_name = current_database() AND schema_name = ?",
+        [HIDDEN_SCHEMA],
+    )
+    names = {name for (name,) in listed.fetchall()}
+    if not names:
+        connection.execute(
+            f"CREATE SCHEMA {HIDDEN_SCHEMA};"
+            f"CREATE TABLE {_FORMAT} AS SELECT {FORMAT} AS number;"
+            f"CREATE TABLE {_STATE} (key VARCHAR, value VARCHAR);"
+            f"CREATE TABLE {_TABLES} (key VARCHAR, value VARCHAR)"
+        )
+        return
+    [(number,)] = connection.execute(f"SELECT number FROM {_FORMAT}").fetchall()
+    if number > FORMAT:
+        raise NewerFormat(
+            f"The warehouse's database has format {number}, and this release reads up to {FORMAT}. "
+            "Upgrade Boreal."
+        )
+    for name in names - {stored.name for stored in read_tables(connection).values()}:
+        if name.startswith(_ROWS_PREFIX):
+            connection.execute(f"DROP TABLE {HIDDEN_SCHEMA}.{name}")
+
+
+def read_state(connection: DuckDBPyConnection) -> dict[str, str]:
+    """The entries that commits have stored."""
+    return dict(connection.execute(f"SELECT key, value FROM {_STATE}").fetchall())
+
+
+def write_state(connection: DuckDBPyConnection, entries: Mapping[str, str | None]) -> None:
+    """Set entries, or remove those that are None."""
+    _write(connection, _STATE, entries)
+
+
+def read_tables(connection: DuckDBPyConnection) -> dict[TableId, StoredTable]:
+    """The loaded and the published tables."""
+    rows = connection.execute(f"SELECT key, value FROM {_TABLES}").fetchall()
+    return {key: _decode(value) for key, value in rows}
+
+
+def write_tables(
+    connection: DuckDBPyConnection, before: Tables, changed: Mapping[TableId, StoredTable | None]
+) -> None:
+    """Store the changed tables, and make the views match. Raises TableFailed if two names clash.
+
+    All of a transaction's changes come at once, so that tables can swap their names.
+    """
+    old = [before[key] for key in changed if key in before and before[key].is_published]
+    new = [stored for stored in changed.values() if stored and stored.is_published]
+    kept = [stored for key, stored in before.items() if key not in changed and stored.is_published]
+    # The table that has had a name keeps it.
+    views = {(stored.table.id, _view(stored)) for stored in old}
+    new.sort(key=lambda stored: (stored.table.id, _view(stored)) not in views)
+    _check_distinct([stored.table for stored in kept + new])
+
+    # Without the database's name, a schema that is named like any database would be ambiguous.
+    [(name,)] = connection.execute("SELECT current_database()").fetchall()
+    database = quote(name)
+    for stored in old:
+        connection.execute(f"DROP VIEW {database}.{_view(stored)}")
+    in_use = {fold(stored.table.schema) for stored in kept + new} | _PERMANENT_SCHEMAS
+    for schema in {fold(stored.table.schema) for stored in old} - in_use:
+        connection.execute(f"DROP SCHEMA {database}.{quote(schema)}")
+    for stored in new:
+        _create_view(connection, database, stored)
+    entries = {str(key): _encode(stored) if stored else None for key, stored in changed.items()}
+    _write(connection, _TABLES, entries)
+
+
+def _check_distinct(tables: list[Table]) -> None:
+    seen: dict[tuple[str, str], Table] = {}
+    for table in tables:
+        other = seen.setdefault((fold(table.schema), fold(table.name)), table)
+        if other is not table:
+            raise TableFailed(
+                table.id,
+                f"The table {quote(other.schema)}.{quote(other.name)} has the same name in the "
+                "warehouse, which ignores case. Rename one of them.",
+            )
+
+
+def _view(stored: StoredTable) -> str:
+    return f"{quote(stored.table.schema)}.{quote(stored.table.name)}"
+
+
+def _create_view(connection: DuckDBPyConnection, database: str, stored: StoredTable) -> None:
+    columns = ", ".join(
+        f"{stored_name(column)} AS {quote(column.name)}" for column in stored.table.columns
+    )
+    connection.execute(
+        f"CREATE SCHEMA IF NOT EXISTS {database}.{quote(stored.table.schema)};"
+        f"CREATE VIEW {database}.{_view(stored)} AS SELECT {columns} FROM {stored.sql_name}"
+    )
+
+
+def _write(connection: DuckDBPyConnection, name: str, entries: Mapping[str, str | None]) -> None:
+    if entries:
+        connection.execute(
+            f"MERGE INTO {name} AS old USING (SELECT unnest(?) AS key, unnest(?) AS value) AS new "
+            "ON old.key = new.key "
+            "WHEN MATCHED AND new.value IS NULL THEN DELETE "
+            "WHEN MATCHED THEN UPDATE SET value = new.value "
+            "WHEN NOT MATCHED AND new.value IS NOT NULL THEN INSERT",
+            [list(entries), list(entries.values())],
+        )
+
+
+def _encode(stored: StoredTable) -> str:
+    return json.dumps(asdict(stored))
+
+
+def _decode(text: str) -> StoredTable:
+    fields = json.loads(text)
+    table = fields["table"]
+    columns = tuple(Column(**each | {"kind": Kind(each["kind"])}) for each in table["columns"])
+    return StoredTable(
+        table=Table(**table | {"columns": columns, "key": tuple(table["key"])}),
+        name=fields["name"],
+        scales={int(column): scale for column, scale in fields["scales"].items()},
+        is_published=fields["is_published"],
+    )

@@ -1,0 +1,49 @@
+"""DuckDB's rules for names."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from warehouse.errors import TableFailed
+from warehouse.model import Column, Table
+
+HIDDEN_SCHEMA: Final = "_boreal"
+_RESERVED_SCHEMAS: Final = frozenset({HIDDEN_SCHEMA, "information_schema", "pg_catalog"})
+
+
+def quote(name: str) -> str:
+    """The name as an SQL identifier."""
+    return '"' + name.replace('"', '""') + '"'
+
+
+def fold(name: str) -> str:
+    """Equal for names that DuckDB takes for the same. It ignores the case of ASCII letters only."""
+    return name.encode().lower().decode()
+
+
+def is_hidden(schema: str, _table: str = "") -> bool:
+    """Whether users must not see it."""
+    return fold(schema) == HIDDEN_SCHEMA
+
+
+def stored_name(column: Column) -> str:
+    """The column's name in its hidden table."""
+    return f"c{column.id}"
+
+
+def check_names(table: Table) -> None:
+    """Raise TableFailed unless the table can have a view under its own names."""
+    if fold(table.schema) in _RESERVED_SCHEMAS:
+        raise TableFailed(
+            table.id,
+            f"The warehouse reserves the schema name {quote(table.schema)}. Rename the schema.",
+        )
+    seen: dict[str, str] = {}
+    for column in table.columns:
+        other = seen.setdefault(fold(column.name), column.name)
+        if other != column.name:
+            raise TableFailed(
+                table.id,
+                f"The columns {quote(other)} and {quote(column.name)} differ only in case, "
+                "which the warehouse ignores. Rename one of them.",
+            )

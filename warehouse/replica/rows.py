@@ -1,0 +1,212 @@
+"""The statements that write a hidden table.
+
+A batch of changes is one DELETE and one INSERT. An UPDATE in place would make each checkpoint
+rewrite every row group that it touched. The tables have no index: DuckDB keeps one in memory,
+about 27 bytes a row, while the DELETE scans only the key's columns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Final
+
+import pyarrow as pa
+from duckdb import DuckDBPyConnection
+
+from warehouse.model import UNCHANGED, Column, Key, Row, Table
+from warehouse.replica.catalog import StoredTable
+from warehouse.replica.collapse import NetChanges, missing_row
+from warehouse.replica.conversion import convert, needed_scale, too_many_digits, unfit_value
+from warehouse.replica.names import stored_name
+from warehouse.replica.types import MAX_DIGITS, duckdb_type, is_adaptive
+
+_BATCH: Final = "temp.main.batch"
+_RESOLVED: Final = "temp.main.resolved"
+
+
+def create(connection: DuckDBPyConnection, table: Table) -> StoredTable:
+    """Create an empty hidden table."""
+    stored = StoredTable(table=table)
+    columns = ", ".join(_definition(column) for column in table.columns)
+    connection.execute(f"CREATE TABLE {stored.sql_name} ({columns})")
+    return stored
+
+
+def drop(connection: DuckDBPyConnection, stored: StoredTable) -> None:
+    """Drop the hidden table."""
+    connection.execute(f"DROP TABLE {stored.sql_name}")
+
+
+def can_alter(before: Table, after: Table) -> bool:
+    """Whether the key stays, and every remaining column keeps its type."""
+    types = {column.id: duckdb_type(column, {}) for column in before.columns}
+    adaptive = {column.id for column in before.columns if is_adaptive(column)}
+    return [column.id for column in _key(before)] == [column.id for column in _key(after)] and all(
+        types[column.id] == duckdb_type(column, {})
+        and (is_adaptive(column) or column.id not in adaptive)
+        for column in after.columns
+        if column.id in types
+    )
+
+
+def alter(connection: DuckDBPyConnection, stored: StoredTable, after: Table) -> StoredTable:
+    """Add and drop columns. Their names and their order are a matter of the view."""
+    old = {column.id for column in stored.table.columns}
+    new = {column.id for column in after.columns}
+    for column in after.columns:
+        if column.id not in old:
+            connection.execute(f"ALTER TABLE {stored.sql_name} ADD COLUMN {_definition(column)}")
+    for column in stored.table.columns:
+        if column.id not in new:
+            connection.execute(f"ALTER TABLE {stored.sql_name} DROP COLUMN {stored_name(column)}")
+    scales = {column: scale for column, scale in stored.scales.items() if column in new}
+    return replace(stored, table=after, scales=scales)
+
+
+def append(connection: DuckDBPyConnection, stored: StoredTable, texts: pa.Table) -> StoredTable:
+    """Insert rows of text whose keys are new. Returns the table with the scales it has now."""
+    batches = [batch.columns for batch in texts.to_batches()]
+    for columns in batches:
+        stored = _widen(connection, stored, columns)
+    typed = [pa.record_batch(_typed(stored, columns)) for columns in batches]
+    with _registered(connection, pa.Table.from_batches(typed)):
+        _insert(connection, stored, _BATCH)
+    return stored
+
+
+def apply(connection: DuckDBPyConnection, stored: StoredTable, net: NetChanges) -> StoredTable:
+    """Replace and delete rows. Returns the table with the scales it has now."""
+    table = stored.table
+    rows = [_key_only(table, key) if row is None else row for key, row in net.rows.items()]
+    values: list[Sequence[object]] = list(zip(*rows, strict=True))
+    kept = {}
+    for index, column in enumerate(table.columns if net.origins else ()):
+        if UNCHANGED in values[index]:
+            kept[column] = pa.array([value is UNCHANGED for value in values[index]])
+            values[index] = [None if value is UNCHANGED else value for value in values[index]]
+    texts = [pa.array(column, pa.string()) for column in values]
+    stored = _widen(connection, stored, texts)
+
+    batch = _typed(stored, texts)
+    batch["is_live"] = pa.array([row is not None for row in net.rows.values()], pa.bool_())
+    if net.origins:
+        batch |= {f"keeps_{stored_name(column)}": mask for column, mask in kept.items()}
+        batch |= _origins(stored, net)
+    with _registered(connection, pa.table(batch)):
+        if net.origins:
+            _resolve(connection, stored, list(kept), len(net.origins))
+        connection.execute(
+            f"DELETE FROM {stored.sql_name} AS old USING {_BATCH} WHERE {_same_key(stored, '')}"
+        )
+        if net.origins:
+            _insert(connection, stored, _RESOLVED)
+            connection.execute(f"DROP TABLE {_RESOLVED}")
+            _insert(connection, stored, f"{_BATCH} WHERE is_live AND NOT has_origin")
+        elif batch["is_live"].true_count:
+            _insert(connection, stored, f"{_BATCH} WHERE is_live")
+    return stored
+
+
+def _origins(stored: StoredTable, net: NetChanges) -> dict[str, pa.Array]:
+    """The columns of a batch that say where the rows' UNCHANGED values are."""
+    origins = [net.origins.get(key) for key in net.rows]
+    columns = {"has_origin": pa.array([origin is not None for origin in origins])}
+    for place, column in enumerate(_key(stored.table)):
+        texts = pa.array([origin[place] if origin else None for origin in origins], pa.string())
+        columns[f"origin_{stored_name(column)}"] = convert(
+            stored.table, column, texts, stored.scales
+        )
+    return columns
+
+
+def _resolve(
+    connection: DuckDBPyConnection, stored: StoredTable, kept: Sequence[Column], expected: int
+) -> None:
+    """Complete the rows that have UNCHANGED, before their old versions are deleted.
+
+    The values can be far larger than the batch, and a temporary table spills to disk.
+    """
+    columns = []
+    for column in stored.table.columns:
+        name, value = stored_name(column), _value(stored, column)
+        if column in kept:
+            value = f"CASE WHEN batch.keeps_{name} THEN old.{name} ELSE {value} END"
+        columns.append(f"{value} AS {name}")
+    [(found,)] = connection.execute(
+        f"CREATE TEMPORARY TABLE {_RESOLVED} AS SELECT {', '.join(columns)} "
+        f"FROM {stored.sql_name} AS old JOIN {_BATCH} ON {_same_key(stored, 'origin_')}"
+    ).fetchall()
+    if found != expected:
+        raise missing_row(stored.table)
+
+
+def _widen(
+    connection: DuckDBPyConnection, stored: StoredTable, texts: Sequence[pa.Array]
+) -> StoredTable:
+    """Raise the scales of adaptive columns to what the new values need."""
+    for column, values in zip(stored.table.columns, texts, strict=True):
+        if not is_adaptive(column):
+            continue
+        scale = needed_scale(stored.table, column, values)
+        if scale <= stored.scales.get(column.id, 0):
+            continue
+        stored = replace(stored, scales={**stored.scales, column.id: scale})
+        name = stored_name(column)
+        numbers = f"SELECT {f'unnest({name})' if column.is_array else name} FROM {stored.sql_name}"
+        [(largest,)] = connection.execute(
+            f"SELECT arg_max(number, abs(number)) FROM ({numbers}) AS numbers(number)"
+        ).fetchall()
+        if largest is not None and largest.copy_abs() >= 10 ** (MAX_DIGITS - scale):
+            raise unfit_value(stored.table, column, f"{largest:f}", too_many_digits(scale))
+        connection.execute(
+            f"ALTER TABLE {stored.sql_name} ALTER {name} TYPE {duckdb_type(column, stored.scales)}"
+        )
+    return stored
+
+
+def _typed(stored: StoredTable, texts: Sequence[pa.Array]) -> dict[str, pa.Array]:
+    return {
+        stored_name(column): convert(stored.table, column, values, stored.scales)
+        for column, values in zip(stored.table.columns, texts, strict=True)
+    }
+
+
+@contextmanager
+def _registered(connection: DuckDBPyConnection, batch: pa.Table) -> Iterator[None]:
+    connection.register("batch", batch)
+    # After an error the transaction accepts no statement, and its connection is closed.
+    yield
+    connection.unregister("batch")
+
+
+def _insert(connection: DuckDBPyConnection, stored: StoredTable, source: str) -> None:
+    names = ", ".join(stored_name(column) for column in stored.table.columns)
+    connection.execute(f"INSERT INTO {stored.sql_name} ({names}) SELECT {names} FROM {source}")
+
+
+def _same_key(stored: StoredTable, prefix: str) -> str:
+    return " AND ".join(
+        f"old.{stored_name(column)} = {_value(stored, column, prefix)}"
+        for column in _key(stored.table)
+    )
+
+
+def _value(stored: StoredTable, column: Column, prefix: str = "") -> str:
+    return f"batch.{prefix}{stored_name(column)}::{duckdb_type(column, stored.scales)}"
+
+
+def _definition(column: Column) -> str:
+    return f"{stored_name(column)} {duckdb_type(column, {})}"
+
+
+def _key(table: Table) -> list[Column]:
+    return [table.columns[index] for index in table.key]
+
+
+def _key_only(table: Table, key: Key) -> Row:
+    row: list[str | None] = [None] * len(table.columns)
+    for index, value in zip(table.key, key, strict=True):
+        row[index] = value
+    return row

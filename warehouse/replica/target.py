@@ -1,0 +1,220 @@
+"""A stream's `Target` in one DuckDB database."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Final
+
+import pyarrow as pa
+from duckdb import DuckDBPyConnection
+
+from boreal.errors import BorealError, Internal
+from warehouse.model import Change, Table, TableId
+from warehouse.replica import catalog, rows
+from warehouse.replica.catalog import StoredTable, Tables
+from warehouse.replica.collapse import collapse
+from warehouse.replica.errors import translated
+from warehouse.replica.names import check_names, quote
+
+_log = logging.getLogger(__name__)
+
+_ROW_GROUP_ROWS: Final = 122_880
+_LOAD_ROWS: Final = 4 * _ROW_GROUP_ROWS
+_LOAD_BYTES: Final = 64 << 20
+"""A load commits at either size: DuckDB writes whole row groups once, not through its WAL, and
+short transactions let checkpoints pass."""
+
+Changed = dict[TableId, StoredTable | None]
+
+
+class DuckDbTarget:
+    """Invariant: a view exists exactly for each published table, and shows its current columns.
+
+    `connect` returns a new connection to the DuckDB instance in which `database` is attached.
+    """
+
+    def __init__(self, connect: Callable[[], DuckDBPyConnection], database: str) -> None:
+        self._connect = connect
+        self._database = database
+        self._lock = threading.Lock()
+        self._tables: Tables | None = None
+        """What the database has, or None if it must be read. It is replaced, never changed."""
+        with self.connection() as connection, translated():
+            connection.begin()
+            catalog.prepare(connection)
+            connection.commit()
+
+    @contextmanager
+    def connection(self) -> Iterator[DuckDBPyConnection]:
+        """A connection for the functions of `catalog`. Its end rolls back what is not committed."""
+        with translated(), self._connect() as connection:
+            connection.execute(f"USE {quote(self._database)}.main")
+            yield connection
+
+    def state(self) -> Mapping[str, str]:
+        """What the commits have stored."""
+        with self.connection() as connection:
+            return catalog.read_state(connection)
+
+    @contextmanager
+    def begin(self) -> Iterator[DuckDbTransaction]:
+        """A transaction. It knows the tables whose loads had ended by now."""
+        with self.connection() as connection:
+            with self._lock:
+                if self._tables is None:
+                    self._tables = catalog.read_tables(connection)
+                tables = self._tables
+            connection.begin()
+            yield DuckDbTransaction(connection, tables, self._commit)
+
+    @contextmanager
+    def load(self, table: Table) -> Iterator[Callable[[pa.RecordBatch], None]]:
+        """Fill a hidden table, in place of any that the source table had."""
+        check_names(table)
+        with self.begin() as transaction:
+            transaction.drop(table.id)
+            stored = rows.create(transaction.connection, table)
+            transaction.commit({})
+        try:
+            with self.connection() as connection:
+                load = _Load(connection, stored)
+                yield load.add
+                load.flush()
+                connection.begin()
+                catalog.write_tables(connection, {}, {table.id: load.stored})
+                self._commit(connection, {table.id: load.stored})
+        except BaseException:
+            self._discard(stored)
+            raise
+
+    def close(self) -> None:
+        """Nothing is held between calls: the instance belongs to whoever gave `connect`."""
+
+    def _commit(self, connection: DuckDBPyConnection, changed: Changed) -> None:
+        with self._lock:
+            # After an error the outcome is unknown, and the tables are read again.
+            known, self._tables = self._tables, None
+            connection.commit()
+            if known is not None and changed:
+                known = {key: stored for key, stored in {**known, **changed}.items() if stored}
+            self._tables = known
+
+    def _discard(self, stored: StoredTable) -> None:
+        try:
+            with self.begin() as transaction:
+                transaction.drop(stored.table.id)
+                transaction.connection.execute(f"DROP TABLE IF EXISTS {stored.sql_name}")
+                transaction.commit({})
+        except BorealError as error:
+            _log.warning("An unfinished copy stays until the database is opened again: %s", error)
+
+
+class DuckDbTransaction:
+    """Hidden tables change at once; views and the list of tables, at the commit."""
+
+    def __init__(
+        self,
+        connection: DuckDBPyConnection,
+        tables: Tables,
+        commit: Callable[[DuckDBPyConnection, Changed], None],
+    ) -> None:
+        self.connection = connection
+        self._before = tables
+        self._changed: Changed = {}
+        self._commit = commit
+
+    def apply(self, table: Table, changes: Sequence[Change]) -> None:
+        """Apply in order."""
+        stored = self._stored(table)
+        if changes:
+            with translated(table.id):
+                self._set(rows.apply(self.connection, stored, collapse(table, changes)))
+
+    def truncate(self, table: Table) -> None:
+        """Replace the hidden table, which costs the same at any size."""
+        stored = self._stored(table)
+        with translated():
+            rows.drop(self.connection, stored)
+            empty = rows.create(self.connection, stored.table)
+        self._set(replace(empty, is_published=stored.is_published))
+
+    def alter(self, before: Table, after: Table) -> bool:
+        """Follow renames, and added and dropped columns. Another key or type needs a copy."""
+        stored = self._stored(before)
+        if not rows.can_alter(before, after):
+            return False
+        check_names(after)
+        with translated():
+            self._set(rows.alter(self.connection, stored, after))
+        return True
+
+    def publish(self, table: Table) -> None:
+        """The commit will create the view."""
+        check_names(table)
+        self._set(replace(self._stored(table), table=table, is_published=True))
+
+    def drop(self, table: TableId) -> None:
+        """Remove a table, if there is one."""
+        stored = self._find(table)
+        if stored is not None:
+            with translated():
+                rows.drop(self.connection, stored)
+            self._changed[table] = None
+
+    def commit(self, state: Mapping[str, str | None]) -> None:
+        """Raises TableFailed if a table would get the name of another."""
+        with translated():
+            if self._changed:
+                catalog.write_tables(self.connection, self._before, self._changed)
+            catalog.write_state(self.connection, state)
+            self._commit(self.connection, self._changed)
+
+    def _find(self, table: TableId) -> StoredTable | None:
+        return self._changed[table] if table in self._changed else self._before.get(table)
+
+    def _stored(self, table: Table) -> StoredTable:
+        stored = self._find(table.id)
+        if stored is None:
+            raise Internal(f"The table {table.schema}.{table.name} has not been loaded.")
+        if _layout(stored.table) != _layout(table):
+            raise Internal(f"The table {table.schema}.{table.name} is stored with other columns.")
+        return stored
+
+    def _set(self, stored: StoredTable) -> None:
+        if stored != self._find(stored.table.id):
+            self._changed[stored.table.id] = stored
+
+
+class _Load:
+    """Collects batches, and commits them in large steps."""
+
+    def __init__(self, connection: DuckDBPyConnection, stored: StoredTable) -> None:
+        self.stored = stored
+        self._connection = connection
+        self._batches: list[pa.RecordBatch] = []
+        self._rows = self._bytes = 0
+
+    def add(self, batch: pa.RecordBatch) -> None:
+        self._batches.append(batch)
+        self._rows += batch.num_rows
+        self._bytes += batch.nbytes
+        if self._rows >= _LOAD_ROWS or self._bytes >= _LOAD_BYTES:
+            self.flush()
+
+    def flush(self) -> None:
+        if self._rows:
+            with translated(self.stored.table.id):
+                texts = pa.Table.from_batches(self._batches)
+                self.stored = rows.append(self._connection, self.stored, texts)
+        self._batches = []
+        self._rows = self._bytes = 0
+
+
+def _layout(table: Table) -> object:
+    """What a row's values and its key mean, whatever the names are."""
+    columns = [(c.id, c.kind, c.precision, c.scale, c.is_array) for c in table.columns]
+    return columns, table.key
