@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -13,6 +12,7 @@ import pyarrow as pa
 from duckdb import DuckDBPyConnection
 
 from boreal.errors import BorealError, Internal
+from boreal.observability import logs
 from warehouse.model import Change, Table, TableId
 from warehouse.replica import catalog, rows
 from warehouse.replica.catalog import StoredTable, Tables
@@ -20,7 +20,7 @@ from warehouse.replica.collapse import collapse
 from warehouse.replica.errors import translated
 from warehouse.replica.names import check_names, quote
 
-_log = logging.getLogger(__name__)
+_log = logs.Log()
 
 _ROW_GROUP_ROWS: Final = 122_880
 _LOAD_ROWS: Final = 4 * _ROW_GROUP_ROWS
@@ -110,7 +110,7 @@ class DuckDbTarget:
                 transaction.connection.execute(f"DROP TABLE IF EXISTS {stored.sql_name}")
                 transaction.commit({})
         except BorealError as error:
-            _log.warning("An unfinished copy stays until the database is opened again: %s", error)
+            _log.warning("an unfinished copy stays until the next open", why=error.message)
 
 
 class DuckDbTransaction:
