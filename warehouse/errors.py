@@ -24,3 +24,7 @@ class TableFailed(Failed):
     def __init__(self, table: TableId, message: str) -> None:
         super().__init__(message)
         self.table = table
+
+
+class RowMissing(TableFailed):
+    """An update has UNCHANGED for a row that the target lacks. A new copy of the table helps."""

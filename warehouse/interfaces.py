@@ -96,7 +96,7 @@ class Transaction(Protocol):
     def apply(self, table: Table, changes: Sequence[Change]) -> None:
         """Apply in order. Inserts and updates replace a row; a delete of none does nothing.
 
-        An update of a missing row inserts it, with NULL for UNCHANGED.
+        An update of a missing row inserts it, or raises RowMissing if it has UNCHANGED.
         """
 
     def truncate(self, table: Table) -> None:

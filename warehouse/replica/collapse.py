@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import cast
 
-from warehouse.errors import TableFailed
+from warehouse.errors import RowMissing
 from warehouse.model import UNCHANGED, Change, Key, Row, Table
 
 
@@ -21,7 +21,7 @@ class NetChanges:
 
 
 def collapse(table: Table, changes: Sequence[Change]) -> NetChanges:
-    """Raises TableFailed if a row keeps values of one that the changes had deleted.
+    """Raises RowMissing if a row keeps values of one that the changes had deleted.
 
     Keys are compared as text. A source reports a change from 1.0 to 1.00 as a change of the key.
     """
@@ -50,10 +50,6 @@ def collapse(table: Table, changes: Sequence[Change]) -> NetChanges:
     return NetChanges(rows, cast("dict[Key, Key]", origins))
 
 
-def missing_row(table: Table) -> TableFailed:
+def missing_row(table: Table) -> RowMissing:
     """The error for an UNCHANGED whose value is nowhere."""
-    return TableFailed(
-        table.id,
-        "An update kept a large value of a row that the warehouse does not have. Copy the table "
-        "again with ALTER DATABASE ... INTEGRATION REFRESH TABLES.",
-    )
+    return RowMissing(table.id, "An update kept a large value of a row that the warehouse lacks.")
