@@ -34,6 +34,16 @@ class QueriesStub:
         Args:
             channel: A grpc.Channel.
         """
+        self.Execute = channel.stream_stream(
+                '/boreal.Queries/Execute',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ExecuteRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ExecuteEvent.FromString,
+                _registered_method=True)
+        self.ListObjects = channel.unary_unary(
+                '/boreal.Queries/ListObjects',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ListObjectsRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ListObjectsResponse.FromString,
+                _registered_method=True)
         self.DropNamespace = channel.unary_unary(
                 '/boreal.Queries/DropNamespace',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.DropNamespaceRequest.SerializeToString,
@@ -43,6 +53,21 @@ class QueriesStub:
 
 class QueriesServicer:
     """Missing associated documentation comment in .proto file."""
+
+    def Execute(self, request_iterator, context):
+        """Runs statements in one transaction. A second request cancels them. The call succeeds if they
+        were committed; a Refused or Failed error means that they were not.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListObjects(self, request, context):
+        """One page of databases, schemas, tables or columns, in order. It does not wait for statements.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
 
     def DropNamespace(self, request, context):
         """Deletes its databases, if it has any. A namespace is created when it is first used.
@@ -54,6 +79,16 @@ class QueriesServicer:
 
 def add_QueriesServicer_to_server(servicer, server):
     rpc_method_handlers = {
+            'Execute': grpc.stream_stream_rpc_method_handler(
+                    servicer.Execute,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ExecuteRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ExecuteEvent.SerializeToString,
+            ),
+            'ListObjects': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListObjects,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ListObjectsRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ListObjectsResponse.SerializeToString,
+            ),
             'DropNamespace': grpc.unary_unary_rpc_method_handler(
                     servicer.DropNamespace,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.DropNamespaceRequest.FromString,
@@ -69,6 +104,60 @@ def add_QueriesServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class Queries:
     """Missing associated documentation comment in .proto file."""
+
+    @staticmethod
+    def Execute(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/boreal.Queries/Execute',
+            boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ExecuteRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ExecuteEvent.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListObjects(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Queries/ListObjects',
+            boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ListObjectsRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_warehouse__query__pb2.ListObjectsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
 
     @staticmethod
     def DropNamespace(request,
