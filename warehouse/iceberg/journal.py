@@ -1,0 +1,152 @@
+"""What the staging database keeps beside the rows: what has changed, and what has been exported.
+
+Replication only appends to `changes`, in the transaction that makes them. The export deletes from
+it and alone writes `exports`, so the two never conflict. Every function takes a connection of the
+staging database.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import asdict, dataclass, field
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+from duckdb import DuckDBPyConnection
+
+from boreal.errors import NewerFormat
+from warehouse.iceberg.ranges import KeyRange
+from warehouse.model import Key, TableId
+
+FORMAT: Final = 1
+MAX_KEY_BYTES: Final = 128 << 20
+"""Of one table's keys. Beyond it they are forgotten, and the whole table is rewritten."""
+_KEYS_AT_ONCE: Final = 100_000
+
+
+class Scope(IntEnum):
+    """How much of a table has changed. Each includes those before it."""
+
+    KEYS = 0
+    """The rows with the listed keys, if any, and the names or number of columns."""
+    ALL_ROWS = 1
+    PUBLISHED = 2
+    """The table has been copied."""
+
+
+class Backlog(NamedTuple):
+    """The changes of a table that have not been exported."""
+
+    scope: Scope
+    last_number: int
+    since_unix_s: float
+    key_bytes: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Export:
+    """The last Iceberg commit of a directory. It counts only while that snapshot is current."""
+
+    snapshot_id: int | None = None
+    staged_name: str = ""
+    """The `StoredTable.name` of the rows."""
+    field_ids: Mapping[int, int] = field(default_factory=dict)
+    """By column id."""
+    ranges: tuple[KeyRange, ...] = ()
+
+
+def prepare(connection: DuckDBPyConnection) -> None:
+    """Create the tables, or check their format."""
+    connection.execute(
+        f"CREATE TABLE IF NOT EXISTS _boreal.journal_format AS SELECT {FORMAT} AS number;"
+        "CREATE TABLE IF NOT EXISTS _boreal.changes "
+        "(number BIGINT, table_id VARCHAR, scope INTEGER, unix_s DOUBLE, key_bytes BIGINT, "
+        "keys VARCHAR);"
+        "CREATE TABLE IF NOT EXISTS _boreal.exports (directory VARCHAR, export VARCHAR)"
+    )
+    if connection.execute("SELECT number FROM _boreal.journal_format").fetchall() != [(FORMAT,)]:
+        raise NewerFormat("a newer release has written this Iceberg target's state. Update Boreal")
+
+
+def note(
+    connection: DuckDBPyConnection,
+    number: int,
+    table: TableId,
+    scope: Scope,
+    unix_s: float,
+    keys: Collection[Key] = (),
+) -> None:
+    """Append a change. A later transaction's `number` is higher."""
+    text = json.dumps(list(keys), separators=(",", ":"))
+    connection.execute(
+        "INSERT INTO _boreal.changes VALUES (?, ?, ?, ?, ?, ?)",
+        [number, table, int(scope), unix_s, len(text), text],
+    )
+
+
+def backlogs(connection: DuckDBPyConnection) -> dict[TableId, Backlog]:
+    """Of the tables that have one."""
+    rows = connection.execute(
+        "SELECT table_id, max(scope), max(number), min(unix_s), sum(key_bytes) "
+        "FROM _boreal.changes GROUP BY table_id"
+    ).fetchall()
+    return {table: Backlog(Scope(scope), *rest) for table, scope, *rest in rows}
+
+
+def changed_keys(connection: DuckDBPyConnection, table: TableId) -> Iterator[list[Key]]:
+    """In lists of a bounded size. The connection is busy until the last one."""
+    connection.execute("SELECT keys FROM _boreal.changes WHERE table_id = ?", [table])
+    keys: list[Key] = []
+    while row := connection.fetchone():
+        keys += json.loads(row[0])
+        if len(keys) >= _KEYS_AT_ONCE:
+            yield keys
+            keys = []
+    if keys:
+        yield keys
+
+
+def forget(connection: DuckDBPyConnection, table: TableId, backlog: Backlog) -> None:
+    """Delete a backlog's changes. Later ones stay."""
+    connection.execute(
+        "DELETE FROM _boreal.changes WHERE table_id = ? AND number <= ?",
+        [table, backlog.last_number],
+    )
+
+
+def condense(connection: DuckDBPyConnection) -> None:
+    """Bound the backlogs of tables that cannot be exported."""
+    for table, backlog in backlogs(connection).items():
+        if backlog.key_bytes > MAX_KEY_BYTES:
+            forget(connection, table, backlog)
+            scope = max(backlog.scope, Scope.ALL_ROWS)
+            note(connection, backlog.last_number, table, scope, backlog.since_unix_s)
+
+
+def exported_directories(connection: DuckDBPyConnection) -> set[str]:
+    """Those that may have files of ours."""
+    rows = connection.execute("SELECT directory FROM _boreal.exports").fetchall()
+    return {directory for (directory,) in rows}
+
+
+def read_export(connection: DuckDBPyConnection, directory: str) -> Export | None:
+    """None if nothing was ever written there."""
+    found = connection.execute(
+        "SELECT export FROM _boreal.exports WHERE directory = ?", [directory]
+    ).fetchall()
+    if not found:
+        return None
+    fields = json.loads(found[0][0])
+    fields["field_ids"] = {int(column): each for column, each in fields["field_ids"].items()}
+    fields["ranges"] = tuple(KeyRange(tuple(key), *rest) for key, *rest in fields["ranges"])
+    return Export(**fields)
+
+
+def write_export(connection: DuckDBPyConnection, directory: str, export: Export | None) -> None:
+    """Replace a directory's record, or remove it."""
+    connection.execute("DELETE FROM _boreal.exports WHERE directory = ?", [directory])
+    if export:
+        connection.execute(
+            "INSERT INTO _boreal.exports VALUES (?, ?)", [directory, json.dumps(asdict(export))]
+        )
