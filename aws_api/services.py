@@ -14,7 +14,7 @@ from aws_api import notifications, sts
 from aws_api.autoscaling.alarms import PolicyAlarms
 from aws_api.autoscaling.scaler import Scaler
 from aws_api.autoscaling.service import AutoScaling
-from aws_api.cloudwatch import global_database
+from aws_api.cloudwatch import global_database, integrations
 from aws_api.cloudwatch.alarms.calls import AlarmCalls
 from aws_api.cloudwatch.alarms.monitor import Monitor
 from aws_api.cloudwatch.collector import Collector as MetricCollector
@@ -36,6 +36,8 @@ from aws_api.rds.data_api_targets import target
 from aws_api.rds.events import calls as event_calls
 from aws_api.rds.events.collector import EventCollector
 from aws_api.rds.service import HANDLERS, handle
+from aws_api.redshift import inbound
+from aws_api.redshift.serverless import RedshiftServerless
 from aws_api.secrets.service import SecretsManager
 from aws_api.sns.outbox import Outbox
 from aws_api.sns.service import Sns
@@ -84,6 +86,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         events = EventCollector(context, notices, outbox)
         scaler = Scaler(context, PolicyAlarms(alarms, metrics))
         alarms.on_scaling_action = scaler.alarm_fired
+        serverless = RedshiftServerless(context)
         handlers: dict[str, Handler] = {
             "application-autoscaling": AutoScaling(context, scaler),
             "iam": partial(_account_wide, context, iam.handle),
@@ -94,6 +97,8 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             "pi": PerformanceInsights(samples, context.inventory, insights.limitations),
             "rds": partial(handle, context, handlers={**HANDLERS, **event_calls.handlers(events)}),
             "rds-data": data,
+            "redshift": partial(inbound.handle, context),
+            "redshift-serverless": serverless,
             "secretsmanager": secrets,
             "sns": sns,
             "sts": partial(_account_wide, context, sts.answer),
@@ -106,6 +111,8 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             partial(backup_deletions.run, context),
             MetricCollector(context, metrics).run,
             partial(global_database.collect, context, metrics),
+            partial(integrations.collect, context, metrics),
+            serverless.run,
             partial(logins.serve, context),
             secrets.rotate_on_schedule,
             insights.collect,

@@ -97,20 +97,24 @@ def parse(text: str, engine: str, default_database: str = "") -> DataFilter:
     if len(text) > MAX_CHARACTERS:
         raise _invalid(f"it has more than {MAX_CHARACTERS} characters")
     form = ("DATABASE", "SCHEMA", "TABLE") if engine == POSTGRES else ("DATABASE", "TABLE")
-    if text:
-        patterns = tuple(_patterns(text, form))
-    else:
-        everything = (default_database, None, None) if engine == POSTGRES else (None, None)
-        patterns = (_Pattern(includes=True, parts=everything),)
+    patterns = tuple(_patterns(text or default_text(engine, default_database), form))
     included = [each.parts[0] for each in patterns if each.includes]
     if not included:
         raise _invalid("it includes no table. Put an include: pattern before the exclude: patterns")
     if engine != POSTGRES:
         return DataFilter(patterns, ())
-    databases = [each for each in included if isinstance(each, str) and each]
+    databases = [each for each in included if isinstance(each, str)]
     if len(databases) < len(included):
         raise _invalid("for PostgreSQL it must name each database, as in include: postgres.*.*")
     return DataFilter(patterns, tuple(dict.fromkeys(databases)))
+
+
+def default_text(engine: str, default_database: str) -> str:
+    """The filter that an empty one stands for."""
+    if engine != POSTGRES:
+        return "include: *.*"
+    quoted = '"' + default_database.replace('"', '""') + '"'
+    return f"include: {default_database if default_database.isalnum() else quoted}.*.*"
 
 
 def _patterns(text: str, form: tuple[str, ...]) -> Iterator[_Pattern]:

@@ -46,6 +46,11 @@ DEFAULT_TIER: Final = 1
 LAST_TIER: Final = 15
 CUSTOM_ENDPOINTS: Final = 5
 """Aurora's limit for one cluster."""
+MAX_INTEGRATIONS: Final = 100
+MAX_INTEGRATIONS_OF_CLUSTER: Final = 5
+"""Both are Aurora's quotas for zero-ETL."""
+MAX_REPLICATED_DATABASES: Final = 5
+"""By all integrations of a PostgreSQL cluster. Each takes a replication slot and a WAL sender."""
 DEFAULT_RETENTION_DAYS: Final = 7
 """The backup retention period in a fleet with an archive URL."""
 MAX_RETENTION_DAYS: Final = 35

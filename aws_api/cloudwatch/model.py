@@ -12,6 +12,7 @@ from typing import Any, Final
 from aws_api.wire.errors import AwsError
 
 RDS: Final = "AWS/RDS"
+REDSHIFT: Final = "AWS/Redshift"
 USAGE: Final = "Boreal/Usage"
 STATISTICS: Final = ("SampleCount", "Average", "Sum", "Minimum", "Maximum")
 

@@ -12,7 +12,16 @@ from sqlite3 import Connection
 from typing import Any, Final
 
 from aws_api.cloudwatch import tables
-from aws_api.cloudwatch.model import RDS, USAGE, Budget, Metric, Sample, StatisticSet, Window
+from aws_api.cloudwatch.model import (
+    RDS,
+    REDSHIFT,
+    USAGE,
+    Budget,
+    Metric,
+    Sample,
+    StatisticSet,
+    Window,
+)
 from aws_api.cloudwatch.tables import DAY_S, Limits
 from aws_api.sqlite_file import SqliteFile
 
@@ -31,7 +40,7 @@ _LISTED_S: Final = 14 * DAY_S
 def _file_of(namespace: str, name: str) -> str:
     if namespace == USAGE or (namespace == RDS and name in _BILLED):
         return "usage"
-    return "rds" if namespace == RDS else "custom"
+    return "rds" if namespace in (RDS, REDSHIFT) else "custom"
 
 
 class MetricStore:

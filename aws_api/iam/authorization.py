@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from aws_api.iam import principals
-from aws_api.iam.rules import autoscaling, iam, monitoring, rds, secrets
+from aws_api.iam.rules import autoscaling, iam, monitoring, rds, redshift, secrets
 from aws_api.iam.rules.call import Call, Rule
 from aws_api.rds.context import RdsContext
 from aws_api.wire.errors import AwsError
@@ -37,6 +37,13 @@ SERVICES: Final[Mapping[str, _Service]] = {
     "pi": _Service("pi", monitoring.INSIGHTS_RULES, "NotAuthorizedException", 400),
     "rds": _Service("rds", rds.RULES),
     "rds-data": _Service("rds-data", rds.DATA_API_RULES, "AccessDeniedException"),
+    "redshift": _Service("redshift", redshift.RULES),
+    "redshift-data": _Service(
+        "redshift-data", redshift.DATA_API_RULES, "AccessDeniedException", 400
+    ),
+    "redshift-serverless": _Service(
+        "redshift-serverless", redshift.SERVERLESS_RULES, "AccessDeniedException", 400
+    ),
     "secretsmanager": _Service("secretsmanager", secrets.RULES, "AccessDeniedException", 400),
     "sns": _Service("sns", monitoring.SNS_RULES, "AuthorizationErrorException"),
     "sts": _Service("sts", iam.STS_RULES),

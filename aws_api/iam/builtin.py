@@ -43,6 +43,10 @@ _READ_IAM: Final = ("iam:Get*", "iam:List*", "iam:Simulate*")
 _READ_SECRETS: Final = (
     *("secretsmanager:Describe*", "secretsmanager:List*", "secretsmanager:GetResourcePolicy"),
 )
+_READ_REDSHIFT: Final = (
+    *("redshift:Describe*", "redshift:GetResourcePolicy"),
+    *("redshift-serverless:Get*", "redshift-serverless:List*"),
+)
 
 _POLICIES: Final = (
     _policy("AdministratorAccess", _allow("*")),
@@ -50,7 +54,7 @@ _POLICIES: Final = (
     _policy(
         "ReadOnlyAccess",
         _allow(*_READ_RDS, "rds:Download*", *_READ_INSIGHTS, *_READ_CLOUDWATCH, *_READ_LOGS),
-        _allow(*_READ_SNS, *_READ_IAM, *_READ_SECRETS),
+        _allow(*_READ_SNS, *_READ_IAM, *_READ_SECRETS, *_READ_REDSHIFT),
         _allow("application-autoscaling:Describe*", "application-autoscaling:ListTagsForResource"),
     ),
     _policy(
@@ -86,6 +90,12 @@ _POLICIES: Final = (
         ),
         path="/service-role/",
     ),
+    _policy(
+        "AmazonRedshiftFullAccess",
+        _allow("redshift:*", "redshift-serverless:*", "redshift-data:*", *_READ_CLOUDWATCH),
+    ),
+    _policy("AmazonRedshiftReadOnlyAccess", _allow(*_READ_REDSHIFT, *_READ_CLOUDWATCH)),
+    _policy("AmazonRedshiftDataFullAccess", _allow("redshift-data:*")),
     _policy("CloudWatchFullAccess", _allow("cloudwatch:*", "logs:*", "sns:*")),
     _policy("CloudWatchReadOnlyAccess", _allow(*_READ_CLOUDWATCH, *_READ_LOGS, *_READ_SNS)),
     _policy("CloudWatchLogsFullAccess", _allow("logs:*")),

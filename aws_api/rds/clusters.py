@@ -265,6 +265,12 @@ def _check_deletable(context: RdsContext, cluster: Cluster, parameters: Paramete
         )
     context.check_status(cluster, AVAILABLE, STOPPED, "creating", RESTORE_FAILED)
     _check_no_member(cluster)
+    for key, each in sorted(cluster.spec.integrations.items()):
+        raise AwsError(
+            "InvalidDBClusterStateFault",
+            f"{cluster.name} is the source of the zero-ETL integration {each.name}. Delete that "
+            f"first: aws rds delete-integration --integration-identifier {key}",
+        )
     if cluster.spec.deletion_protection:
         raise AwsError(
             "InvalidParameterCombination",

@@ -20,6 +20,7 @@ from aws_api.rds.resources import (
     Cluster,
     Endpoint,
     Instance,
+    Integration,
     Inventory,
     from_backup,
     from_entry,
@@ -41,6 +42,7 @@ from boreal.rpc.generated.catalog_pb2 import (
     ClusterSpec,
     CustomEndpoint,
     InstanceSpec,
+    IntegrationSpec,
     Placement,
 )
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
@@ -116,7 +118,8 @@ class RdsContext:
     tasks: set[asyncio.Task[object]] = field(default_factory=set)
     """Calls to the control plane that go on after their request was answered."""
     naming_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Held while a new instance or endpoint takes its identifier, which spans all clusters."""
+    """Held while a new instance or endpoint takes its identifier, which spans all clusters,
+    and while a namespace gets an integration or a policy, or is deleted."""
     password_locks: defaultdict[str, asyncio.Lock] = field(
         default_factory=lambda: defaultdict(asyncio.Lock)
     )
@@ -236,6 +239,20 @@ class RdsContext:
 
         cluster = await self.update(endpoint.cluster, apply)
         return replace(endpoint, spec=cluster.spec.endpoints[endpoint.key])
+
+    async def update_integration(
+        self, integration: Integration, change: Callable[[IntegrationSpec], object]
+    ) -> Integration:
+        """Change an integration's spec, and return the integration as it is then."""
+
+        def apply(spec: ClusterSpec) -> None:
+            if integration.id not in spec.integrations:
+                message = f"Integration {integration.id} not found."
+                raise AwsError("IntegrationNotFoundFault", message)
+            change(spec.integrations[integration.id])
+
+        cluster = await self.update(integration.cluster, apply)
+        return replace(integration, spec=cluster.spec.integrations[integration.id])
 
     def private(self, key: str) -> Private:
         """The private state of a cluster or snapshot; empty if it has none."""

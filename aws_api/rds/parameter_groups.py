@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from aws_api import engines
+from aws_api.engines import no_effect
 from aws_api.engines.interface import IMMEDIATE, PENDING_REBOOT, Engine, EngineParameters, Family
 from aws_api.names import plain
 from aws_api.rds.context import Handler, Parameters, RdsContext, Result
@@ -61,9 +62,17 @@ async def apply_group(context: RdsContext, cluster: Cluster, group: str) -> None
     families = {each.name for each in cluster.engine.families}
     groups = (each for each in context.records.every(Group) if each.family in families)
     of_any_group = {name for each in groups for name in each.values}
-    gone = sorted(of_any_group - chosen.keys())
-    if chosen or gone:
-        await context.control.of(cluster.spec.name).change_settings(chosen, gone)
+    gone = of_any_group - chosen.keys()
+    await _change_settings(context, cluster.spec.name, chosen, gone)
+
+
+async def _change_settings(
+    context: RdsContext, cluster: str, chosen: Mapping[str, str], gone: Collection[str]
+) -> None:
+    chosen = {name: value for name, value in chosen.items() if no_effect.has_effect(name)}
+    reset = sorted(filter(no_effect.has_effect, gone))
+    if chosen or reset:
+        await context.control.of(cluster).change_settings(chosen, reset)
 
 
 async def apply_first_group(context: RdsContext, cluster: Cluster) -> None:
@@ -116,9 +125,13 @@ def check_group(context: RdsContext, kind: _Kind, given: str, family: Family) ->
         )
 
 
-def _parameters_of(context: RdsContext, group: Group) -> EngineParameters:
+def _engine_of(group: Group) -> str:
     engine, _ = engines.family_named(group.family)
-    return context.deployment.parameters[engine.catalog_name]
+    return engine.catalog_name
+
+
+def _parameters_of(context: RdsContext, group: Group) -> EngineParameters:
+    return context.deployment.parameters[_engine_of(group)]
 
 
 def _describe(context: RdsContext, kind: _Kind, group: Group) -> Result:
@@ -244,7 +257,8 @@ class ParameterGroups:
                     f"The ApplyMethod of {name} is {IMMEDIATE} or {PENDING_REBOOT}, not "
                     f"{methods[name]!r}.",
                 )
-        await asyncio.to_thread(_parameters_of(context, group).check, group.values, chosen)
+        settings = no_effect.check(_engine_of(group), chosen)
+        await asyncio.to_thread(_parameters_of(context, group).check, group.values, settings)
         await _change(context, self._kind, parameters[self._name], chosen, methods, ())
         return {self._name: plain(parameters[self._name])}
 
@@ -260,6 +274,9 @@ class ParameterGroups:
     async def _parameters(self, context: RdsContext, parameters: Parameters) -> Result:
         group = _find_or_default(context, self._kind, parameters[self._name])
         known = await asyncio.to_thread(_parameters_of(context, group).listing, group.values)
+        known = sorted(
+            [*known, *no_effect.PARAMETERS[_engine_of(group)].values()], key=lambda x: x.name
+        )
         shown = [each.describe(group.values, group.apply_methods) for each in known]
         source = parameters.get("Source")
         return {"Parameters": [each for each in shown if source in {None, each["Source"]}]}
@@ -296,7 +313,7 @@ async def _change(
     changed: list[str] = []
     try:
         for name in [x.spec.name for x in users if isinstance(x, Cluster) and not x.is_secondary]:
-            await context.control.of(name).change_settings(chosen, sorted(gone))
+            await _change_settings(context, name, chosen, gone)
             changed.append(name)
     except BorealError:
         context.records.put(group)
@@ -308,6 +325,6 @@ async def _change(
 async def _undo(context: RdsContext, cluster: str, group: Group, names: set[str]) -> None:
     former = {name: value for name, value in group.values.items() if name in names}
     try:
-        await context.control.of(cluster).change_settings(former, sorted(names - {*former}))
+        await _change_settings(context, cluster, former, names - {*former})
     except BorealError as error:
         _log.error("cannot undo a change of settings", cluster=cluster, why=error.message)

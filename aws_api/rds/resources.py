@@ -34,6 +34,7 @@ from boreal.rpc.generated.catalog_pb2 import (
     ClusterState,
     CustomEndpoint,
     InstanceSpec,
+    IntegrationSpec,
 )
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
@@ -259,7 +260,18 @@ class Endpoint(Resource):
     """In the cluster's `endpoints`."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Integration:
+    """A zero-ETL integration."""
+
+    id: str
+    cluster: Cluster
+    """Its source."""
+    spec: IntegrationSpec
+
+
 _R = TypeVar("_R", Cluster, Snapshot, Instance, Endpoint)
+_T = TypeVar("_T")
 
 
 class Inventory:
@@ -302,6 +314,12 @@ class Inventory:
         clusters = self.clusters.values()
         self.instances = _by_identifier(each for owner in clusters for each in owner.instances)
         self.endpoints = _by_identifier(each for owner in clusters for each in owner.endpoints)
+        self.integrations = {
+            key: Integration(id=key, cluster=owner, spec=spec)
+            for owner in clusters
+            for key, spec in owner.spec.integrations.items()
+        }
+        """By id."""
 
     def _convert(self, now: float) -> list[Database]:
         """Fill `entries`, and return what is only in the archive, the newest first."""
@@ -326,7 +344,7 @@ class Inventory:
         return [each for each in reversed(by_uid.values()) if each.archived]
 
     def cluster(self, given: str) -> Cluster:
-        """Find by identifier or ARN. Raises AwsError, as do the three below."""
+        """Find by identifier or ARN. Raises AwsError, as do the four below."""
         return _find(self.clusters, given, "DBCluster")
 
     def instance(self, given: str) -> Instance:
@@ -349,6 +367,10 @@ class Inventory:
     def endpoint(self, given: str) -> Endpoint:
         """Find by identifier or ARN."""
         return _find(self.endpoints, given, "DBClusterEndpoint")
+
+    def integration(self, given: str) -> Integration:
+        """Find by id or ARN."""
+        return _find(self.integrations, given, "Integration")
 
     def restorable(self, resource_id: str) -> Cluster:
         """Find a DB cluster, or else its retained backup, by resource id. Raises AwsError."""
@@ -374,7 +396,7 @@ class Inventory:
         return sorted(own, key=lambda each: each.created_at)
 
 
-def _find(resources: Mapping[str, _R], given: str, kind: str) -> _R:
+def _find(resources: Mapping[str, _T], given: str, kind: str) -> _T:
     name = names.plain(given)
     if name not in resources:
         raise AwsError(f"{kind}NotFoundFault", f"{kind} {name} not found.")

@@ -12,6 +12,7 @@ from aws_api.rds import (
     db_log_files,
     endpoints,
     instances,
+    integrations,
     maintenance,
     offerings,
     operations,
@@ -80,6 +81,10 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "CreateDBClusterEndpoint": endpoints.create,
     "ModifyDBClusterEndpoint": endpoints.modify,
     "DeleteDBClusterEndpoint": endpoints.delete,
+    "CreateIntegration": integrations.create,
+    "DescribeIntegrations": integrations.describe_all,
+    "ModifyIntegration": integrations.modify,
+    "DeleteIntegration": integrations.delete,
     "DescribeDBLogFiles": db_log_files.describe_all,
     "DownloadDBLogFilePortion": db_log_files.download,
 }

@@ -1,4 +1,4 @@
-"""Tags of clusters, instances, snapshots, endpoints, groups and event subscriptions."""
+"""Tags of clusters, instances, snapshots, endpoints, integrations, groups and subscriptions."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.events.model import EventSubscription
 from aws_api.rds.global_database import lookup
 from aws_api.rds.refusals import require_in_catalog
-from aws_api.rds.resources import Database, Endpoint, Instance
+from aws_api.rds.resources import Database, Endpoint, Instance, Integration
 from aws_api.records import Group
 from aws_api.tags import added, listed
 from aws_api.wire.errors import AwsError
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
 
 _Stored = Group | EventSubscription
-_Tagged = Database | Instance | Endpoint | GlobalCluster | _Stored
+_Tagged = Database | Instance | Endpoint | Integration | GlobalCluster | _Stored
 _GROUPS: Final = {"subgrp": "subnet", "cluster-pg": "cluster-parameters", "pg": "parameters"}
 
 
@@ -27,7 +27,7 @@ def given_tags(parameters: Parameters) -> dict[str, str]:
     return added({}, [*parameters.get("Tags", ()), *more], "InvalidParameterValue")
 
 
-async def _find(context: RdsContext, arn: str) -> _Tagged:
+async def _find(context: RdsContext, arn: str) -> _Tagged:  # noqa: PLR0911 - one for each kind
     parts = arn.split(":", 6)
     if len(parts) < 7 or parts[2] != "rds":
         raise AwsError("InvalidParameterValue", f"Invalid resource name: {arn}")
@@ -39,6 +39,8 @@ async def _find(context: RdsContext, arn: str) -> _Tagged:
             return await context.instance(name)
         case "cluster-endpoint":
             return (await context.inventory()).endpoint(name)
+        case "integration":
+            return (await context.inventory()).integration(name)
         case "cluster-snapshot":
             return (await context.inventory_with_archive()).snapshot(name)
         case "global-cluster":
@@ -66,6 +68,8 @@ async def _change(
         await context.update_instance(found, lambda spec: change(spec.tags))
     elif isinstance(found, Endpoint):
         await context.update_endpoint(found, lambda spec: change(spec.tags))
+    elif isinstance(found, Integration):
+        await context.update_integration(found, lambda spec: change(spec.tags))
     else:
         require_in_catalog(found, "tagged")
         name, uid = found.spec.name, found.spec.uid

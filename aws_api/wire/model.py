@@ -34,6 +34,9 @@ class Protocol(Enum):
 
 _MODEL_NAMES = {"monitoring": "cloudwatch"}
 """botocore's name of each service that signs under another."""
+_RELAXED = {"rds": (("DataFilter", "pattern"), ("Arn", "min"))}
+"""By service: shapes and a constraint that they lose. A filter can name any table, and TargetArn
+may be a short URL."""
 _EXAMPLES = {
     Protocol.QUERY: "rds",
     Protocol.JSON: "secretsmanager",
@@ -86,7 +89,10 @@ def service(name: str) -> Service:
     data = Path(botocore.__file__).parent / "data"
     loader = Loader(extra_search_paths=[str(data)], include_default_search_paths=False)
     model_name = _MODEL_NAMES.get(name, name)
-    model = ServiceModel(loader.load_service_model(model_name, "service-2"), model_name)
+    description = loader.load_service_model(model_name, "service-2")
+    for shape, constraint in _RELAXED.get(name, ()):
+        description["shapes"].get(shape, {}).pop(constraint, None)
+    model = ServiceModel(description, model_name)
     return Service(name=name, protocol=Protocol(model.resolved_protocol), model=model)
 
 

@@ -167,9 +167,7 @@ class Reconciler:
         seen = observed(entry)
         if first_pass and spec.power == ClusterSpec.PAUSED and seen.started and entry.spec is spec:
             # A crash interrupted the pause, and the instances may have sessions again.
-            resumed = deepcopy(spec)
-            resumed.power = ClusterSpec.RUNNING
-            entry.save(resumed)
+            self._resume()
         await self._upgrades.advance()
         if entry.spec is not spec:
             return False
@@ -183,6 +181,8 @@ class Reconciler:
         run = sorted(step.run, key=lambda name: (name != seen.writer, name))
         placement = await self._runtime.apply(spec, run)
         self._publish(placement, spec.generation)
+        if spec.integrations and spec.power == ClusterSpec.PAUSED and entry.spec is spec:
+            self._resume()  # the warehouse waits for a writer, so no connection would do this
         if spec.HasField("capacity"):
             reported = (each.status for each in self._service.instances())
             acus = {each.instance: each.capacity_acu for each in reported}
@@ -190,6 +190,11 @@ class Reconciler:
         removing = self._forget_removed(spec, placement)
         final = plan(spec, seen, starts_at_once=_STARTS_AT_ONCE, stalled=True)
         return not removing and observed(entry).started == final.run and step.run == seen.started
+
+    def _resume(self) -> None:
+        resumed = deepcopy(self._entry.spec)
+        resumed.power = ClusterSpec.RUNNING
+        self._entry.save(resumed)
 
     def _forget_removed(self, applied: ClusterSpec, placement: Placement) -> bool:
         """Take instances that are gone out of the spec; return whether any is still going."""

@@ -16,7 +16,7 @@ from boreal.load_aware_timeout import stretched_s
 from boreal.names import FIRST
 from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, Origin
-from control_plane.catalog import validation
+from control_plane.catalog import integrations, validation
 from control_plane.catalog.reconciler import Reconciler
 from control_plane.catalog.status import describe, observed
 from control_plane.catalog.store import Catalog, Entry, new_uid, now_ms
@@ -117,6 +117,13 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         if entry.service.state.current.membership.stage is not Stage.ALONE:
             validation.check_running(request, before)
         spec = self._completed(request, entry)
+        seen = observed(entry)
+        integrations.check_change(
+            spec,
+            before,
+            (each.spec for each in self.catalog if each is not entry),
+            is_replica=seen.secondary or seen.replica not in {None, ReplicaStage.PROMOTED},
+        )
         if spec == before:
             entry.service.changed.notify()  # clients use this to ask for a pass now
         else:
@@ -283,6 +290,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
                 f"{spec.name} is a member of the global cluster {membership.record.name}; "
                 "`boreal global detach` takes it out first"
             )
+        integrations.check_no_source(spec)
         if spec.deletion_protection:
             raise BadUsage(
                 f"{spec.name} has deletion protection. Turn it off first: aws rds "

@@ -59,6 +59,8 @@ def check_new(spec: ClusterSpec, existing: Sequence[ClusterSpec]) -> None:
         raise BadUsage(f"{spec.port} is no port")
     if spec.deleting or spec.HasField("final_snapshot"):
         raise BadUsage("a new cluster cannot be marked for deletion")
+    if spec.integrations:
+        raise BadUsage("a new cluster has no integrations; create them once it exists")
     if is_linked(spec):
         _check_linked_origin(spec)
     elif replica_kind(spec):

@@ -83,6 +83,8 @@ _STEPS: Final = (
     + replica.MORE_KINDS,
     # No table changes, but specs have fields that an earlier release cannot read.
     "",
+    # Likewise: specs have integrations.
+    "",
 )
 """From each version to the next. A new store runs them too, so that all stores are alike."""
 _VERSION = _FIRST_VERSION + len(_STEPS)

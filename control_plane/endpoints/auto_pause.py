@@ -97,6 +97,7 @@ class AutoPause:
         return (
             spec.power == ClusterSpec.RUNNING
             and spec.pause_after_s > 0
+            and not spec.integrations  # as on Aurora
             and not self._entry.state.held
             and not self._entry.state.HasField("restore")
             and not any(instance.external for instance in spec.instances)  # cannot be stopped

@@ -95,6 +95,7 @@ def _derive(entry: Entry, inputs: tuple[object, ...]) -> _EntryTasks:
 def _backup_task(entry: Entry) -> BackupTask:
     durable = entry.service.state.current
     task = BackupTask(spec=entry.spec, settings=entry.service.settings, ended=entry.ended)
+    task.spec.ClearField("integrations")  # a restore has none, so the archive need not know them
     for volume, from_ms in durable.volume_history:
         if volume in durable.complete_volumes:
             archived = ArchivedVolume(volume_id=volume, from_unix_ms=from_ms)

@@ -14,6 +14,8 @@ from aws_api.rds.maintenance import names_instance
 from aws_api.rds.refusals import OF_ANY_REGION
 from aws_api.rds.resources import Cluster, Inventory
 from aws_api.wire.errors import AwsError
+from boreal.errors import BadUsage
+from boreal.iceberg_url import PREFIX, check_iceberg_url
 
 _GLOBAL: Final = "global-cluster"
 KINDS: Final[Mapping[str, str]] = {
@@ -39,6 +41,7 @@ KINDS: Final[Mapping[str, str]] = {
     "TargetDBParameterGroupIdentifier": "pg",
     "DBSubnetGroupName": "subgrp",
     "SubscriptionName": "es",
+    "IntegrationIdentifier": "integration",
     "ReplicationSourceIdentifier": "cluster",
     "GlobalClusterIdentifier": _GLOBAL,
     "NewGlobalClusterIdentifier": _GLOBAL,
@@ -161,6 +164,22 @@ def _delete_backup(call: Call) -> Iterator[Permission]:
     yield call.on(call.arn("cluster-auto-backup", call.parameters["DbClusterResourceId"]))
 
 
+def _create_integration(call: Call) -> Iterator[Permission]:
+    """The warehouse writes an Iceberg target with its own rights, to any directory or bucket."""
+    yield from call.on_new(call.arn("integration", "*"), tagging="AddTagsToResource")
+    yield call.on(_arn(call, "cluster", call.parameters["SourceArn"]))
+    target = call.parameters["TargetArn"]
+    if target.startswith("arn:"):
+        yield Permission("redshift:CreateInboundIntegration", target)
+        return
+    try:
+        location = check_iceberg_url(target).removeprefix(PREFIX).partition("?")[0]
+    except BadUsage as error:
+        message = f"TargetArn is a namespace's ARN or an Iceberg URL, and {error.message}."
+        raise AwsError("InvalidParameterValue", message) from error
+    yield Permission("boreal:WriteIcebergTarget", f"arn:aws:boreal:::iceberg/{location}")
+
+
 def _of_group(noun: str, parameters_call: str) -> dict[str, Rule]:
     return {
         f"Create{noun}": partial(_creating, f"{noun}Name"),
@@ -184,6 +203,7 @@ RULES: Final[Mapping[str, Rule]] = {
             *("ModifyDBClusterEndpoint", "DeleteDBClusterEndpoint"),
             *("ModifyEventSubscription", "DeleteEventSubscription"),
             *("AddSourceIdentifierToSubscription", "RemoveSourceIdentifierFromSubscription"),
+            *("ModifyIntegration", "DeleteIntegration"),
             *("ModifyGlobalCluster", "DeleteGlobalCluster", "PromoteReadReplicaDBCluster"),
         ),
         _named,
@@ -198,6 +218,8 @@ RULES: Final[Mapping[str, Rule]] = {
     "CreateDBClusterEndpoint": partial(_creating, "DBClusterEndpointIdentifier"),
     "CreateEventSubscription": partial(_creating, "SubscriptionName"),
     "CreateGlobalCluster": partial(_creating, "GlobalClusterIdentifier"),
+    "CreateIntegration": _create_integration,
+    "DescribeIntegrations": partial(_listing, "IntegrationIdentifier"),
     "DescribeGlobalClusters": partial(_listing, "GlobalClusterIdentifier"),
     "RemoveFromGlobalCluster": partial(_on_member, "DbClusterIdentifier"),
     "SwitchoverGlobalCluster": partial(_on_member, "TargetDbClusterIdentifier"),

@@ -13,8 +13,10 @@ from sqlite3 import Connection
 from typing import Final, NoReturn
 
 from aws_api.rds.context import RdsContext
+from aws_api.rds.events import integrations
 from aws_api.rds.events.derivation import Observation, Progress, derive
 from aws_api.rds.events.model import ARN_KINDS, Event, EventSubscription, sources
+from aws_api.rds.integration_status import join, report
 from aws_api.rds.resources import Cluster, Inventory
 from aws_api.sns.messages import Message
 from aws_api.sns.outbox import Outbox
@@ -80,6 +82,8 @@ class EventCollector:
             entries = await asyncio.gather(*(self._log_of(x, before) for x in clusters.values()))
             logs = dict(zip(clusters, entries, strict=True))
             events, after = derive(before, inventory, logs, context.clock())
+            more, statuses = await self._of_integrations(before or {}, inventory)
+            events, after = [*events, *more], {**after, **statuses}
             if after != before:
                 subscriptions = context.records.every(EventSubscription)
                 published = [
@@ -91,6 +95,15 @@ class EventCollector:
                 await self._outbox.publish(
                     published, partial(_store, events=events, progress=after)
                 )
+
+    async def _of_integrations(
+        self, before: Progress, inventory: Inventory
+    ) -> tuple[list[Event], Progress]:
+        observed, now = [], self._context.clock()
+        if inventory.integrations:
+            reported = await report(self._context)
+            observed = [join(each, reported, now) for each in inventory.integrations.values()]
+        return integrations.derive(before, observed, now)
 
     async def _log_of(self, cluster: Cluster, progress: Progress | None) -> Sequence[Logged]:
         seen = (progress or {}).get(cluster.resource_id)

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
-from aws_api.rds.events.model import CLUSTER, INSTANCE, Event, sources
+from aws_api.rds.events.model import CLUSTER, INSTANCE, Event, database_sources
 from aws_api.rds.resources import (
     AVAILABLE,
     DELETING,
@@ -136,7 +136,7 @@ def derive(
     logged: list[Event] = []
     changes: list[Event] = []
     after: dict[str, Observation] = {}
-    for source_type, resources in sources(inventory).items():
+    for source_type, resources in database_sources(inventory).items():
         for resource in resources.values():
             old = (before or {}).get(resource.resource_id)
             seen = old or _first_observation(source_type, resource, existed=before is None)

@@ -6,12 +6,18 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from aws_api.rds.resources import Cluster, Instance, Inventory, Snapshot
+from aws_api.rds.resources import Cluster, Instance, Integration, Inventory, Snapshot
 
 CLUSTER: Final = "db-cluster"
 INSTANCE: Final = "db-instance"
 SNAPSHOT: Final = "db-cluster-snapshot"
-ARN_KINDS: Final = {CLUSTER: "cluster", INSTANCE: "db", SNAPSHOT: "cluster-snapshot"}
+INTEGRATION: Final = "zero-etl"
+ARN_KINDS: Final = {
+    CLUSTER: "cluster",
+    INSTANCE: "db",
+    SNAPSHOT: "cluster-snapshot",
+    INTEGRATION: "integration",
+}
 CATEGORIES: Final[Mapping[str, tuple[str, ...]]] = {
     CLUSTER: (
         *("backtrack", "configuration change", "creation", "deletion", "failover", "failure"),
@@ -23,6 +29,7 @@ CATEGORIES: Final[Mapping[str, tuple[str, ...]]] = {
         *("recovery", "restoration", "security", "security patching", "serverless"),
     ),
     SNAPSHOT: ("backup", "notification"),
+    INTEGRATION: ("creation", "deletion", "failure", "notification"),
 }
 """AWS's, by source type. Some are for things that never happen here, such as low storage."""
 
@@ -70,8 +77,17 @@ class EventSubscription:
         )
 
 
-def sources(inventory: Inventory) -> dict[str, Mapping[str, Cluster | Instance | Snapshot]]:
-    """The resources by source type and identifier. What is only in the archive has no events."""
+def sources(
+    inventory: Inventory,
+) -> dict[str, Mapping[str, Cluster | Instance | Snapshot | Integration]]:
+    """The resources by source type and identifier."""
+    return {**database_sources(inventory), INTEGRATION: inventory.integrations}
+
+
+def database_sources(
+    inventory: Inventory,
+) -> dict[str, Mapping[str, Cluster | Instance | Snapshot]]:
+    """`sources` without integrations. What is only in the archive has no events."""
     return {
         CLUSTER: inventory.clusters,
         INSTANCE: inventory.instances,

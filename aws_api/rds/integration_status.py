@@ -1,0 +1,107 @@
+"""The status of zero-ETL integrations: the catalog's specs joined with the warehouse's report."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from aws_api.rds.context import RdsContext
+from aws_api.rds.resources import DELETING, Integration, Inventory
+from boreal.errors import BorealError
+from boreal.rpc.generated.catalog_pb2 import IntegrationSpec
+from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus
+
+CREATING: Final = "creating"
+ACTIVE: Final = "active"
+MODIFYING: Final = "modifying"
+SYNCING: Final = "syncing"
+NEEDS_ATTENTION: Final = "needs_attention"
+_NOTICED_WITHIN_S: Final = 60.0
+"""The warehouse learns of a new integration from its own watch of the catalog."""
+_MAX_MESSAGE_CHARACTERS: Final = 2000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Report:
+    """What the warehouse answered."""
+
+    statuses: Mapping[str, IntegrationStatus]
+    failure: str = ""
+    """Why it did not answer."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Observed:
+    """An integration as responses show it."""
+
+    integration: Integration
+    status: str
+    errors: tuple[tuple[str, str], ...] = ()
+    """Each is a code and a message."""
+
+    def error_list(self) -> list[dict[str, str]]:
+        """`Errors` of a response."""
+        return [
+            {"ErrorCode": code, "ErrorMessage": message[:_MAX_MESSAGE_CHARACTERS]}
+            for code, message in self.errors
+        ]
+
+
+async def report(context: RdsContext) -> Report:
+    """Ask the warehouse, without starting it."""
+    try:
+        return Report(statuses=await context.warehouse.integrations())
+    except BorealError as error:
+        return Report(statuses={}, failure=error.message)
+
+
+async def observe(context: RdsContext) -> dict[str, Observed]:
+    """All integrations by id, also those that are being deleted. Raises BorealError."""
+    reported = await report(context)  # first: what it has and a later listing lacks was deleted
+    inventory = await context.inventory()
+    found = [join(each, reported, context.clock()) for each in inventory.integrations.values()]
+    return {each.integration.id: each for each in (*found, *_deleting(inventory, reported))}
+
+
+def join(integration: Integration, reported: Report, now: float) -> Observed:
+    """The status of one that is in the catalog. Pure."""
+    spec, known = integration.spec, reported.statuses.get(integration.id)
+    if known:
+        status, errors = IntegrationStatus.State.Name(known.state).lower(), tuple(_errors(known))
+        if status != NEEDS_ATTENTION and known.data_filter != spec.data_filter:
+            status = MODIFYING
+    elif not reported.failure and now - spec.created_unix_ms / 1000 < _NOTICED_WITHIN_S:
+        status, errors = CREATING, ()
+    else:
+        why = reported.failure or "it does not know this integration"
+        message = f"The warehouse is not replicating: {why}. See `boreal logs warehouse`."
+        status, errors = NEEDS_ATTENTION, (("WarehouseUnavailable", message),)
+    return Observed(integration=integration, status=status, errors=errors)
+
+
+def _errors(known: IntegrationStatus) -> Iterator[tuple[str, str]]:
+    if known.error:
+        yield "ReplicationInterrupted", known.error
+    if failed := sum(each.failed_tables for each in known.streams):
+        yield (
+            "TablesFailed",
+            f"Failed tables: {failed}. svv_integration_table_state has the reasons.",
+        )
+
+
+def _deleting(inventory: Inventory, reported: Report) -> Iterator[Observed]:
+    """Those whose source still retains its log for them."""
+    clusters = {each.spec.name: each for each in inventory.clusters.values()}
+    for key, each in reported.statuses.items():
+        if key not in inventory.integrations and each.cluster in clusters:
+            spec = IntegrationSpec(name=each.name, data_filter=each.data_filter)
+            if each.iceberg_url:
+                spec.iceberg_url = each.iceberg_url
+            else:
+                spec.namespace = each.namespace
+            yield Observed(
+                integration=Integration(id=key, cluster=clusters[each.cluster], spec=spec),
+                status=DELETING,
+                errors=(("ReplicationInterrupted", each.error),) if each.error else (),
+            )
