@@ -68,6 +68,8 @@ class Table:
     """The primary key, as indexes into `columns`. Only a table with a `problem` may lack one."""
     problem: str = ""
     """Why it cannot be replicated, and what would help. Its changes may be missing."""
+    version: str = ""
+    """Opaque. With it the source tells, after a restart, whether a change of DDL keeps the rows."""
 
 
 class Unchanged(Enum):
