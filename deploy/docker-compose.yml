@@ -315,6 +315,13 @@ services:
       BOREAL_TLS_DIR: /etc/boreal/tls
       BOREAL_PORT: "7600"
       BOREAL_METRICS_PORT: "9101"
+      # Its limits (docs/warehouse.md), from the shell or deploy/.env if they are set.
+      BOREAL_MEMORY_MIB:
+      BOREAL_STATEMENT_TIMEOUT_S:
+      BOREAL_CONCURRENT_STATEMENTS:
+      BOREAL_TEMPORARY_MIB:
+      BOREAL_FREE_DISK_MIB:
+      BOREAL_RESULT_MIB:
     restart: always
     networks: [az-a, az-b, az-c, archive]
     # For a store on this machine.

@@ -57,6 +57,8 @@ _OWN = (
     "foreign_password",
 )
 """The fields in another cluster's file. It inherits the rest from the first cluster."""
+_OF_THE_WAREHOUSE = ("warehouse_port", "warehouse_metrics_port", "warehouse_limits")
+"""Fields that are written only if set, so that a release without them can still read the file."""
 _OF_THE_FLEET = frozenset({CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE, *ZONES})
 _NOT_IN_PATHS = re.compile(r"""[\s:,'"\\]""")
 """LD_PRELOAD ends a path at a space or a colon; libpq's strings have more of the kind."""
@@ -182,6 +184,8 @@ class ClusterConfig:
     warehouse_port: int = 0
     warehouse_metrics_port: int = 0
     """Both are 0 until the fleet's first integration or warehouse statement."""
+    warehouse_limits: Mapping[str, int] = field(default_factory=dict)
+    """Those that `boreal warehouse limits` has set."""
     region: str = DEFAULT_REGION
     secondary_of: str = ""
     """The global cluster that the fleet's first cluster joined when it was created."""
@@ -345,8 +349,9 @@ class ClusterConfig:
         """Write cluster.json and the password file, atomically and readable by the owner only."""
         content = asdict(self)
         del content["data_dir"], content["fleet_dir"]  # it is where the file is
-        if not self.warehouses:  # so that a release without a warehouse can still read the file
-            del content["warehouse_port"], content["warehouse_metrics_port"]
+        for name in _OF_THE_WAREHOUSE:
+            if not content[name]:
+                del content[name]
         if self.fleet_dir:
             content = {name: content[name] for name in _OWN}
         write_atomic(self.password_file, self.master_password + "\n")

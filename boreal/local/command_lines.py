@@ -175,6 +175,7 @@ def _warehouse_options(config: ClusterConfig) -> tuple[str, ...]:
         f"--host={HOST}",
         f"--port={config.warehouse_port}",
         f"--metrics-port={config.warehouse_metrics_port}",
+        *(f"--{name.replace('_', '-')}={value}" for name, value in config.warehouse_limits.items()),
     )
 
 

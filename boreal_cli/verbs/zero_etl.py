@@ -8,6 +8,7 @@ from typing import BinaryIO
 import click
 
 from boreal.errors import BadUsage
+from boreal.local.cluster import ClusterConfig
 from boreal.names import FIRST
 from boreal_cli.common import Verbs, data_dir_option, not_empty, place_of
 
@@ -231,3 +232,19 @@ def sql(
     layout = results.as_json if as_json else results.as_csv if as_csv else results.as_table
     with connected(place_of(data_dir)) as session:
         statements.run(session, text, layout, workgroup_name=workgroup, database=database)
+
+
+@warehouse.command()
+@data_dir_option
+@click.argument("assignments", metavar="[NAME=VALUE]...", nargs=-1)
+def limits(data_dir: Path, assignments: tuple[str, ...]) -> None:
+    """Show or change the limits on memory, time and disk. A change restarts the warehouse.
+
+    NAME=default restores a default. This works on this machine's fleets only.
+    """
+    from boreal_cli.zero_etl.limits import run
+
+    place = place_of(data_dir)
+    if not isinstance(place, ClusterConfig):
+        raise BadUsage("in containers the limits are variables, such as BOREAL_MEMORY_MIB")
+    run(place.fleet, assignments)

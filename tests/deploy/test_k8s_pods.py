@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -107,8 +107,8 @@ def test_commits_survive_their_writer(pods: PodsInDocker, scratch: Path) -> None
     until(readers_see_it, "a reader to have all of it")
 
 
-def test_they_are_monitored(pods: PodsInDocker, scratch: Path) -> None:
-    """From outside, as through `kubectl port-forward`."""
+def from_outside(pods: PodsInDocker, scratch: Path) -> tuple[Account, Callable[..., str]]:
+    """AWS's tools and `boreal`, as through `kubectl port-forward`."""
     secrets, one = scratch / "k8s" / "overlays" / "kind" / "secrets", pods.manifests.one
     account = Account((secrets / "aws.env").read_text())
     account.variables["AWS_ENDPOINT_URL"] = f"https://localhost:{pods.port(one('aws'), 'https')}"
@@ -119,11 +119,25 @@ def test_they_are_monitored(pods: PodsInDocker, scratch: Path) -> None:
         variables = os.environ | account.variables
         return subprocess.check_output(command, env=variables, text=True, timeout=TIMEOUT_S)
 
+    return account, boreal
+
+
+def test_the_warehouse_replicates(pods: PodsInDocker, scratch: Path) -> None:
+    _, boreal = from_outside(pods, scratch)
+    with session(pods, "writer", scratch) as connection:
+        connection.execute("CREATE TABLE sums (id int PRIMARY KEY); INSERT INTO sums VALUES (7)")
+    boreal("integration", "create", "--filter=include: postgres.public.sums")
+    assert boreal("warehouse", "sql", "--csv", "select id from sums") == "id\n7\n"
+    boreal("integration", "drop", "--yes")
+
+
+def test_they_are_monitored(pods: PodsInDocker, scratch: Path) -> None:
+    account, boreal = from_outside(pods, scratch)
     with session(pods, "writer", scratch) as connection:
         check_monitoring(account, "postgres", boreal, connection.execute)
         connection.execute("create role jane login; grant rds_iam to jane")
     token = token_of_a_new_user(account, "jane")
-    port = pods.port(one("endpoints"), "writer")
+    port = pods.port(pods.manifests.one("endpoints"), "writer")
     with psycopg.connect(
         host=HOST, port=port, dbname="postgres", user="jane", password=token
     ) as own:

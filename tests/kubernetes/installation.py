@@ -37,7 +37,7 @@ class Installation:
         make_secrets(self.secrets, node.address("boreal-aws"))
 
     def install(self, manifests=DEPLOY / "k8s"):
-        """Apply the overlay for kind with one control plane, instance and endpoint, no warehouse."""
+        """Apply the overlay for kind with one control plane, instance and endpoint."""
         shutil.copytree(
             manifests,
             self.overlay.parents[1],

@@ -91,6 +91,7 @@ spec:
               cpu: 250m
               memory: 512Mi
             limits:
+              # Unless BOREAL_MEMORY_MIB is set, it uses three quarters of this, up to 4 GiB.
               memory: 4Gi
           volumeMounts:
             - name: data
