@@ -36,7 +36,7 @@ class Limits:
     result_mib: int = 100
 
 
-_OPTIONS: Final = {
+OPTIONS: Final = {
     "statement_timeout_s": (1, "How long a statement or a batch may run."),
     "concurrent_statements": (1, "How many statements run at once. Others wait."),
     "memory_mib": (512, "Of the process. Default: 4096, or 3/4 of the machine or container."),
@@ -51,11 +51,11 @@ def limit_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
     @wraps(command)
     def with_limits(**options: Any) -> Any:
-        limits = Limits(**{name: options.pop(name) for name in _OPTIONS})
+        limits = Limits(**{name: options.pop(name) for name in OPTIONS})
         return command(limits=limits, **options)
 
     defaults = Limits()
-    for name, (least, text) in reversed(_OPTIONS.items()):
+    for name, (least, text) in reversed(OPTIONS.items()):
         click.option(
             "--" + name.replace("_", "-"),
             type=click.IntRange(least),
