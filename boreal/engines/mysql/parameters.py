@@ -176,7 +176,7 @@ _LOGS = (
     _flag("log_slow_extra", 0, "Adds counters to the slow query log."),
     _number("min_examined_row_limit", 0, 0, _I63, "Fewest rows that a slow query examines."),
     _number("log_error_verbosity", 2, 1, 3, "1: errors, 2: also warnings, 3: also notes."),
-    _text("binlog_row_metadata", "MINIMAL", "MINIMAL FULL", "Table metadata in the binlog."),
+    _text("binlog_row_metadata", "FULL", "MINIMAL FULL", "Binlog metadata. Zero-ETL needs FULL."),
     _flag("binlog_rows_query_log_events", 0, "Writes statements' text to the binlog."),
 )
 _STATIC = (

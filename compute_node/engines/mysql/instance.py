@@ -28,8 +28,10 @@ from compute_node.engines.mysql.bundles import Restore
 from compute_node.engines.mysql.context import InstanceContext, Server
 from compute_node.engines.mysql.metrics import flush_metrics, page_metrics, statistics_metrics
 from compute_node.engines.mysql.reader import Reader
+from compute_node.engines.mysql.replication import integrations
 from compute_node.engines.mysql.replication.import_channel import ImportChannel
 from compute_node.engines.mysql.server import master_password
+from compute_node.engines.mysql.server.accounts import REPLICATION
 from compute_node.engines.mysql.server.clients import current_activity, end_sessions
 from compute_node.engines.mysql.server.configuration import handover_socket
 from compute_node.engines.mysql.server.sampler import sampling
@@ -255,6 +257,14 @@ class MysqlInstance(Instance):
     ) -> compute_pb2.ImportChannel:
         """The channel replicates the source's binlog."""
         return await self._import.control(self._require_server().mysqld, request)
+
+    async def grant_integration(self) -> compute_pb2.IntegrationLogin:
+        """The readers' account, which can then also read every table."""
+        password = self._require_writer().publisher.password
+        await integrations.grant(self._require_server().mysqld)
+        return compute_pb2.IntegrationLogin(
+            user=REPLICATION, password=password, volume_id=self._storage.volume
+        )
 
     def _trim_wal_buffer(self) -> None:
         if self._writer:

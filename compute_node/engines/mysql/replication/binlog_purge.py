@@ -1,21 +1,22 @@
-"""Purges the writer's binlogs once no reader needs them and their retention period is over."""
+"""Purges the writer's binlogs once no reader or integration needs them, nor their retention."""
 
 from __future__ import annotations
 
 import asyncio
 import struct
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final, NamedTuple, NoReturn
 
 import pymysql
 
-from boreal.engines.mysql.volume_state import VolumeState
+from boreal.engines.mysql.volume_state import VolumeFile, VolumeState
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import Lsn
 from compute_node.engines.mysql.context import InstanceContext
 from compute_node.engines.mysql.replication.binlog_dump import MAGIC, binlogs_of
+from compute_node.engines.mysql.replication.integrations import held_binlogs
 from compute_node.engines.mysql.replication.publisher import Publisher
 from compute_node.engines.mysql.server.configuration import data_directory
 from compute_node.engines.mysql.server.rds_configuration import binlog_retention_hours
@@ -26,6 +27,8 @@ MIN_AGE_S: Final = 10.0
 """A closed binlog is kept this long for a starting reader that the writer has not heard of yet."""
 MAX_AGE_S: Final = 300.0
 """... and at most this long for a reader that needs it. That reader then starts over."""
+MAX_HELD_BYTES: Final = 2 * 1024**3
+"""An integration that is further behind holds nothing, and copies its tables again."""
 _SILENT_MS: Final = 60_000
 """An instance that is silent for longer holds nothing back."""
 _CHECK_S: Final = 5.0
@@ -57,6 +60,19 @@ def readers_horizon(
     }
     replayed |= {each.instance: each.replay_lsn for each in followers}
     return Lsn(min(replayed.values())) if replayed else None
+
+
+def unheld(binlogs: Sequence[VolumeFile], holds: Collection[str]) -> int:
+    """How many of the oldest binlogs no integration holds. `holds` name the first that each needs.
+
+    A hold beyond the limit loses its binlog, and so never counts again.
+    """
+    behind_bytes = sum(file.size_bytes for file in binlogs)
+    for count, file in enumerate(binlogs):
+        if file.name in holds and behind_bytes <= MAX_HELD_BYTES:
+            return count
+        behind_bytes -= file.size_bytes
+    return len(binlogs)
 
 
 class BinlogNeeds:
@@ -100,11 +116,14 @@ class BinlogPurger:
 
     async def _purge(self, session: Session) -> None:
         context, state = self._context, self._state()
-        names = [file.name for file in binlogs_of(state)]
+        binlogs = binlogs_of(state)
+        names = [file.name for file in binlogs]
         horizon = readers_horizon(
             context.view.instances, self._publisher.followers, context.config.name
         )
         count = self._needs.unneeded(names, state.end, horizon, time.monotonic())
+        if count:
+            count = min(count, unheld(binlogs, await held_binlogs(session)))
         if not count:
             return
         if (hours := await binlog_retention_hours(session)) > self._retention_hours:

@@ -96,6 +96,11 @@ class Publisher:
             for name, stream in sorted(newest.items())
         ]
 
+    @property
+    def password(self) -> str:
+        """That of the replication account. Raises NotWriter."""
+        return self._require_source().password
+
     async def admit_readers(self, mysqld: Mysqld) -> None:
         """Set a new replication password. Call it while clients are still held back.
 

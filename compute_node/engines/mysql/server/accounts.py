@@ -17,7 +17,7 @@ from compute_node.engines.mysql.server import rds_configuration
 
 DATABASE: Final = "boreal"
 REPLICATION: Final = "boreal_replication"
-"""Readers' account. It is locked until the writer's agent gives it a random password."""
+"""The account of readers and integrations. It is locked until a writer gives it a password."""
 
 OPTIONS: Final[Mapping[str, str]] = {
     "partial_revokes": "ON",

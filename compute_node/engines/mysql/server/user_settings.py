@@ -34,6 +34,7 @@ _OWN_DEFAULTS = (
     "max_connections",
     "thread_cache_size",
     "local_infile",
+    "binlog_row_metadata",
 )
 """Their defaults are not the server's."""
 _CHECKED_BY_SERVER = frozenset(

@@ -1,0 +1,1 @@
+"""The sources of integrations: one package for each engine."""

@@ -1,0 +1,51 @@
+"""Binlog positions as offsets, and the writer's current one.
+
+The binlogs are files of the volume, so a file and a position in it outlast a failover.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from boreal.errors import NotNow
+from warehouse.model import Position
+from warehouse.sources.mysql.session import Session
+
+_POSITION_BITS: Final = 36
+"""A binlog is closed at 8 MB, but its last transactions can have 4 GB each."""
+_COMMITTING_S: Final = 10
+_OWNER: Final = re.compile(r"#\d+")
+"""The thread id after each GTID in `gtid_owned`."""
+
+
+def offset_of(binlog: str, position: int) -> int:
+    """The offset of a byte of a binlog."""
+    return int(binlog.rpartition(".")[2]) << _POSITION_BITS | position
+
+
+def binlog_of(offset: int) -> str:
+    """The name of the binlog that an offset is in."""
+    return f"binlog.{offset >> _POSITION_BITS:06}"
+
+
+async def logged_position(session: Session) -> Position:
+    """A position after which no commit is visible yet."""
+    ((binlog, position, *_),) = await session.rows("SHOW BINARY LOG STATUS")
+    return Position(history=session.history, offset=offset_of(binlog, position))
+
+
+async def committed_position(session: Session) -> Position:
+    """The end of the binlog, once all commits up to there are durable and visible.
+
+    A transaction is in the binlog before it commits, and owns its GTID until then.
+    """
+    position = await logged_position(session)
+    ((owned,),) = await session.rows("SELECT @@global.gtid_owned")
+    if owned:
+        ((timed_out,),) = await session.rows(
+            "SELECT wait_for_executed_gtid_set(%s, %s)", (_OWNER.sub("", owned), _COMMITTING_S)
+        )
+        if timed_out:
+            raise NotNow(f"a commit at the source has not finished within {_COMMITTING_S} s")
+    return position
