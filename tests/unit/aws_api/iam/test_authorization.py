@@ -59,7 +59,7 @@ async def test_exactly_the_served_operations_have_a_rule(rds, tmp_path):
 
 def test_without_a_policy_every_operation_is_denied(aws):
     key, allowed = aws.user("anna"), []
-    well_formed = {"ResourceName": arn("cluster", "main")}
+    well_formed = dict.fromkeys(("ResourceName", "TargetArn"), arn("cluster", "main"))
     for name, each in SERVICES.items():
         for operation in each.rules:
             shape = service(name).model.operation_model(operation).input_shape
@@ -80,6 +80,7 @@ def test_each_rds_parameter_that_names_a_resource_is_known():
         unknown |= {each for each in members if re.search("(Identifier|GroupName|Arn)$", each)}
     assert unknown - rds_rules.KINDS.keys() == {
         "MonitoringRoleArn",  # iam:PassRole
+        *("SourceArn", "TargetArn"),  # CreateIntegration has its own rule
         *("DbClusterIdentifier", "TargetDbClusterIdentifier"),  # members in any region
         # These select among what the call may see anyway, or name no resource of RDS.
         *("BacktrackIdentifier", "ResourceIdentifier", "SourceIdentifier", "SnsTopicArn"),
