@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 from boreal.engines import POSTGRES
@@ -49,17 +50,23 @@ class _Expression:
     at_end: bool
 
     def matches(self, name: str) -> bool:
-        """Takes time in proportion to the number of terms times the name's length."""
-        ends = {0} if self.at_start else set(range(len(name) + 1))
+        """Bit N of `ends` is set if the terms so far can end after N characters of the name."""
+        ends = 1 if self.at_start else (2 << len(name)) - 1
         for characters, quantifier in self.terms:
-            after = set(ends) if quantifier in ("*", "?") else set()
-            for index in range(len(name)):
-                repeats = quantifier in ("*", "+") and index in after
-                if (repeats or index in ends) and characters.match(name, index):
-                    after.add(index + 1)
-            if not (ends := after):
+            matching = _positions(characters, name)
+            after = (ends & matching) << 1
+            if quantifier in ("*", "+"):  # the sum's carry runs to the end of each run of matches
+                after |= ((after & matching) + matching) ^ matching
+            ends = after | ends if quantifier in ("*", "?") else after
+            if not ends:
                 return False
-        return len(name) in ends or not self.at_end
+        return bool(ends >> len(name)) or not self.at_end
+
+
+@lru_cache(maxsize=1024)
+def _positions(characters: re.Pattern[str], name: str) -> int:
+    """A bit for each character of the name that is in the set."""
+    return sum(1 << each.start() for each in characters.finditer(name))
 
 
 _Part = str | _Expression | None

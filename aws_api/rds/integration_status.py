@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import Final
 
 from aws_api.rds.context import RdsContext
@@ -39,6 +40,12 @@ class Observed:
     status: str
     errors: tuple[tuple[str, str], ...] = ()
     """Each is a code and a message."""
+
+    @property
+    def created(self) -> datetime | None:
+        """It is not known of one that is being deleted."""
+        unix_ms = self.integration.spec.created_unix_ms
+        return datetime.fromtimestamp(unix_ms / 1000, UTC) if unix_ms else None
 
     def error_list(self) -> list[dict[str, str]]:
         """`Errors` of a response."""

@@ -216,6 +216,6 @@ def _describe(context: RdsContext, observed: Observed) -> Result:
         "Errors": observed.error_list(),
         "DataFilter": spec.data_filter or everything,
         "Description": spec.description or None,
-        "CreateTime": spec.created_unix_ms / 1000 or None,
+        "CreateTime": observed.created,
         "Tags": listed(spec.tags),
     }

@@ -87,7 +87,7 @@ async def _describe_inbound(context: RdsContext, parameters: Parameters) -> Resu
             "TargetArn": target_arn(context, each.integration.spec),
             "Status": each.status,
             "Errors": each.error_list(),
-            "CreateTime": each.integration.spec.created_unix_ms / 1000 or None,
+            "CreateTime": each.created,
         }
         for key, each in sorted((await observe(context)).items())
         if each.integration.spec.namespace

@@ -7,6 +7,7 @@ import re
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from datetime import UTC, datetime
 from typing import Any, Final, NoReturn
 
 from aws_api import paging, tags
@@ -228,7 +229,7 @@ class RedshiftServerless:
             f"{kind}Id": resource.id,
             f"{kind}Arn": model.arn_of(self._context.region, resource),
             "status": "AVAILABLE",
-            "creationDate": resource.created_at,
+            "creationDate": datetime.fromtimestamp(resource.created_at, UTC),
             **resource.options,
         }
         if isinstance(resource, Namespace):

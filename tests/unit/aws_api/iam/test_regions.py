@@ -12,8 +12,8 @@ from aws_api.records import FILE
 from aws_api.regions.peers import Peer
 from tests.support.aws_api.fake_control import FakeRds
 from tests.support.aws_api.fake_regions import FakeRegions
+from tests.support.aws_api.guarded import Aws
 from tests.support.aws_api.policies import allow
-from tests.unit.aws_api.iam.conftest import Aws
 
 PREFIX = "arn:aws:rds:{}:111122223333:"
 
