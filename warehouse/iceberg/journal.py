@@ -115,10 +115,10 @@ def forget(connection: DuckDBPyConnection, table: TableId, backlog: Backlog) -> 
     )
 
 
-def condense(connection: DuckDBPyConnection) -> None:
+def condense(connection: DuckDBPyConnection, max_key_bytes: int = MAX_KEY_BYTES) -> None:
     """Bound the backlogs of tables that cannot be exported."""
     for table, backlog in backlogs(connection).items():
-        if backlog.key_bytes > MAX_KEY_BYTES:
+        if backlog.key_bytes > max_key_bytes:
             forget(connection, table, backlog)
             scope = max(backlog.scope, Scope.ALL_ROWS)
             note(connection, backlog.last_number, table, scope, backlog.since_unix_s)

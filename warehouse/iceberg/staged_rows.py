@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 import pyarrow as pa
 from duckdb import DuckDBPyConnection
@@ -15,7 +16,7 @@ from warehouse.replica.conversion import convert_keys
 from warehouse.replica.names import stored_name
 from warehouse.replica.types import duckdb_type
 
-_BATCH_ROWS = 2048
+_BATCH_ROWS: Final = 2048
 
 
 class StagedRows:
@@ -38,7 +39,7 @@ class StagedRows:
 
     def schema(self) -> pa.Schema:
         """The types of the columns."""
-        return self._reading.execute(f"{self._select} LIMIT 0").to_arrow_table().schema
+        return self._reading.sql(f"{self._select} LIMIT 0").to_arrow_table().schema
 
     def count(self) -> int:
         """The number of rows."""
@@ -81,7 +82,7 @@ class StagedRows:
                 parameters += [end[0], *end]
         query = f"{self._select} WHERE {' AND '.join(conditions)} ORDER BY {key}"
         batches, total_bytes = [], 0
-        for batch in self._reading.execute(query, parameters).to_arrow_reader(_BATCH_ROWS):
+        for batch in self._reading.sql(query, params=parameters).to_arrow_reader(_BATCH_ROWS):
             batches.append(batch)
             total_bytes += batch.nbytes
             if total_bytes >= size_bytes:

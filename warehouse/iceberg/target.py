@@ -112,12 +112,7 @@ class IcebergTarget:
     def begin(self) -> Iterator[IcebergTransaction]:
         """A transaction of the staging database."""
         with self._staging.begin() as staged:
-            transaction = IcebergTransaction(staged, next(self._numbers))
-            yield transaction
-        if transaction.scope is not None:
-            self._read_backlogs()
-        if transaction.scope is Scope.PUBLISHED:
-            self._wake.set()
+            yield IcebergTransaction(staged, next(self._numbers), self._committed)
 
     def load(self, table: Table) -> AbstractContextManager[Callable[[pa.RecordBatch], None]]:
         """Readers keep the table's last snapshot until the copy has been published."""
@@ -144,6 +139,12 @@ class IcebergTarget:
                 self._exporter.interrupt()
             self._thread.join(0.1)
         self._instance.close()
+
+    def _committed(self, scopes: Collection[Scope]) -> None:
+        if scopes:
+            self._read_backlogs()
+        if Scope.PUBLISHED in scopes:
+            self._wake.set()
 
     def _read_backlogs(self) -> None:
         with self._lock, self._staging.connection() as connection:
@@ -184,9 +185,11 @@ class IcebergTarget:
 class IcebergTransaction:
     """See `Transaction`. It notes in the journal what it changes."""
 
-    def __init__(self, staged: DuckDbTransaction, number: int) -> None:
-        self.scope: Scope | None = None
-        """The widest that it has noted."""
+    def __init__(
+        self, staged: DuckDbTransaction, number: int, committed: Callable[[set[Scope]], None]
+    ) -> None:
+        self._scopes: set[Scope] = set()
+        self._committed = committed
         self._staged = staged
         self._number = number
 
@@ -225,11 +228,12 @@ class IcebergTransaction:
     def commit(self, state: Mapping[str, str | None]) -> None:
         """Commit to the staging database."""
         self._staged.commit(state)
+        self._committed(self._scopes)
 
     def _note(self, table: Table, scope: Scope, keys: Collection[Key] = ()) -> None:
         with translated():
             journal.note(self._staged.connection, self._number, table.id, scope, time.time(), keys)
-        self.scope = max(scope, self.scope or scope)
+        self._scopes.add(scope)
 
 
 def _open_database(directory: Path, memory_bytes: int) -> duckdb.DuckDBPyConnection:
