@@ -103,9 +103,15 @@ class Workload:
 
 @contextmanager
 def workload(
-    engine: str, directory: Path, up_options: Sequence[str], *, clients: int, seconds: int
+    engine: str,
+    directory: Path,
+    up_options: Sequence[str],
+    *,
+    clients: int,
+    seconds: int,
+    rate: int = 0,
 ) -> Iterator[Workload]:
-    """A temporary cluster for `pgbench -N` or sysbench."""
+    """A temporary cluster for `pgbench -N` or sysbench. `rate` limits its transactions a second."""
     run: Callable[[], object]
     with ExitStack() as stack:
         pool = stack.enter_context(ThreadPoolExecutor(1))  # the load ends with the cluster
@@ -113,13 +119,16 @@ def workload(
             sysbench.require()
             _, boreal, metadata = stack.enter_context(harness.fresh_mysql(directory, up_options))
             sysbench.fill(boreal.target, _TABLES)
-            run = partial(sysbench.run, boreal.target, _TABLES, clients=clients, seconds=seconds)
+            run = partial(
+                sysbench.run, boreal.target, _TABLES, clients=clients, seconds=seconds, rate=rate
+            )
             commits = "show global status like 'Com_commit'"
         else:
             fresh = harness.fresh_cluster(directory, up_options)
             binaries, boreal, metadata = stack.enter_context(fresh)
             load.fill(binaries, boreal.target, _SCALE, _TIMEOUT_S)
-            arguments = ("-N", "--no-vacuum", f"--client={clients}", f"--time={seconds}")
+            arguments = ["-N", "--no-vacuum", f"--client={clients}", f"--time={seconds}"]
+            arguments += [f"--rate={rate}"] if rate else []
             run = partial(load.pgbench, binaries, boreal.target, arguments, seconds + _TIMEOUT_S)
             commits = "select pg_snapshot_xmax(pg_current_snapshot())::text"
         yield Workload(

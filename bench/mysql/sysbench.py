@@ -69,9 +69,9 @@ def fill(target: Target, tables: Tables) -> None:
     _checked(execute(target, tables, (f"--threads={tables.count}", "prepare"), deadline_s))
 
 
-def run(target: Target, tables: Tables, *, clients: int, seconds: int) -> Summary:
-    """Run one load. ProcessFailed if a client failed."""
-    arguments = (f"--threads={clients}", f"--time={seconds}", "run")
+def run(target: Target, tables: Tables, *, clients: int, seconds: int, rate: int = 0) -> Summary:
+    """Run one load, at most `rate` transactions a second. ProcessFailed if a client failed."""
+    arguments = (f"--threads={clients}", f"--time={seconds}", f"--rate={rate}", "run")
     return parse_summary(_checked(execute(target, tables, arguments, seconds + _GRACE_S)))
 
 

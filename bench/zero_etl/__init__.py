@@ -1,0 +1,1 @@
+"""`python -m bench.zero_etl`: the lag, the cost and the first copy of an integration."""

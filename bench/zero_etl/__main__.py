@@ -1,0 +1,83 @@
+"""The commands. Each prints a summary and writes a JSON file."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from bench import alternating, harness
+from bench.zero_etl import bulk, changes
+from bench.zero_etl.replica import connected
+
+_OPTIONS = ("--readers=0",)
+
+
+def _publish(results: Path, part: str, found: Mapping[str, Any]) -> None:
+    path = harness.write_result(results, f"zero-etl-{part}", found)
+    print(found["summary"], f"Written to {path}", sep="\n", flush=True)
+
+
+@click.group(context_settings={"show_default": True})
+def main() -> None:
+    """Measure an integration in a temporary fleet."""
+
+
+@main.command()
+@click.option("--rate", default=500, type=click.IntRange(1), help="Transactions a second.")
+@click.option("--seconds", default=60, type=click.IntRange(10))
+@harness.engine_option
+@harness.dir_option
+@harness.results_option
+def lag(*, rate: int, seconds: int, engine: str, directory: Path, results: Path) -> None:
+    """From a commit until a query shows it, under pgbench -N or sysbench."""
+    load = alternating.workload(engine, directory, _OPTIONS, clients=8, seconds=seconds, rate=rate)
+    with harness.command_errors(), load as workload, changes.replicated(workload) as replica:
+        _publish(results, "lag", {**workload.metadata, **changes.lag(workload, replica)})
+
+
+@main.command()
+@alternating.options
+def throughput(
+    *, engine: str, clients: int, seconds: int, minutes: int, directory: Path, results: Path
+) -> None:
+    """The source's transactions a second with an integration, and without."""
+    load = alternating.workload(engine, directory, _OPTIONS, clients=clients, seconds=60 * minutes)
+    with harness.command_errors(), load as workload, changes.replicated(workload) as replica:
+        found = changes.throughput(workload, replica, seconds)
+        _publish(results, "throughput", {**workload.metadata, **found})
+
+
+@main.command()
+@click.option(
+    "--millions",
+    "sizes",
+    multiple=True,
+    default=(10,),
+    type=click.IntRange(1),
+    help="Of rows; ten are 1.2 GB. With several sizes, the queries run on the smallest.",
+)
+@click.option("--rounds", default=3, type=click.IntRange(1), help="For the smallest size.")
+@harness.dir_option
+@harness.results_option
+def copy(*, sizes: Sequence[int], rounds: int, directory: Path, results: Path) -> None:
+    """The first copy beside COPY TO, and three queries beside the source. PostgreSQL only."""
+    with (
+        harness.command_errors(),
+        harness.fresh_cluster(directory, _OPTIONS) as (engine, boreal, metadata),
+        connected(boreal) as client,
+    ):
+        have = 0
+        for millions in sorted(set(sizes)):
+            bulk.fill(boreal, have, millions)
+            times = 1 if have else rounds
+            found = bulk.first_copy(engine, boreal, client, rounds=times, queries=not have)
+            have = millions
+            described = {"millions": millions, "summary": bulk.summary(found)}
+            _publish(results, "copy", {**metadata, **described, **found})
+
+
+if __name__ == "__main__":
+    main()

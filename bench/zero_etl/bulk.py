@@ -1,0 +1,143 @@
+"""A large table of PostgreSQL: its first copy beside COPY TO, and queries on both sides."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from datetime import date
+from decimal import Decimal
+from functools import partial
+from pathlib import Path
+from statistics import median
+from typing import Any, TypeVar
+
+from bench import harness
+from bench.harness import log
+from bench.systems import Boreal
+from bench.workspace import require_space
+from bench.zero_etl.replica import Replica, integrated, run_at_source, warehouse_process
+from boreal.client.aws import AwsClient
+from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.errors import ProcessFailed
+from boreal.names import WAREHOUSE
+from lab.sessions import retrying
+
+_MILLION = 1_000_000
+_TIMEOUT_S = 3600.0
+_SCHEMA = """
+    create table customers (id int primary key, region text not null);
+    insert into customers select n, 'region ' || n % 25 from generate_series(0, 99999) n;
+    create table orders (id bigint primary key, customer int, quantity smallint,
+        price numeric(10, 2), placed timestamp, status text, note text)"""
+_FILL = """
+    insert into orders
+    select n, mod(abs(hashint8(n)), 100000), 1 + mod(n * 7, 20), mod(n * 7919, 100000) / 100.0,
+        timestamp '2020-01-01' + mod(n * 13, 200000000) * interval '1 second',
+        (array['new', 'paid', 'shipped', 'returned'])[1 + mod(abs(hashint8(-n)), 4)],
+        'reference ' || md5(n::text)
+    from generate_series({0}::bigint, {1}) n"""
+QUERIES = {
+    "aggregate": """
+        select status, count(*), sum(quantity * price), max(price) from orders
+        group by status order by status""",
+    "join": """
+        select region, count(*), sum(price) from orders join customers c on c.id = customer
+        where placed >= '2021-01-01' group by region order by region""",
+    "distinct": """
+        select cast(date_trunc('month', placed) as date), count(distinct customer) from orders
+        group by 1 order by 1""",
+}
+_T = TypeVar("_T")
+
+
+def fill(boreal: Boreal, have_millions: int, millions: int) -> None:
+    """Grow the table to so many million rows, and wait until storage is quiet."""
+    if not have_millions:
+        run_at_source(boreal, _SCHEMA)
+    for number in range(have_millions, millions):
+        require_space(boreal.directory, 2**30)
+        log(f"inserting million {number + 1} of {millions}")
+        run_at_source(boreal, _FILL.format(number * _MILLION, (number + 1) * _MILLION - 1))
+        if number % 10 == 9:  # or the WAL of the whole load could be on disk at once
+            boreal.settle()
+    run_at_source(boreal, "vacuum analyze")
+    harness.drain(boreal)
+    boreal.settle()
+
+
+def first_copy(
+    engine: PostgresBinaries, boreal: Boreal, client: AwsClient, *, rounds: int, queries: bool
+) -> dict[str, Any]:
+    """Alternate between psql's COPY TO and a new integration, in a restarted warehouse."""
+    found: dict[str, Any] = {"copy_to_s": [], "first_copy_s": [], "peak_memory_bytes": []}
+    for number in range(rounds):
+        found["copy_to_s"].append(_timed(partial(_copy_to, engine, boreal))[0])
+        boreal.command("restart", WAREHOUSE)
+        began_s = time.monotonic()
+        with integrated(boreal, client) as replica:
+            for table in ("orders", "customers"):
+                replica.await_row(f"select id from {table} limit 1")
+            found["first_copy_s"].append(time.monotonic() - began_s)
+            found["peak_memory_bytes"].append(_peak_memory_bytes(boreal))
+            log(", ".join(f"{name} {values[-1]:,.1f}" for name, values in found.items()))
+            if queries and number == rounds - 1:
+                found["queries"] = {name: _compare(replica, name) for name in QUERIES}
+    sizes = retrying(boreal.dsn, lambda session: session.run("select pg_table_size('orders')"))
+    return {"table_bytes": sizes[0][0], **found}
+
+
+def summary(found: dict[str, Any]) -> str:
+    copy_s, first_s = median(found["copy_to_s"]), median(found["first_copy_s"])
+    lines = [
+        f"First copy of {found['table_bytes'] / 1e9:.1f} GB: {first_s:.1f} s.",
+        f"  COPY TO: {copy_s:.1f} s, so {first_s / copy_s:.2f} x.",
+        f"  Peak memory: {max(found['peak_memory_bytes']) / 2**20:.0f} MiB.",
+    ]
+    for name, times in found.get("queries", {}).items():
+        source_s, warehouse_s = median(times["source_s"]), median(times["warehouse_s"])
+        lines.append(
+            f"  {name}: equal results; source {source_s:.2f} s, warehouse {warehouse_s:.2f} s: "
+            f"{source_s / warehouse_s:.0f} x as fast."
+        )
+    return "\n".join(lines)
+
+
+def _timed(call: Callable[[], _T]) -> tuple[float, _T]:
+    began_s = time.monotonic()
+    result = call()
+    return time.monotonic() - began_s, result
+
+
+def _copy_to(engine: PostgresBinaries, boreal: Boreal) -> None:
+    command = [str(engine.tool("psql")), "--no-psqlrc", f"--output={os.devnull}"]
+    command += [f"--command=copy {table} to stdout" for table in ("orders", "customers")]
+    environment = engine.environment(boreal.target.environment())
+    if subprocess.run(command, env=environment, timeout=_TIMEOUT_S, check=False).returncode:
+        raise ProcessFailed("psql's COPY TO failed")
+
+
+def _peak_memory_bytes(boreal: Boreal) -> int:
+    lines = Path(f"/proc/{warehouse_process(boreal).pid}/status").read_text().splitlines()
+    return 1024 * next(int(line.split()[1]) for line in lines if line.startswith("VmHWM:"))
+
+
+def _compare(replica: Replica, name: str) -> dict[str, list[float]]:
+    """Three runs on each side. ProcessFailed if the results differ."""
+    found: dict[str, list[float]] = {"source_s": [], "warehouse_s": []}
+    sql = QUERIES[name]
+    for _ in range(3):
+        source_s, wanted = _timed(
+            lambda: retrying(replica.boreal.dsn, lambda session: session.run(sql), _TIMEOUT_S)
+        )
+        warehouse_s, rows = _timed(lambda: replica.rows(sql))
+        if rows != [_as_in_data_api(each) for each in wanted]:
+            raise ProcessFailed(f"the results of {name} differ: {wanted[:2]} and {rows[:2]}")
+        found["source_s"].append(source_s)
+        found["warehouse_s"].append(warehouse_s)
+    return found
+
+
+def _as_in_data_api(row: Sequence[object]) -> tuple[object, ...]:
+    return tuple(str(each) if isinstance(each, Decimal | date) else each for each in row)
