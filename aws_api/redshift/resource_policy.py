@@ -83,7 +83,7 @@ def _object(value: object) -> dict[str, Any]:
 
 
 def _texts(value: object) -> list[str]:
-    values = value if isinstance(value, list) else [value]
+    values: list[Any] = value if isinstance(value, list) else [value]
     if not values or not all(isinstance(each, str) for each in values):
         raise _invalid("an Action, a Resource and a value are a string or a list of strings")
     return values

@@ -78,7 +78,7 @@ class Warehouse:
     async def close(self) -> None:
         """Close the channel."""
         if self._channel:
-            await self._channel.close()
+            await self._channel.close(None)
 
     def _open(self) -> aio.Channel:
         if self._channel is None:

@@ -42,7 +42,7 @@ class Router:
         if self._links() or self._peers.by_region:
             self._peers.refresh()  # the link may just have been made or removed
         if region in self._peers.by_region:
-            return await self._forward(region, request, is_statement=caller.service == "rds-data")
+            return await self._forward(region, request, is_statement=_is_statement(request, caller))
         if self._links() or self._peers.by_region:
             raise self._not_here(region)
         return None
@@ -99,6 +99,12 @@ class Router:
             f"fail over, call a region that runs: --region {self._region}.",
             status=503,
         )
+
+
+def _is_statement(request: Request, caller: Caller) -> bool:
+    """Whether it runs SQL: a call of RDS's Data API, or one of two of Redshift's."""
+    operation = request.headers.get("x-amz-target", "")
+    return caller.service == "rds-data" or operation.endswith("ExecuteStatement")
 
 
 def _session(path: str) -> aiohttp.ClientSession:

@@ -195,7 +195,9 @@ def release_source(destination: Destination, reporter: Reporter) -> None:
     check_name(destination.name)
     entry = destination.entry()
     record = record_of(entry.spec) if entry else None
-    if entry is None or record is None or not record.live or entry.spec.deletion_protection:
+    if entry is None or record is None or not record.live:
+        return
+    if entry.spec.deletion_protection or entry.spec.integrations:  # the drop will be refused
         return
     source = _live_source(destination, record, "")
     try:
