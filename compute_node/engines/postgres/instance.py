@@ -35,7 +35,7 @@ from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, Lsn, NodeName
 from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
-from compute_node.config import ComputeConfig
+from compute_node.config import INTEGRATION, ComputeConfig
 from compute_node.engines import Instance, InstanceSpec
 from compute_node.engines.postgres.auto_pause import current_activity, prepared
 from compute_node.engines.postgres.bundles.restore import restore
@@ -62,6 +62,7 @@ from compute_node.engines.postgres.promotion import promote
 from compute_node.engines.postgres.reader import Reader
 from compute_node.engines.postgres.server.buffer_cache import BufferCache
 from compute_node.engines.postgres.server.capacity import Capacity
+from compute_node.engines.postgres.server.configuration import extension_library
 from compute_node.engines.postgres.server.fault_injection import (
     Crash,
     Fault,
@@ -69,6 +70,7 @@ from compute_node.engines.postgres.server.fault_injection import (
     injected,
 )
 from compute_node.engines.postgres.server.hot_pages import HotPages
+from compute_node.engines.postgres.server.integration import IntegrationRole
 from compute_node.engines.postgres.server.prewarm import AutoPrewarm
 from compute_node.engines.postgres.server.replica_status import ReplicaStatusFile
 from compute_node.engines.postgres.server.sampler import sampling
@@ -146,6 +148,9 @@ class PostgresInstance(Instance):
             lambda: self._context.capacity.prewarm_pages() if self._context else None,
         )
         self._statistics = Statistics(self.postgres, regularly=config.metrics_port is not None)
+        self._integration = IntegrationRole(
+            self.postgres, config.pgdata, extension_library(config.engine_dir), binaries.account
+        )
         self._cache: BoundedCache | None = None
         self._reader: Reader | None = None
         """Set during the restore. It stops running when the promotion begins."""
@@ -336,6 +341,14 @@ class PostgresInstance(Instance):
             members=tuple(self._storage.nodes),
         )
         return run_worker(job)
+
+    async def grant_integration(self) -> compute_pb2.IntegrationLogin:
+        """See `IntegrationRole`."""
+        return compute_pb2.IntegrationLogin(
+            user=INTEGRATION,
+            password=await self._integration.grant(),
+            volume_id=self._storage.volume,
+        )
 
     def _require_writer(self) -> Writer:
         if self._writer is None:

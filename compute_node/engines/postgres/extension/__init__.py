@@ -3,7 +3,8 @@
 It gives `rds_superuser` and `rds_replication` the privileges that no GRANT can give (event
 triggers, publications of all tables, logical replication) without a path to superuser. It also
 implements IAM logins, the `rds.*` parameters, prewarming, index prefetch, the release of shared
-buffers and the skipping of redo. Each C file opens with a description of its part.
+buffers, the skipping of redo and the source of zero-ETL. Each C file opens with a description of
+its part.
 """
 
 from __future__ import annotations

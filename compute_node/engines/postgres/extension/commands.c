@@ -310,6 +310,7 @@ on_command(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 		return;
 	if (kind == T_DropdbStmt)
 		terminate_prewarm_sessions(((const DropdbStmt *) statement)->dbname);
+	make_way_for_database_command(statement);
 	if (kind == T_AlterDatabaseStmt)
 		protect_agent_database((const AlterDatabaseStmt *) statement);
 	if (kind == T_CreateSubscriptionStmt)

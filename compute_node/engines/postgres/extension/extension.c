@@ -6,6 +6,10 @@
  *	membership.c		the REPLICATION attribute follows membership of rds_replication
  *	replication.c		users get logical replication only
  *	subscriptions.c		holds subscriptions back after a promotion
+ *	integration.c		the role of zero-ETL integrations; they do not block DROP DATABASE
+ *	output_plugin.c		logical decoding for zero-ETL
+ *	table_copy.c		zero-ETL's first copy of a table
+ *	table_description.c	tables' definitions, for those two
  *	iam_auth.c			IAM database authentication
  *	client_notice.c		tells a reader's agent of logins
  *	rds_settings.c		rds.force_ssl and rds.logical_replication
@@ -46,6 +50,8 @@ _PG_init(void)
 	init_client_notice();
 	init_replication();
 	init_subscriptions();
+	init_integration();
+	init_table_copy();
 	init_rds_settings(); /* last: rejects a login before a token is requested */
 	init_remote_apply(); /* callbacks run last to first: this one after the wait for the RPO */
 	init_global_rpo();

@@ -40,6 +40,8 @@ extern void init_buffer_release(void);
 extern void init_redo_skip(void);
 extern void init_commands(void);
 extern void init_exported_log(void);
+extern void init_integration(void);
+extern void init_table_copy(void);
 
 /* Switch to the bootstrap superuser, and back. */
 extern SavedUser become_superuser(void);
@@ -58,6 +60,15 @@ extern bool run_buffer_command(VariableSetStmt *set);
 
 /* Call before DROP DATABASE. */
 extern void terminate_prewarm_sessions(const char *name);
+
+/* The role of zero-ETL integrations; InvalidOid if there is none. */
+extern Oid integration_role(void);
+
+/* Raises an error unless the session is a zero-ETL integration's. */
+extern void require_integration_role(void);
+
+/* Call before any command. Ends the integrations' sessions if they would make it fail. */
+extern void make_way_for_database_command(const Node *statement);
 
 /* Returns once rds.global_db_rpo lets this session commit. */
 extern void wait_for_rpo(void);

@@ -62,7 +62,8 @@ set_replication(Oid role, bool wanted)
 	AlterRoleStmt *alter;
 	SavedUser saved;
 
-	if (!name || IsReservedName(name) || superuser_arg(role) || has_rolreplication(role) == wanted)
+	if (!name || IsReservedName(name) || superuser_arg(role) || role == integration_role() ||
+		has_rolreplication(role) == wanted)
 		return;
 	alter = makeNode(AlterRoleStmt);
 	alter->role = makeNode(RoleSpec);

@@ -26,7 +26,7 @@ from boreal.instance_size import read_size
 from boreal.memory import memory_limit_bytes
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from compute_node import server_logs
-from compute_node.config import ADMIN, ComputeConfig
+from compute_node.config import ADMIN, INTEGRATION, ComputeConfig
 from compute_node.engines.postgres import extension
 from compute_node.engines.postgres.names import LOCALE, SHIPPER_NAME
 from compute_node.engines.postgres.server import control_file, imported, prewarm
@@ -198,15 +198,19 @@ def _hba(*, clients: bool, admins: Sequence[str] = (ADMIN,)) -> str:
     For "trust", Boreal's extension requires a token or a password (`extension/iam_auth.c`).
     """
     tokens = "trust" if clients else "reject"
+    passwords = "scram-sha-256" if clients else "reject"
     return "\n".join(
         [
             f"local all {','.join(admins)} peer map=agent",
             f"local replication {','.join(admins)} peer map=agent",
             f"host all {ADMIN} all reject",
+            # Before the next two, because a user can grant it rds_iam.
+            f"local all {INTEGRATION} {passwords}",
+            f"host all {INTEGRATION} all {passwords}",
             f"local all +{IAM_USERS} {tokens}",
             f"host all +{IAM_USERS} all {tokens}",
-            "local all all scram-sha-256" if clients else "local all all reject",
-            "host all all all scram-sha-256" if clients else "host all all all reject",
+            f"local all all {passwords}",
+            f"host all all all {passwords}",
             "",
         ]
     )

@@ -52,11 +52,9 @@ async def adopt(server: AdminSessions, cluster: ClusterIdentity, password: str) 
     _log.info("the database came from elsewhere; the master user has this fleet's password now")
 
 
-async def set_password(connection: Connection, password: str) -> None:
+async def set_password(connection: Connection, password: str, role: str = MASTER) -> None:
     """Set it without logging. The session's later statements are not logged either."""
-    hashed = connection.pgconn.encrypt_password(
-        password.encode(), MASTER.encode(), b"scram-sha-256"
-    )
+    hashed = connection.pgconn.encrypt_password(password.encode(), role.encode(), b"scram-sha-256")
     await connection.execute(_UNLOGGED)
     statement = sql.SQL("alter role {} password {}")
-    await connection.execute(statement.format(sql.Identifier(MASTER), hashed.decode()))
+    await connection.execute(statement.format(sql.Identifier(role), hashed.decode()))

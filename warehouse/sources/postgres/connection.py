@@ -1,0 +1,184 @@
+"""A session at the source: simple queries and COPY, through libpq, with every wait bounded."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final, Self
+
+import psycopg
+from psycopg import pq
+
+from boreal.errors import EngineError, Unreachable
+from boreal.load_aware_timeout import stretched_s
+from warehouse.interfaces import Access
+
+TIMEOUT_S: Final = 30.0
+"""A server that is silent for this long counts as failed."""
+_CONNECT_TIMEOUT_S: Final = 10
+_AT_LOGIN: Final = "-c role=none -c local_preload_libraries= -c statement_timeout=0"
+_SETTINGS: Final = """
+    set search_path = pg_catalog, pg_temp; set row_security = off; set exit_on_error = off;
+    set standard_conforming_strings = on; set quote_all_identifiers = off;
+    set default_transaction_isolation = 'read committed'; set default_transaction_read_only = off;
+    set default_transaction_deferrable = off; set synchronous_commit = on; set jit = off;
+    set max_parallel_workers_per_gather = 0; set client_min_messages = error; set lock_timeout = 0;
+    set idle_session_timeout = '1min'; set idle_in_transaction_session_timeout = '10min';
+    set DateStyle = 'ISO, MDY'; set IntervalStyle = postgres; set TimeZone = 'UTC';
+    set bytea_output = hex; set extra_float_digits = 3"""
+"""A database's owner can give all of these other defaults."""
+_ENDS_SESSION: Final = (b"FATAL", b"PANIC")
+_COPYING: Final = (pq.ExecStatus.COPY_OUT, pq.ExecStatus.COPY_BOTH)
+
+Rows = list[list[str | None]]
+
+
+class Connection:
+    """The methods raise EngineError if the server refuses, and Unreachable if the session ends."""
+
+    def __init__(self, session: psycopg.AsyncConnection[object], volume: str) -> None:
+        self.volume = volume
+        """The volume that its server writes."""
+        self._session = session
+        self._pq = session.pgconn
+
+    @classmethod
+    async def open(cls, access: Access, database: str, *, replication: bool = False) -> Self:
+        """Log in. A replication connection also takes SQL."""
+        with _translated():
+            session = await psycopg.AsyncConnection.connect(
+                host=access.host,
+                port=access.port,
+                user=access.user,
+                password=access.password,
+                dbname=database,
+                replication="database" if replication else "false",
+                sslmode="verify-ca" if access.authority else "prefer",
+                sslrootcert=str(access.authority) if access.authority else None,
+                gssencmode="disable",
+                application_name="boreal zero-ETL",
+                client_encoding="UTF8",
+                connect_timeout=round(stretched_s(_CONNECT_TIMEOUT_S)),
+                options=_AT_LOGIN,
+            )
+        connection = cls(session, access.volume)
+        try:
+            await connection.query(_SETTINGS)
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    def close(self) -> None:
+        """End the session at once. It can be repeated."""
+        self._pq.finish()
+
+    async def query(self, statements: str, timeout_s: float = TIMEOUT_S) -> Rows:
+        """The rows of all statements together. If the last one starts a COPY, `receive` goes on."""
+        with _translated():
+            self._pq.send_query(statements.encode())
+        return await self.results(timeout_s)
+
+    async def results(self, timeout_s: float = TIMEOUT_S) -> Rows:
+        """Wait for the end of a query, such as a COPY for which `receive` has returned None."""
+        rows: Rows = []
+        failure: EngineError | None = None
+        while True:
+            with _translated():
+                while self._pq.is_busy():
+                    await self.wait(timeout_s)
+                result = self._pq.get_result()
+            if result is None or result.status in _COPYING:
+                break
+            if result.status == pq.ExecStatus.FATAL_ERROR:
+                failure = _refusal(result)
+            rows += _rows(result)
+        if failure:
+            raise failure
+        return rows
+
+    def receive(self) -> memoryview | None:
+        """The next CopyData message. Empty if none has arrived; None at the end of the COPY."""
+        try:
+            size, message = self._pq.get_copy_data(1)
+            if size == 0:
+                self._pq.consume_input()
+                size, message = self._pq.get_copy_data(1)
+        except psycopg.Error as error:
+            raise _unreachable(error) from error
+        return None if size < 0 else memoryview(message)
+
+    def send(self, message: bytes) -> None:
+        """Send a CopyData message. If the server reads none, it may be left out."""
+        with _translated():
+            if not self._pq.flush():
+                self._pq.put_copy_data(message)
+                self._pq.flush()
+
+    async def wait(self, timeout_s: float = TIMEOUT_S) -> None:
+        """Wait for more input."""
+        if not await self.poll(stretched_s(timeout_s)):
+            raise Unreachable(f"the source has not answered for {timeout_s:.0f} s")
+
+    async def poll(self, timeout_s: float) -> bool:
+        """Wait for more input; False if none came in time."""
+        loop, woken = asyncio.get_running_loop(), asyncio.Event()
+        with _translated():
+            socket, is_sending = self._pq.socket, self._pq.flush()
+        loop.add_reader(socket, woken.set)
+        if is_sending:
+            loop.add_writer(socket, woken.set)
+        try:
+            async with asyncio.timeout(timeout_s):
+                await woken.wait()
+        except TimeoutError:
+            return False
+        finally:
+            loop.remove_reader(socket)
+            loop.remove_writer(socket)
+        with _translated():
+            self._pq.consume_input()
+        return True
+
+
+def identifier(name: str) -> str:
+    """A name, quoted for SQL."""
+    return '"' + name.replace('"', '""') + '"'
+
+
+def literal(text: str) -> str:
+    """A string, quoted for SQL."""
+    return "'" + text.replace("'", "''") + "'"
+
+
+def _rows(result: pq.abc.PGresult) -> Rows:
+    return [
+        [
+            None if (value := result.get_value(row, field)) is None else value.decode()
+            for field in range(result.nfields)
+        ]
+        for row in range(result.ntuples)
+    ]
+
+
+def _refusal(result: pq.abc.PGresult) -> EngineError:
+    """Raises Unreachable instead if the session has ended."""
+    field = result.error_field
+    text = field(pq.DiagnosticField.MESSAGE_PRIMARY) or result.error_message
+    message, sqlstate = text.decode(errors="replace").strip(), field(pq.DiagnosticField.SQLSTATE)
+    if sqlstate is None or field(pq.DiagnosticField.SEVERITY_NONLOCALIZED) in _ENDS_SESSION:
+        raise Unreachable(f"the source ended the connection: {message}")
+    return EngineError(message, sqlstate=sqlstate.decode())
+
+
+def _unreachable(error: psycopg.Error) -> Unreachable:
+    return Unreachable(f"no connection to the source: {' '.join(str(error).split())}")
+
+
+@contextmanager
+def _translated() -> Iterator[None]:
+    try:
+        yield
+    except psycopg.Error as error:
+        raise _unreachable(error) from error
