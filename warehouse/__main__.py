@@ -6,41 +6,102 @@ import asyncio
 import os
 import signal
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import click
 import uvloop
 
+from boreal.client.catalog import CatalogClient
 from boreal.errors import BorealError
 from boreal.names import ENVIRONMENT_PREFIX, WAREHOUSE
 from boreal.observability import logs
 from boreal.observability.metrics import served
-from boreal.rpc.edge import listen, make_server
+from boreal.rpc.edge import listen, make_server, open_channel
+from boreal.rpc.generated.warehouse_pb2_grpc import add_IntegrationsServicer_to_server
+from boreal.rpc.generated.warehouse_query_pb2_grpc import add_QueriesServicer_to_server
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
+from warehouse.connectors import EngineConnectors
 from warehouse.data_dir import owned
+from warehouse.query.limits import Limits, limit_options
+from warehouse.query.namespaces import Namespaces
+from warehouse.query.service import QueriesService
+from warehouse.replication.bounds import Bounds
+from warehouse.replication.integration import Context
+from warehouse.replication.metrics import integration_metrics
+from warehouse.replication.service import IntegrationsService
+from warehouse.replication.supervisor import Supervisor
+from warehouse.replication.writers import Writers
 
 _NICENESS = 5
 """Commits go first where the warehouse shares a machine with its sources."""
+_STOP_S = 6.0
+"""Docker kills a container 10 s after SIGTERM."""
+_THREADS = 128
+"""Started as needed. A stream blocks up to two, and must not wait for those of statements."""
 
 _log = logs.Log()
 
 
-async def serve(host: str, port: int, metrics_port: int | None) -> None:
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Config:
+    """The command line."""
+
+    control: str
+    host: str
+    port: int
+    metrics_port: int | None
+    data_dir: Path
+    limits: Limits
+
+
+async def serve(config: Config, namespaces: Namespaces) -> None:
     """Run the warehouse until SIGTERM or SIGINT."""
-    stop = asyncio.Event()
+    loop, stop = asyncio.get_running_loop(), asyncio.Event()
+    loop.set_default_executor(ThreadPoolExecutor(_THREADS))
     for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+        loop.add_signal_handler(number, stop.set)
+    supervisor = Supervisor(
+        Context(
+            records=config.data_dir / "integrations",
+            spools=config.data_dir / "spool",
+            connectors=EngineConnectors(namespaces, config.data_dir / "iceberg"),
+            writers=Writers(),
+            bounds=Bounds(),
+        )
+    )
     server = make_server()
+    add_IntegrationsServicer_to_server(IntegrationsService(supervisor), server)
+    add_QueriesServicer_to_server(QueriesService(namespaces, supervisor), server)
     add_health(server)
-    listen(server, f"{host}:{port}")
-    await server.start()
-    try:
-        about = {"component": WAREHOUSE, "name": WAREHOUSE}
-        async with served(host, metrics_port, list, about=about):
+    listen(server, f"{config.host}:{config.port}")
+    metrics = served(
+        config.host,
+        config.metrics_port,
+        lambda: integration_metrics(supervisor.statuses(with_tables=False)),
+        about={"component": WAREHOUSE, "name": WAREHOUSE},
+    )
+    async with open_channel(config.control) as channel, metrics, asyncio.TaskGroup() as group:
+        replication = group.create_task(supervisor.run(CatalogClient(channel)))
+        await server.start()
+        try:
             await stop.wait()
-    finally:
-        await server.stop(grace=1)
+        finally:
+            _exit_after(_STOP_S)
+            replication.cancel()
+            await server.stop(grace=1)
+
+
+def _exit_after(seconds: float) -> None:
+    """A large transaction is not waited for: it is lost whole, and the source sends it again."""
+    timer = threading.Timer(seconds, os._exit, [0])
+    timer.daemon = True
+    timer.start()
 
 
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})
@@ -54,23 +115,20 @@ async def serve(host: str, port: int, metrics_port: int | None) -> None:
     type=click.Path(path_type=Path, file_okay=False),
     help="Holds its databases.",
 )
+@limit_options
 @identity_options
-def main(
-    control: str,
-    host: str,
-    port: int,
-    metrics_port: int | None,
-    data_dir: Path,
-    tls_dir: Path | None,
-    insecure: bool,
-) -> None:
+def main(data_dir: Path, tls_dir: Path | None, insecure: bool, **fields: Any) -> None:
     """Run the warehouse: zero-ETL integrations, and SQL statements on their tables."""
     logs.configure(WAREHOUSE)
+    config = Config(data_dir=data_dir.absolute(), **fields)
     try:
         os.nice(_NICENESS)
         take_identity(tls_dir, insecure=insecure)
-        with owned(data_dir):
-            uvloop.run(serve(host, port, metrics_port))
+        with (
+            owned(config.data_dir),
+            closing(Namespaces(config.data_dir / "namespaces", config.limits)) as namespaces,
+        ):
+            uvloop.run(serve(config, namespaces))
     except BorealError as error:
         _log.error("the warehouse cannot run", code=error.code, why=error.message)
         sys.exit(1)

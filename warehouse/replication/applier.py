@@ -10,7 +10,7 @@ from typing import Final
 
 from boreal.errors import Failed, NotNow
 from boreal.observability import logs
-from warehouse.errors import TableFailed
+from warehouse.errors import RowMissing, TableFailed
 from warehouse.interfaces import Target
 from warehouse.model import Change, Position, Table, TableId, TableState, Truncated
 from warehouse.replication import stored, tables
@@ -112,7 +112,7 @@ class Applier:
             self._spool(batch)
 
     def store(self) -> None:
-        """Commit the progress, which also tests the target. Drops what was left of DELETED tables."""
+        """Commit the progress, which tests the target. Drops what is left of DELETED tables."""
 
         def sweep(edit: Edit) -> None:
             for table, entry in self._entries.items():
@@ -230,7 +230,7 @@ class Applier:
         """Commit `work` with `progress`. It is repeated without each table that fails."""
         if self.is_broken:
             raise NotNow("the target has failed, and is being opened again")
-        failures: dict[TableId, str] = {}
+        failures: dict[TableId, TableFailed] = {}
         self.is_broken = True
         while True:
             try:
@@ -239,14 +239,14 @@ class Applier:
             except TableFailed as error:
                 if error.table in failures:
                     raise Failed(f"a failed table cannot be dropped: {error.message}") from error
-                failures[error.table] = error.message
+                failures[error.table] = error.with_traceback(None)
         self._adopt(edit.changed)
         self.progress = self.stored = progress
         self.applied_changes += edit.applied_changes
         self.is_broken = False
 
     def _attempt(
-        self, work: Callable[[Edit], None], progress: Progress, failures: Mapping[TableId, str]
+        self, work: Callable[[Edit], None], progress: Progress, failures: Mapping[TableId, TableFailed]
     ) -> tuple[Edit, Progress]:
         with self.target.begin() as transaction:
             edit = Edit(
@@ -256,8 +256,9 @@ class Applier:
                 buffer_bytes=self._bounds.batch_bytes,
                 now=self._clock(),
             )
-            for table, reason in failures.items():
-                edit.fail(table, reason)
+            for table, failure in failures.items():
+                hide = edit.refresh if isinstance(failure, RowMissing) else edit.fail
+                hide(table, failure.message)
             work(edit)
             edit.flush()
             if progress.position and not self._any_required(edit.changed):

@@ -11,6 +11,7 @@ from typing import NoReturn
 
 import pyarrow as pa
 
+from boreal.errors import NotNow
 from boreal.observability import logs
 from boreal.threads import in_thread
 from warehouse.errors import PositionLost, TableFailed
@@ -20,7 +21,7 @@ from warehouse.replication.applier import Applier
 from warehouse.replication.bounds import Bounds
 from warehouse.replication.copies import Copy
 from warehouse.replication.tables import Entry
-from warehouse.replication.tasks import Signal, cause_of, first_failure
+from warehouse.replication.tasks import Signal, cause_of, first_failure, raise_if_cancelled
 
 _log = logs.Log()
 
@@ -88,11 +89,12 @@ class Copier:
             raise
         except TableFailed as refusal:
             failure = refusal.message
-        except _Outdated as outdated:
+        except (_Outdated, NotNow) as outdated:
             self._postpone(copy, str(outdated), is_error=False)
         except Exception as unexpected:  # noqa: BLE001 - the other tables go on
             error = cause_of(unexpected)
             self._postpone(copy, error.message, is_error=True)
+        raise_if_cancelled()
         async with self._lock:
             await in_thread(self._applier.end_load, copy, is_loaded=is_loaded, failure=failure)
             if error:

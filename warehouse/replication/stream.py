@@ -21,7 +21,7 @@ from warehouse.replication.bounds import Bounds
 from warehouse.replication.lag import Lag
 from warehouse.replication.session import Refusals, Session, Shared
 from warehouse.replication.status import stream_status
-from warehouse.replication.tasks import Signal, cause_of
+from warehouse.replication.tasks import Signal, cause_of, raise_if_cancelled
 
 _log = logs.Log()
 
@@ -164,6 +164,7 @@ class Stream:
                 return await work()
             except Exception as error:  # noqa: BLE001 - one stream's fault must not end the others
                 attempts = self._interrupted(cause_of(error))
+            raise_if_cancelled()
             delay_s = self._bounds.first_retry_s * 2 ** min(attempts - 1, 20)
             await asyncio.sleep(min(delay_s, self._bounds.longest_retry_s))
 

@@ -35,13 +35,35 @@ class Signal:
 
 
 async def first_failure(*work: Coroutine[Any, Any, object]) -> None:
-    """Run all to their end. The first failure cancels the others, and is raised by itself."""
+    """Run all to their end. The first failure cancels the others, and is raised by itself.
+
+    Python 3.11's TaskGroup loses a cancellation that coincides with a failure, and this does not.
+    """
+    tasks = [asyncio.create_task(each) for each in work]
     try:
-        async with asyncio.TaskGroup() as group:
-            for each in work:
-                group.create_task(each)
-    except BaseExceptionGroup as failures:
-        raise failures.exceptions[0] from failures.exceptions[0].__cause__
+        ended, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
+        for task in ended:
+            task.result()
+    finally:
+        for task in tasks:
+            task.cancel()
+        await _end_of(tasks)
+
+
+async def _end_of(tasks: list[asyncio.Task[object]]) -> None:
+    """A cancellation is raised only afterwards, because their threads may be using the target."""
+    ended = asyncio.gather(*tasks, return_exceptions=True)
+    try:
+        await asyncio.shield(ended)
+    except asyncio.CancelledError:
+        await ended
+        raise
+
+
+def raise_if_cancelled() -> None:
+    """Call it before a retry: an error during the clean-up takes the place of a cancellation."""
+    if (task := asyncio.current_task()) and task.cancelling():
+        raise asyncio.CancelledError
 
 
 def cause_of(error: Exception) -> BorealError:

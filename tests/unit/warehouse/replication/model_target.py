@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from threading import Lock
 
 from tests.unit.warehouse.replication.memory_source import BAD
-from warehouse.errors import TableFailed
+from warehouse.errors import RowMissing, TableFailed
 from warehouse.interfaces import Export
 from warehouse.model import UNCHANGED, Table, TableState
 from warehouse.replication import stored
@@ -112,6 +112,8 @@ class _Transaction:
         for change in changes:
             old = rows.pop(change.old_key[0], None) if change.old_key else None
             if change.row is not None:
+                if old is None and UNCHANGED in change.row:
+                    raise RowMissing(table.id, "an updated row is missing")
                 pairs = zip(change.row, old or [None] * len(table.columns), strict=True)
                 row = tuple(kept if new is UNCHANGED else new for new, kept in pairs)
                 rows[row[0]] = _held(table, row)
