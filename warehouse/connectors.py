@@ -47,7 +47,9 @@ class _InNamespace:
 
     def open(self) -> Target:
         record, database = self.record, self.source_database
-        return self.namespaces.target(record.namespace, record.id, database, record.streams[database])
+        return self.namespaces.target(
+            record.namespace, record.id, database, record.streams[database]
+        )
 
     def database(self) -> str:
         record = self.record

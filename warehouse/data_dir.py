@@ -1,11 +1,11 @@
 """The warehouse's data directory.
 
-    format          the number of this layout
-    lock            held by the running process
-    integrations/   what must be known of each integration after it has left the catalog
-    spool/          changes that wait to be applied, in files without a name
-    namespaces/     the DuckDB databases
-    iceberg/        the staged tables of Iceberg targets
+format          the number of this layout
+lock            held by the running process
+integrations/   what must be known of each integration after it has left the catalog
+spool/          changes that wait to be applied, in files without a name
+namespaces/     the DuckDB databases
+iceberg/        the staged tables of Iceberg targets
 """
 
 from __future__ import annotations

@@ -140,9 +140,13 @@ class Export:
     """What a target has committed, but not yet written to where its readers look."""
 
     behind_s: float = 0.0
+    """The age of the oldest change that they lack, without those of `failed` tables."""
     error: str = ""
+    """Why no table can be written now."""
     failed: Mapping[TableId, str] = field(default_factory=dict)
+    """The reasons of single tables that cannot."""
     unwritten: Collection[TableId] = ()
+    """The tables whose copy is published, but not written yet."""
 
 
 class Destination(Protocol):

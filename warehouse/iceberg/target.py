@@ -13,7 +13,6 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -27,6 +26,7 @@ from warehouse.iceberg.columns import storable
 from warehouse.iceberg.export import Describe, Exporter
 from warehouse.iceberg.journal import Backlog, Scope
 from warehouse.iceberg.store import Stopped, TableStore
+from warehouse.interfaces import Export
 from warehouse.model import Change, Key, Table, TableId
 from warehouse.replica.errors import translated
 from warehouse.replica.target import DuckDbTarget, DuckDbTransaction
@@ -43,20 +43,6 @@ _SETTINGS: Final[dict[str, str | bool | int | float | list[str]]] = {
     "python_enable_replacements": False,
     "threads": 2,
 }
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ExportStatus:
-    """How the store differs from what replication has committed."""
-
-    behind_s: float
-    """The age of the oldest change that it lacks, without those of `failed` tables."""
-    error: str
-    """Why no table can be written now."""
-    failed: Mapping[TableId, str]
-    """The reasons of single tables that cannot."""
-    unwritten: frozenset[TableId]
-    """The tables that have been copied from the source, but not to the store."""
 
 
 class IcebergTarget:
@@ -118,11 +104,11 @@ class IcebergTarget:
         """Readers keep the table's last snapshot until the copy has been published."""
         return self._staging.load(storable(table))
 
-    def status(self) -> ExportStatus:
+    def status(self) -> Export:
         """It does not block."""
         backlogs, failed, now_s = self._backlogs, self._exporter.failed, time.time()
         waiting = {key: each for key, each in backlogs.items() if key not in failed}
-        return ExportStatus(
+        return Export(
             behind_s=max([0.0, *(now_s - each.since_unix_s for each in waiting.values())]),
             error=self._error,
             failed=failed,

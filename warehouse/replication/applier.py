@@ -246,7 +246,10 @@ class Applier:
         self.is_broken = False
 
     def _attempt(
-        self, work: Callable[[Edit], None], progress: Progress, failures: Mapping[TableId, TableFailed]
+        self,
+        work: Callable[[Edit], None],
+        progress: Progress,
+        failures: Mapping[TableId, TableFailed],
     ) -> tuple[Edit, Progress]:
         with self.target.begin() as transaction:
             edit = Edit(

@@ -16,7 +16,7 @@ class IntegrationsService(warehouse_pb2_grpc.IntegrationsServicer):
     def __init__(self, replication: Replication) -> None:
         self._replication = replication
 
-    async def ListIntegrations(  # noqa: N802 - gRPC names it
+    async def ListIntegrations(
         self, request: warehouse_pb2.ListIntegrationsRequest, _: aio.ServicerContext[Any, Any]
     ) -> warehouse_pb2.ListIntegrationsResponse:
         """The status of each."""

@@ -67,7 +67,7 @@ class Rig:
 
     async def until(self, condition):
         async with asyncio.timeout(60):
-            while not condition():  # noqa: ASYNC110 - the state changes in other threads
+            while not condition():
                 assert not self.source.violations
                 await asyncio.sleep(0.002)
 
