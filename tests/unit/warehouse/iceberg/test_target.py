@@ -17,11 +17,12 @@ from tests.unit.warehouse.iceberg.tables import (
     state,
     table,
 )
-from warehouse.iceberg.target import ExportStatus, IcebergTarget
+from warehouse.iceberg.target import IcebergTarget
+from warehouse.interfaces import Export
 from warehouse.model import Change, Kind
 
 ITEMS = table("items", Kind.INTEGER, Kind.TEXT)
-CAUGHT_UP = ExportStatus(behind_s=0, error="", failed={}, unwritten=frozenset())
+CAUGHT_UP = Export(behind_s=0, error="", failed={}, unwritten=frozenset())
 
 
 def started(tmp_path, interval_s):
