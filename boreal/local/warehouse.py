@@ -23,7 +23,7 @@ from boreal.waiting import wait_until
 NOT_INSTALLED: Final = (
     "zero-ETL needs DuckDB and other packages; install them with: pip install 'boreal[warehouse]'"
 )
-_EXTRA: Final = ("duckdb", "pyarrow", "sqlglot", "pymysqlreplication", "pyiceberg")
+_EXTRA: Final = ("duckdb", "pyarrow", "sqlglot", "pyiceberg")
 _LISTENS_BOUND_S: Final = 20.0
 
 

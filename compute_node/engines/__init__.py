@@ -157,7 +157,7 @@ class Instance(ABC):
         """Compare the server's pages with those of `nodes` (empty: all). Writer only."""
 
     async def grant_integration(self) -> compute_pb2.IntegrationLogin:
-        """Create or repair the account `INTEGRATION`, and return its login. Writer only.
+        """Create or repair the warehouse's account, and return its login. Writer only.
 
         Logins that this instance returned earlier stay valid.
         """

@@ -11,9 +11,11 @@ from boreal.rpc.generated import compute_pb2, control_pb2
 from compute_node.engines.mysql.replication.binlog_dump import binlogs_of
 from compute_node.engines.mysql.replication.binlog_purge import (
     MAX_AGE_S,
+    MAX_HELD_BYTES,
     MIN_AGE_S,
     BinlogNeeds,
     readers_horizon,
+    unheld,
 )
 from compute_node.engines.mysql.replication.progress import Mark, Progress
 
@@ -76,6 +78,13 @@ def test_a_binlog_goes_when_it_is_old_enough_and_every_reader_is_past_it():
     ]  # fmt: skip
     assert needs.unneeded(names, 300, 0, now=MAX_AGE_S) == 1
     assert needs.unneeded(["c"], 300, None, now=10 * MAX_AGE_S) == 0
+
+
+def test_an_integration_holds_its_binlog_and_the_later_ones_up_to_a_limit():
+    sizes = {"a": 1, "b": MAX_HELD_BYTES - 5, "c": 4, "d": 1}
+    binlogs = [VolumeFile(0, name, size_bytes, NO_SPACE) for name, size_bytes in sizes.items()]
+    holds = ([], ["c"], ["d", "b"], ["a"], ["a", "c"], ["purged"])
+    assert [unheld(binlogs, each) for each in holds] == [4, 2, 1, 4, 2, 4]
 
 
 def test_the_horizon_is_that_of_the_slowest_reader_that_is_heard():

@@ -117,7 +117,7 @@ class Decoder:
             raise ValueError("an event has a wrong checksum")
         body, transaction = message[_HEADER.size : -_CHECKSUM_BYTES], self._transaction
         if kind == _HEARTBEAT:
-            if transaction is None and self._offset >= self._after:
+            if transaction is None:
                 self._commit(Commit(offset=self._offset, unix_s=now_unix_s))
             return
         if kind == _ROTATE and transaction is None:
@@ -130,8 +130,7 @@ class Decoder:
             self._within(transaction, kind, body)
             if self._offset >= transaction.commit.offset:
                 self._transaction = None
-                if transaction.is_new:
-                    self._commit(transaction.commit)
+                self._commit(transaction.commit)
         elif kind == _GTID:
             self._begin(start, body)
         elif kind not in {_FORMAT_DESCRIPTION, _PREVIOUS_GTIDS, _STOP}:
@@ -148,6 +147,8 @@ class Decoder:
         self._transaction = _Transaction(commit=commit, is_new=commit.offset > self._after)
 
     def _commit(self, commit: Commit) -> None:
+        if commit.offset < self._after:
+            return
         if self._tables.stale:
             self._waiting = commit
         else:

@@ -30,7 +30,7 @@ _SETTINGS: Final = f"""SET SESSION sql_mode = '', time_zone = '+00:00', max_exec
     sql_select_limit = 18446744073709551615, sql_big_selects = ON, sql_safe_updates = OFF,
     transaction_isolation = 'REPEATABLE-READ', transaction_read_only = OFF, autocommit = ON,
     show_gipk_in_create_table_and_information_schema = ON, information_schema_stats_expiry = 0,
-    lock_wait_timeout = 1, wait_timeout = 3600, net_write_timeout = {SILENCE_S},
+    lock_wait_timeout = 1, wait_timeout = 31536000, net_write_timeout = {SILENCE_S},
     sql_log_bin = OFF, sql_log_off = ON, min_examined_row_limit = 18446744073709551615"""
 """Users choose the global values of most. The last three keep the session out of all logs."""
 

@@ -16,6 +16,14 @@ from typing import Final, NamedTuple
 from warehouse.sources.mysql.catalog import Name
 
 _ANSI_QUOTES, _NO_BACKSLASH_ESCAPES = 1 << 2, 1 << 20
+_NAME_CHANGED_TABLES: Final = (
+    "DROP TABLE",
+    "DROP TABLES",
+    "RENAME TABLE",
+    "RENAME TABLES",
+    "DROP INDEX `PRIMARY ON",
+)
+"""The beginnings of statements that go on with a list of the tables that they change."""
 _HARMLESS: Final = frozenset(
     {"CREATE", "ALTER", "DROP", "RENAME", "GRANT", "REVOKE", "SET", "FLUSH", "ANALYZE", "OPTIMIZE"}
     | {"REPAIR", "BEGIN", "COMMIT", "SAVEPOINT"}
@@ -163,7 +171,7 @@ def _statement(parser: _Parser) -> Effect:
     if parser.accept("CREATE TABLE"):
         action = Action.CREATE_IF_MISSING if parser.accept("IF NOT EXISTS") else Action.CHANGE
         return Effect(action, [parser.table()])
-    if parser.accept("DROP TABLE", "DROP TABLES", "RENAME TABLE", "RENAME TABLES"):
+    if parser.accept(*_NAME_CHANGED_TABLES):
         parser.accept("IF EXISTS")
         return Effect(Action.CHANGE, parser.tables())
     if parser.accept("TRUNCATE TABLE", "TRUNCATE"):
@@ -171,8 +179,6 @@ def _statement(parser: _Parser) -> Effect:
     if parser.accept("DROP DATABASE", "DROP SCHEMA"):
         parser.accept("IF EXISTS")
         return Effect(Action.DROP_SCHEMA, [Name(parser.identifier(), "")])
-    if parser.accept("DROP INDEX `PRIMARY ON"):
-        return Effect(Action.CHANGE, [parser.table()])
     return Effect(Action.NOTHING if parser.keyword in _HARMLESS else Action.UNKNOWN)
 
 

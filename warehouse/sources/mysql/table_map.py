@@ -218,11 +218,16 @@ def _add_charsets(columns: Sequence[_Column], fields: dict[int, bytes], charsets
 
 
 def _format(column: _Column, charsets: Charsets) -> _Format:
-    name, own = column.type.name, column.parameters
     if column.type.charset:
         return _string_format(column, charsets)
-    if name == "json":
-        return _Format(own[0], True, json_text)
+    if column.type.name == "json":
+        return _Format(column.parameters[0], True, json_text)
+    return _number_format(column)
+
+
+def _number_format(column: _Column) -> _Format:
+    """Dates and times are stored as numbers too."""
+    name, own = column.type.name, column.parameters
     if name in _INTEGER_BYTES:
         signed = not column.type.is_unsigned
         return _fixed(

@@ -12,6 +12,8 @@ from typing import Final
 
 _DIGITS_BYTES: Final = (0, 1, 1, 2, 2, 3, 3, 4, 4, 4)
 """The bytes that a group of so many decimal digits takes."""
+_FRACTION_UNIT_US: Final = (0, 10_000, 100, 1)
+"""By the size of a fraction of a second."""
 _FLOAT: Final = struct.Struct("<f")
 _DOUBLE: Final = struct.Struct("<d")
 
@@ -95,7 +97,7 @@ def duration(digits: int, raw: bytes) -> str:
 def timestamp(digits: int, raw: bytes) -> str:
     """A TIMESTAMP, in UTC."""
     seconds = int.from_bytes(raw[:4])
-    fraction = int.from_bytes(raw[4:]) * 100 ** (3 - fraction_bytes(digits))
+    fraction = int.from_bytes(raw[4:]) * _FRACTION_UNIT_US[fraction_bytes(digits)]
     whole = "0000-00-00 00:00:00"
     if seconds:
         whole = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(seconds))
@@ -107,7 +109,7 @@ def _packed(raw: bytes, digits: int) -> int:
     stored = int.from_bytes(raw) - (1 << len(raw) * 8 - 1)
     size_bytes = fraction_bytes(digits)
     whole, fraction = divmod(abs(stored), 256**size_bytes)
-    packed: int = whole << 24 | fraction * 100 ** (3 - size_bytes)
+    packed: int = whole << 24 | fraction * _FRACTION_UNIT_US[size_bytes]
     return -packed if stored < 0 else packed
 
 

@@ -25,6 +25,7 @@ _GRANT: Final = (
     f"GRANT INSERT, DELETE ON {HOLDS} TO {REPLICATION}",
 )
 _IS_GRANTED: Final = "SELECT 1 FROM mysql.tables_priv WHERE user = %s"
+_HELD: Final = f"SELECT binlog FROM {HOLDS} WHERE server_uuid = @@server_uuid"  # noqa: S608
 
 
 async def grant(mysqld: Mysqld) -> None:
@@ -41,9 +42,7 @@ async def grant(mysqld: Mysqld) -> None:
 async def held_binlogs(session: Session) -> set[str]:
     """The first binlog that each integration of this volume needs."""
     try:
-        rows = await session.execute(
-            f"SELECT binlog FROM {HOLDS} WHERE server_uuid = @@server_uuid"
-        )  # noqa: S608
+        rows = await session.execute(_HELD)
     except pymysql.ProgrammingError as error:
         if error.args[0] != ER.NO_SUCH_TABLE:
             raise
