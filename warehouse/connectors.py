@@ -47,9 +47,8 @@ class _InNamespace:
 
     def open(self) -> Target:
         record, database = self.record, self.source_database
-        return self.namespaces.target(
-            record.namespace, record.id, database, record.streams[database]
-        )
+        default_name = record.streams[database]
+        return self.namespaces.target(record.namespace, record.id, database, default_name)
 
     def database(self) -> str:
         record = self.record

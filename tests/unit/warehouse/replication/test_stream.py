@@ -135,6 +135,7 @@ async def test_a_copy_whose_spool_overflows_fails_alone(rig):
         for key in range(50):
             rig.put("b", str(key))
         await rig.until(lambda: rig.states() == {"a": "Synced", "b": "Failed"})
+        await rig.until(lambda: rig.source.confirmed == rig.source.head.offset)
         gate.set()
         await rig.stream.refresh([("public", "b")])
         await rig.equal()
