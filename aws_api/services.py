@@ -37,6 +37,7 @@ from aws_api.rds.events import calls as event_calls
 from aws_api.rds.events.collector import EventCollector
 from aws_api.rds.service import HANDLERS, handle
 from aws_api.redshift import inbound
+from aws_api.redshift.data.service import RedshiftData
 from aws_api.redshift.serverless import RedshiftServerless
 from aws_api.secrets.service import SecretsManager
 from aws_api.sns.outbox import Outbox
@@ -87,6 +88,8 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         scaler = Scaler(context, PolicyAlarms(alarms, metrics))
         alarms.on_scaling_action = scaler.alarm_fired
         serverless = RedshiftServerless(context)
+        statements = RedshiftData(context)
+        stack.push_async_callback(statements.close)
         handlers: dict[str, Handler] = {
             "application-autoscaling": AutoScaling(context, scaler),
             "iam": partial(_account_wide, context, iam.handle),
@@ -98,6 +101,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             "rds": partial(handle, context, handlers={**HANDLERS, **event_calls.handlers(events)}),
             "rds-data": data,
             "redshift": partial(inbound.handle, context),
+            "redshift-data": statements,
             "redshift-serverless": serverless,
             "secretsmanager": secrets,
             "sns": sns,

@@ -42,6 +42,7 @@ class Namespace:
     """
 
     def __init__(self, directory: Path, limits: Limits) -> None:
+        self.id = directory.name
         self._directory = directory
         self._limits = limits
         self._memory_mib = limits.memory_mib // 2

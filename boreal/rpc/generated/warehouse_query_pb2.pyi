@@ -76,6 +76,8 @@ class ExecuteRequest(_message.Message):
     TARGET_FIELD_NUMBER: _builtins.int
     SQLS_FIELD_NUMBER: _builtins.int
     PARAMETERS_FIELD_NUMBER: _builtins.int
+    ALLOW_UNUSED_PARAMETERS_FIELD_NUMBER: _builtins.int
+    allow_unused_parameters: _builtins.bool
     @_builtins.property
     def target(self) -> Global___QueryTarget: ...
     @_builtins.property
@@ -90,10 +92,11 @@ class ExecuteRequest(_message.Message):
         target: Global___QueryTarget | None = ...,
         sqls: _abc.Iterable[_builtins.str] | None = ...,
         parameters: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        allow_unused_parameters: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["parameters", b"parameters", "sqls", b"sqls", "target", b"target"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["allow_unused_parameters", b"allow_unused_parameters", "parameters", b"parameters", "sqls", b"sqls", "target", b"target"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

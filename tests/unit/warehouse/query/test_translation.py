@@ -1,0 +1,173 @@
+"""Goal: Redshift's SQL gives Redshift's result, or an error.
+
+Method: run expressions and statements whose plain translation would differ, and compare the text
+of the results with what Redshift's manual defines.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from warehouse.query.errors import StatementError
+
+ROW = """(select 7 as i, 10.25::decimal(10, 2) as d, 'abc' as s, null::varchar as n,
+    date '2024-01-31' as dt, timestamp '2024-01-31 15:20:30.5' as ts) t"""
+
+VALUES = [
+    ("i / 2", "3"),
+    ("-i / 2", "-3"),
+    ("i / 2.0", "3.5"),
+    ("d * d", "105.0625"),
+    ("2 ^ 3", "8.0"),
+    ("log(100)", "2.0"),
+    ("1.5::numeric", "2"),
+    ("12345678901234567890.123456789", "12345678901234567890.123456789"),
+    ("'abcd'::varchar(2)", "ab"),
+    ("convert(int, '12')", "12"),
+    ("nvl(n, null, 'x')", "x"),
+    ("nvl2(n, 1, 2)", "2"),
+    ("decode(n, 'a', 1, null, 2, 3)", "2"),
+    ("concat(s, n)", None),
+    ("case when n is not null or not i in (1, 2) then 1 end", "1"),
+    ("substring(s, -1, 3)", "a"),
+    ("substring(s from 2)", "bc"),
+    ("substring(s, null, 1)", None),
+    ("charindex('c', s) + position('b' in s) + len(s)", "8"),
+    ("trim(leading 'a' from s) || btrim(' x ') || lpad(s, 4)", "bcx abc"),
+    (r"'a_c' like 'a\\_c' and s not like 'a\\_c'", "true"),
+    ("s like 'a!_c' escape '!'", "false"),
+    ("s similar to '(a|x)%' and s not similar to 'a.c'", "true"),
+    ("s ~ 'b' and s ~* 'B' and s !~ 'x'", "true"),
+    ("regexp_replace('aba', 'a', 'x')", "xbx"),
+    ("regexp_replace(s, '(b)', '[$1]')", "a[b]c"),
+    ("regexp_count('aba', 'a')", "2"),
+    ("'it''s; -- {0}'", "it's; -- {0}"),
+    ("dateadd(month, 1, dt)", "2024-02-29 00:00:00"),
+    ("dateadd(m, -i, '2024-01-01')", "2023-12-31 23:53:00"),
+    ("add_months(date '2024-04-30', 1)", "2024-05-31 00:00:00"),
+    ("datediff(week, '2024-01-06', '2024-01-07')", "1"),
+    ("datediff(year, '2023-12-31', '2024-01-01')", "1"),
+    ("datediff('hour', '1969-12-31 23:59', '1970-01-01 00:01')", "1"),
+    ("date_trunc('week', ts)", "2024-01-29 00:00:00"),
+    ("date_part(dow, dt)", "3.0"),
+    ("extract(ms from ts)", "500"),
+    ("extract(epoch from ts)", "1706714430"),
+    ("ts + interval '1.5 hours'", "2024-01-31 16:50:30.5"),
+    ("dt + interval '1' day", "2024-02-01 00:00:00"),
+    ("convert_timezone('America/New_York', ts)", "2024-01-31 10:20:30.5"),
+    ("to_char(ts, 'YYYY-MM-DD\"T\"HH24:MI:SS.MS')", "2024-01-31T15:20:30.500"),
+    ("to_char(dt, 'Month DY Q')", "January   WED 1"),
+    ("to_date('02 Oct 2001', 'DD Mon YYYY')", "2001-10-02"),
+    ("extract(ms from getdate()) = 0 and getdate() <= sysdate", "true"),
+    ("current_date <= current_timestamp", "true"),
+    ("""json_extract_path_text('{"a.b": {"c/": "x"}}', 'a.b', 'c/')""", "x"),
+    ("json_extract_array_element_text('[5, 6]', 0)", "5"),
+    ("json_serialize(json_parse('[1,  2]'))", "[1,2]"),
+    ("current_database() || '.' || current_schema()", "dev.public"),
+    ("'infinity'::timestamp", "infinity"),
+    ("array[12345678901234567890.5, null]", "[12345678901234567890.5,null]"),
+    ("'ab'::varbyte", "6162"),
+]
+NUMBERS = "(select 1 as x union all select 2 union all select null) t"
+QUERIES = [
+    ("select top 2 x from {} order by x desc", [None, "2"]),
+    ("select x from {} order by x limit 2 offset 1", ["2", None]),
+    ("select avg(x) from {}", ["1"]),
+    ("select avg(x::float) from {}", ["1.5"]),
+    ("select avg(distinct x) from {} where x is null", [None]),
+    ("select avg(avg(x)) over () from {} where x > 0 group by x", ["1", "1"]),
+    ("select ratio_to_report(x) over () from {} where x = 2", ["1.0"]),
+    ("select listagg(x, '|') within group (order by x desc) from {}", ["2|1"]),
+    ("select percentile_cont(0.5) within group (order by x) from {}", ["1.5"]),
+    ("select approximate count(distinct x) from {}", ["2"]),
+    ("select lag(x) ignore nulls over (order by x desc) from {} order by x", ["2", None, None]),
+    (
+        "select first_value(x ignore nulls) over (order by x desc rows between unbounded preceding"
+        " and unbounded following) from {} limit 1",
+        ["2"],
+    ),
+    ("select x from {} minus select 1 order by 1", ["2", None]),
+    ("select x from {} qualify row_number() over (order by x) = 2", ["2"]),
+    ("select count(*) from {}, generate_series(1, 2) g", ["6"]),
+    ("select y from unnest(array[4, 5]) u(y)", ["4", "5"]),
+    ("select count(*) from shop.public.orders where shop.public.orders.id = 1", ["1"]),
+    (
+        "with orders as (select id + 5 as id from shop.public.orders) select max(orders.id) from orders",
+        ["7"],
+    ),
+    (
+        "with recursive r(n) as (select 1 union all select n + 1 from r where n < 3)"
+        " select sum(n) from r",
+        ["6"],
+    ),
+]
+REFUSED = [
+    "select 1 / 0",
+    "select 5 #3",
+    "select (array[1, 2])[0]",
+    "select to_char(now(), 'YYYY-WW')",
+    "select to_char(1.5, '999D9')",
+    "select regexp_substr('a', 'a', 1, 2)",
+    "select convert_timezone('UTC+2', sysdate)",
+    "select dateadd(fortnight, 1, sysdate)",
+    "select months_between(sysdate, sysdate)",
+    "select sum(9223372036854775807) from generate_series(1, 2)",
+    "select * from shop.public.orders for update",
+    "create table t (id int identity(1, 1))",
+    "create materialized view v as select 1",
+    "select " + "(" * 5000 + "1" + ")" * 5000,
+    "select " + "substring('a', 1, " * 25 + "1" + ")" * 25,
+    "select 'a",
+    "-- nothing",
+]
+
+
+@pytest.mark.parametrize(("expression", "expected"), VALUES)
+async def test_expression(shared, expression, expected):
+    assert await shared.rows(f"select {expression} from {ROW}") == [(expected,)]
+
+
+@pytest.mark.parametrize(("query", "expected"), QUERIES)
+async def test_query(shared, query, expected):
+    assert [value for (value,) in await shared.rows(query.format(NUMBERS))] == expected
+
+
+@pytest.mark.parametrize("sql", REFUSED, ids=lambda sql: sql[:40])
+async def test_what_is_not_supported_is_an_error(shared, sql):
+    with pytest.raises(StatementError):
+        await shared.run(sql)
+
+
+async def test_columns_have_redshifts_names_and_types(shared):
+    answer = await shared.run(
+        'select count(*), sum(amount), 1, 1.5, max(id)::float as "A b", getdate() as NOW, null'
+        " from orders",
+        database="shop",
+    )
+    assert answer.columns == [
+        ("count", "int8"),
+        ("sum", "int8"),
+        ("?column?", "int4"),
+        ("?column?", "numeric"),
+        ("A b", "float8"),
+        ("now", "timestamp"),
+        ("?column?", "varchar"),
+    ]
+
+
+async def test_parameters_are_values(shared):
+    sql = "select :a, :A, ':a', :1::int + amount from shop.public.orders where id = :from limit :n"
+    values = {"a": "'; drop table x; --", "A": "é", "1": "5", "from": "2", "n": "1"}
+    assert await shared.rows(sql, **values) == [(values["a"], "é", ":a", "30")]
+    assert await shared.rows("select dateadd(day, :n, :d)", n="1", d="2024-01-01") == [
+        ("2024-01-02 00:00:00",)
+    ]
+    with pytest.raises(StatementError, match=":b has no value"):
+        await shared.run("select :b")
+    with pytest.raises(StatementError, match="no statement uses the parameter :b"):
+        await shared.run("select 1", b="1")
+
+
+async def test_a_large_result_keeps_its_order(shared):
+    rows = await shared.rows("select n from generate_series(1, 130000) g(n) order by n desc")
+    assert [int(n) for (n,) in rows] == list(range(130000, 0, -1))

@@ -1,0 +1,234 @@
+"""sqlglot's parser of Redshift and generator of DuckDB, limited to what keeps its meaning. Pure.
+
+sqlglot translates as best it can. Here a kind of syntax node is refused unless it is listed, and
+calls are left to `functions`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from itertools import pairwise
+from typing import Any, ClassVar, Final
+
+from sqlglot import ErrorLevel, exp
+from sqlglot.dialects.duckdb import DuckDB
+from sqlglot.dialects.redshift import Redshift
+from sqlglot.errors import ParseError, SqlglotError
+from sqlglot.generators.duckdb import DuckDBGenerator
+from sqlglot.parsers.redshift import RedshiftParser
+from sqlglot.tokens import Token, TokenType
+
+from warehouse.query import datetimes, functions
+from warehouse.query.errors import StatementError
+
+_MAX_SQL_CHARACTERS: Final = 4 << 20
+"""Of a translation. Some repeat an argument, so nesting multiplies the size."""
+_NODES_PER_TOKEN: Final = 20
+"""Bounds the parser's backtracking."""
+_WORD: Final = re.compile(r"[0-9a-zA-Z_]+")
+
+_NODES: Final = frozenset(
+    getattr(exp, name)
+    for name in """
+    Select Union Except Intersect Subquery With CTE From Join Lateral Where Group Having Qualify
+    Order Ordered Limit LimitOptions Offset Fetch Distinct Values Rollup Cube GroupingSets Table
+    TableAlias Unnest Alias Column Star Identifier Var Literal Null Boolean Placeholder Paren Tuple
+    Interval DataType DataTypeParam Array
+    And Or Not Is In Between Exists Any All EQ NEQ GT GTE LT LTE NullSafeEQ NullSafeNEQ Like ILike
+    Escape SimilarTo RegexpLike RegexpILike Add Sub Mul Div Mod Neg Pow DPipe BitwiseAnd BitwiseOr
+    BitwiseNot BitwiseLeftShift BitwiseRightShift Case If Cast TryCast AtTimeZone
+    Anonymous Window WindowSpec Filter WithinGroup IgnoreNulls RespectNulls GroupConcat Extract
+    Substring Trim StrPosition ApproxDistinct Count CurrentDate CurrentTimestamp
+    Insert Update Delete Merge Whens When TruncateTable Create Drop Alter AlterRename RenameColumn
+    Schema ColumnDef ColumnConstraint NotNullColumnConstraint DefaultColumnConstraint Properties
+    TemporaryProperty
+    """.split()
+)
+_TYPES: Final = frozenset(
+    exp.DType[name]
+    for name in """
+    BOOLEAN SMALLINT INT BIGINT FLOAT DOUBLE DECIMAL CHAR NCHAR BPCHAR VARCHAR NVARCHAR TEXT DATE
+    TIME TIMESTAMP TIMESTAMPTZ INTERVAL VARBINARY SUPER JSON UUID ARRAY
+    """.split()
+)
+_CHARACTER_TYPES: Final = ("char", "nchar", "bpchar", "varchar", "nvarchar", "text")
+_SYNTAX_FUNCTIONS: Final = (
+    "CAST TRY_CAST CONVERT EXTRACT LISTAGG STRING_AGG POSITION SUBSTRING TRIM".split()
+)
+
+
+class _Parser(RedshiftParser):
+    FUNCTIONS: ClassVar[dict[str, Any]] = {  # APPROXIMATE needs to recognize this one
+        "COUNT": RedshiftParser.FUNCTIONS["COUNT"]
+    }
+    FUNCTION_PARSERS: ClassVar[dict[str, Any]] = {
+        name: RedshiftParser.FUNCTION_PARSERS[name] for name in _SYNTAX_FUNCTIONS
+    }
+    SUPPORTS_IMPLICIT_UNNEST = False  # it would misread `FROM sales.sales, sales.items`
+
+    def _warn_unsupported(self) -> None:
+        """The base class logs the statement, which may hold users' data."""
+
+
+def tokenize(sql: str) -> list[Token]:
+    """The tokens of one statement, without final semicolons. Raises StatementError."""
+    try:
+        tokens = Redshift().tokenize(sql)
+    except SqlglotError:
+        raise StatementError("syntax error: a quote or a comment does not end") from None
+    while tokens and tokens[-1].token_type is TokenType.SEMICOLON:
+        tokens.pop()
+    if not tokens:
+        raise StatementError("the statement is empty")
+    if any(token.token_type is TokenType.SEMICOLON for token in tokens):
+        raise StatementError("give one statement at a time, or several to BatchExecuteStatement")
+    for colon, name in pairwise(tokens):  # a parameter's name may be a keyword or a number
+        if colon.token_type is TokenType.COLON and _WORD.fullmatch(
+            sql, colon.end + 1, name.end + 1
+        ):
+            name.token_type, name.text = TokenType.VAR, sql[colon.end + 1 : name.end + 1]
+    return tokens
+
+
+def parse(tokens: list[Token], sql: str) -> exp.Expr:
+    """Raises StatementError."""
+    parser = _Parser(dialect=Redshift(), max_nodes=_NODES_PER_TOKEN * len(tokens) + 1000)
+    try:
+        (tree,) = parser.parse(tokens, sql)
+    except ParseError as error:
+        where = next(iter(error.errors), {})
+        raise StatementError(
+            f'syntax error at or near "{str(where.get("highlight"))[:60]}" '
+            f"(line {where.get('line')}, column {where.get('col')})"
+        ) from None
+    if tree is None:
+        raise StatementError("the statement is empty")
+    return tree
+
+
+def generate(tree: exp.Expr) -> str:
+    """DuckDB's SQL, with every name quoted. Raises StatementError."""
+    for node in tree.walk():
+        _check(node)
+    generator = _Generator(
+        dialect=DuckDB(), identify=True, comments=False, unsupported_level=ErrorLevel.RAISE
+    )
+    try:
+        sql = generator.generate(tree, copy=False)
+    except SqlglotError as error:
+        raise StatementError(f"not supported: {error}") from None
+    if "\0" in sql:
+        raise StatementError("a statement cannot contain the character NUL")
+    return sql
+
+
+def _check(node: exp.Expr) -> None:
+    is_known = type(node) in _NODES
+    if isinstance(node, exp.DataType):
+        is_known = is_known and node.this in _TYPES
+    elif isinstance(node, exp.Var):  # it is generated without quotes
+        is_known = bool(_WORD.fullmatch(node.name))
+    elif isinstance(node, exp.Alias):  # the tokenizer takes `5 #3` for an alias
+        is_known = not node.alias.startswith("#") or node.args["alias"].quoted
+    if not is_known:
+        shown = node.sql("redshift", unsupported_level=ErrorLevel.IGNORE)[:80]
+        raise StatementError(f"not supported: {shown} ({type(node).__name__})")
+
+
+def _call(generator: DuckDBGenerator, name: str, *arguments: exp.Expr | None) -> str:
+    sql = functions.call(name, [generator.sql(each) for each in arguments if each is not None])
+    if len(sql) > _MAX_SQL_CHARACTERS:
+        raise StatementError("the statement nests too many calls")
+    return sql
+
+
+def _anonymous(generator: DuckDBGenerator, node: exp.Anonymous) -> str:
+    return _call(generator, node.name.lower(), *node.expressions)
+
+
+def _substring(generator: DuckDBGenerator, node: exp.Substring) -> str:
+    return _call(generator, "substring", node.this, node.args.get("start"), node.args.get("length"))
+
+
+def _nulls(generator: DuckDBGenerator, node: exp.IgnoreNulls | exp.RespectNulls) -> str:
+    """DuckDB has it inside the call's parentheses."""
+    words = "IGNORE NULLS" if isinstance(node, exp.IgnoreNulls) else "RESPECT NULLS"
+    if isinstance(node.parent, exp.Anonymous):
+        return f"{generator.sql(node.this)} {words}"
+    return f"{generator.sql(node.this).removesuffix(')')} {words})"
+
+
+def _data_type(generator: DuckDBGenerator, node: exp.DataType) -> str:
+    if node.is_type("decimal") and not node.expressions:
+        return "DECIMAL(18, 0)"
+    if node.is_type(*_CHARACTER_TYPES):
+        return "VARCHAR"
+    return "JSON" if node.is_type("super") else generator.datatype_sql(node)
+
+
+def _cast(generator: DuckDBGenerator, node: exp.Cast) -> str:
+    """A cast to a string of some length truncates."""
+    keyword = "TRY_CAST" if isinstance(node, exp.TryCast) else "CAST"
+    sql = f"{keyword}({generator.sql(node.this)} AS {generator.sql(node.to)})"
+    default = "1" if node.to.is_type("char", "nchar") else ""
+    length = node.to.expressions[0].name if node.to.expressions else default
+    is_limited = node.to.is_type(*_CHARACTER_TYPES) and length.isdecimal()
+    return f"left({sql}, {length})" if is_limited else sql
+
+
+def _like(generator: DuckDBGenerator, node: exp.Like | exp.ILike) -> str:
+    """A backslash escapes by default in Redshift, and not in DuckDB."""
+    pattern = node.expression
+    operator = ("NOT " if node.args.get("negate") else "") + node.key.upper()
+    sql = f"{generator.sql(node.this)} {operator} {generator.sql(pattern)}"
+    is_plain = pattern.is_string and "\\" not in pattern.name
+    return sql if is_plain or isinstance(node.parent, exp.Escape) else f"({sql} ESCAPE '\\')"
+
+
+def _similar_to(generator: DuckDBGenerator, node: exp.SimilarTo) -> str:
+    """DuckDB's operator takes a regular expression, not SQL's pattern."""
+    if not node.expression.is_string or isinstance(node.parent, exp.Escape):
+        raise StatementError("SIMILAR TO is supported with a string constant and without ESCAPE")
+    special = {"%": ".*", "_": ".", ".": r"\.", "^": r"\^", "$": r"\$"}
+    pieces = re.findall(r"\\.|\[\^?\]?(?:\[:\w+:\]|[^\]])*\]|.", node.expression.name, re.DOTALL)
+    pattern = exp.Literal.string("(?s)" + "".join(special.get(x, x) for x in pieces))
+    return f"regexp_full_match({generator.sql(node.this)}, {generator.sql(pattern)})"
+
+
+def _interval(generator: DuckDBGenerator, node: exp.Interval) -> str:
+    """As a string, so that DuckDB keeps a fraction such as that of '1.5 hours'."""
+    if not isinstance(node.this, exp.Literal):
+        raise StatementError("INTERVAL takes a constant; multiply it, or use DATEADD")
+    text = exp.Literal.string(f"{node.name} {node.text('unit')}".strip())
+    return f"CAST({generator.sql(text)} AS INTERVAL)"
+
+
+_OVERRIDES: Final[dict[type[exp.Expr], Callable[..., str]]] = {
+    exp.Anonymous: _anonymous,
+    exp.Cast: _cast,
+    exp.CurrentTimestamp: lambda _, node: (
+        "CAST(now() AS TIMESTAMP)" if node.args.get("sysdate") else "now()"
+    ),
+    exp.DataType: _data_type,
+    exp.Div: lambda generator, node: generator.binary(node, "/"),  # see `integer_division`
+    exp.Extract: lambda generator, node: datetimes.extract(
+        node.this.name, generator.sql(node.expression)
+    ),
+    exp.IgnoreNulls: _nulls,
+    exp.ILike: _like,
+    exp.Interval: _interval,
+    exp.Like: _like,
+    exp.Not: lambda generator, node: f"(NOT {generator.sql(node.this)})",
+    exp.RespectNulls: _nulls,
+    exp.SimilarTo: _similar_to,
+    exp.Substring: _substring,
+    exp.TryCast: _cast,
+    exp.WithinGroup: lambda generator, node: (
+        f"{generator.sql(node.this)} WITHIN GROUP ({generator.sql(node.expression)})"
+    ),
+}
+
+
+class _Generator(DuckDBGenerator):
+    TRANSFORMS: ClassVar[dict[Any, Any]] = {**DuckDBGenerator.TRANSFORMS, **_OVERRIDES}

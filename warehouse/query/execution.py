@@ -1,0 +1,289 @@
+"""Runs the statements of one request in one transaction."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing, suppress
+from typing import Final
+
+import duckdb
+from duckdb import DuckDBPyConnection, StatementType
+
+from boreal.errors import UnknownOutcome
+from boreal.rpc.generated import warehouse_query_pb2 as pb
+from warehouse.model import TableState
+from warehouse.query import administration, commands, result_types, system_views
+from warehouse.query.administration import Integrations
+from warehouse.query.databases import Database
+from warehouse.query.errors import StatementError
+from warehouse.query.limits import MIB
+from warehouse.query.namespaces import Namespace, Namespaces, begin
+from warehouse.query.resolution import Reference, Scope
+from warehouse.query.translation import Outcome, Translated, translate
+from warehouse.query.watchdog import Watchdog
+from warehouse.replica.names import fold
+
+_PAGE_BYTES: Final = MIB
+_PAGE_ROWS: Final = 5000
+_ROW_BYTES: Final = 4 * MIB
+_FETCH_ROWS: Final = 256
+_STATEMENT_TYPES: Final = {
+    Outcome.ROWS: (StatementType.SELECT,),
+    Outcome.PLAN: (StatementType.SELECT,),
+    Outcome.COUNT: (
+        *(StatementType.INSERT, StatementType.UPDATE),
+        *(StatementType.DELETE, StatementType.MERGE_INTO),
+    ),
+    Outcome.NOTHING: (
+        *(StatementType.CREATE, StatementType.DROP),
+        *(StatementType.ALTER, StatementType.DELETE),
+    ),
+}
+_MISSING: Final = re.compile(r'Table with name "?(.*?)"? does not exist', re.DOTALL)
+_ADVICE: Final = re.compile(
+    r"\s*(\n\nLINE \d|Did you mean|Possible solutions|Use TRY\().*", re.DOTALL
+)
+"""It is about the generated SQL, hidden tables, or settings that users cannot change."""
+
+
+class Cancelled(Exception):
+    """The client cancelled the statements, and nothing was committed."""
+
+
+class Execution:
+    """`run` blocks in a thread of its own. `cancel` and `supervise` are for another."""
+
+    def __init__(
+        self,
+        request: pb.ExecuteRequest,
+        namespaces: Namespaces,
+        integrations: Integrations,
+        watchdog: Watchdog,
+        emit: Callable[[pb.ExecuteEvent], object],
+    ) -> None:
+        self._request = request
+        self._namespaces = namespaces
+        self._integrations = integrations
+        self._watchdog = watchdog
+        self._emit = emit
+        self._result_bytes = 0
+        self._cursor: DuckDBPyConnection | None = None
+        """Set while it may be interrupted."""
+        self._violation: Callable[[], str | None] = lambda: None
+        self._stop: Exception | None = None
+        """Why it must not go on."""
+
+    def cancel(self) -> None:
+        """Have `run` raise Cancelled, unless it is committing. `supervise` carries it out."""
+        self._stop = self._stop or Cancelled()
+
+    def supervise(self) -> None:
+        """Call it every TICK_S. DuckDB forgets an interrupt that comes between two of its calls."""
+        if cursor := self._cursor:
+            if not self._stop and (reason := self._violation()):
+                self._stop = StatementError(f"the statement was ended because {reason}")
+            if self._stop:
+                with suppress(duckdb.ConnectionException):  # it has just ended
+                    cursor.interrupt()
+
+    def run(self) -> None:
+        """Emit the events and commit. Raises Cancelled or BorealError."""
+        self._check_stop()
+        self._emit(pb.ExecuteEvent(started=0))
+        namespace, current = connect(self._namespaces, self._request.target)
+        try:
+            if len(self._request.sqls) == 1 and (command := commands.parse(self._request.sqls[0])):
+                administration.run(command, namespace, self._integrations)
+                self._emit(pb.ExecuteEvent(finished=-1))
+            else:
+                self._run_transaction(namespace, Scope(namespace.databases, current))
+        except (duckdb.Error, MemoryError, OSError) as error:
+            raise self._stop or StatementError(_message(error, namespace)) from None
+
+    def _check_stop(self) -> None:
+        if self._stop:
+            raise self._stop
+
+    def _run_transaction(self, namespace: Namespace, scope: Scope) -> None:
+        statements = [self._translate(index, scope) for index in range(len(self._request.sqls))]
+        used = {name for each in statements for name in each.parameters.values()}
+        unused = self._request.parameters.keys() - used
+        if unused and not self._request.allow_unused_parameters:
+            raise StatementError(f"no statement uses the parameter :{min(unused)}")
+        written = {database for each in statements for database in each.uses.written}
+        if len(written) > 1:
+            raise StatementError("a transaction can write to one database only")
+        with (
+            self._watchdog.watching() as self._violation,
+            closing(namespace.statement_cursor()) as cursor,  # closing it rolls back
+        ):
+            begin(cursor, next(iter(written), None))
+            self._cursor = cursor
+            try:
+                for index, statement in enumerate(statements):
+                    if index:
+                        self._emit(pb.ExecuteEvent(started=index))
+                    rows = self._run_statement(cursor, statement, namespace, scope)
+                    self._emit(pb.ExecuteEvent(finished=rows))
+            finally:
+                self._cursor = None
+            self._check_stop()
+            if written:
+                _commit(cursor, namespace)
+
+    def _translate(self, index: int, scope: Scope) -> Translated:
+        self._check_stop()
+        sql = self._request.sqls[index]
+        try:
+            if len(self._request.sqls) > 1 and commands.parse(sql):
+                raise StatementError("a statement about a database cannot be part of a transaction")
+            statement = translate(sql, scope)
+            for name in set(statement.parameters.values()) - self._request.parameters.keys():
+                raise StatementError(f"the parameter :{name} has no value")
+            is_removal = statement.sql.startswith(("DROP", "TRUNCATE"))
+            if statement.uses.written and not is_removal and (full := self._watchdog.check_room()):
+                raise StatementError(f"the statement was refused because {full}")
+        except StatementError:
+            self._emit(pb.ExecuteEvent(started=index))  # so that the client knows which failed
+            raise
+        return statement
+
+    def _run_statement(
+        self, cursor: DuckDBPyConnection, statement: Translated, namespace: Namespace, scope: Scope
+    ) -> int:
+        self._check_stop()
+        parsed = cursor.extract_statements(statement.sql)
+        if len(parsed) != 1 or parsed[0].type not in _STATEMENT_TYPES[statement.outcome]:
+            raise StatementError("this statement is not supported")
+        sources = system_views.Sources(
+            cursor=cursor,
+            databases=scope.databases,
+            current=scope.current,
+            statuses=lambda tables: self._integrations.statuses(namespace.id, with_tables=tables),
+        )
+        for view in statement.uses.system_views:
+            system_views.register(view, sources)
+        values = {ours: self._request.parameters[x] for ours, x in statement.parameters.items()}
+        try:
+            if statement.outcome is Outcome.ROWS:
+                return self._query(cursor, statement.sql, values)
+            if statement.outcome is Outcome.PLAN:
+                plan = cursor.execute(f"EXPLAIN {statement.sql}", values).fetchall()[0][1]
+                lines = scope.databases.with_user_names(plan).splitlines()
+                column = result_types.describe("QUERY PLAN", "VARCHAR")
+                return self._send([column], (json.dumps([line]) for line in lines))
+            answer = cursor.execute(statement.sql, values).fetchall()
+        except duckdb.CatalogException as error:
+            if missing := _MISSING.search(str(error)):
+                self._explain_missing(missing[1], statement.uses.references, namespace)
+            raise
+        return int(answer[0][0]) if statement.outcome is Outcome.COUNT else -1
+
+    def _query(self, cursor: DuckDBPyConnection, sql: str, values: dict[str, str]) -> int:
+        """DuckDB prints the values: Python's types cannot hold all of its dates and intervals."""
+        described = [row[:2] for row in cursor.execute(f"DESCRIBE {sql}", values).fetchall()]
+        names = [f"c{index}" for index in range(len(described))]
+        texts = map(result_types.as_text, names, (kind for _, kind in described))
+        cursor.execute(
+            f"SELECT to_json([{', '.join(texts)}]) FROM ({sql}) result({', '.join(names)})",  # noqa: S608
+            values,
+        )
+
+        def rows() -> Iterator[str]:
+            while fetched := cursor.fetchmany(_FETCH_ROWS):
+                self._check_stop()
+                yield from (row for (row,) in fetched)
+
+        return self._send([result_types.describe(*each) for each in described], rows())
+
+    def _send(self, columns: Sequence[pb.ResultColumn], rows: Iterable[str]) -> int:
+        self._emit(pb.ExecuteEvent(columns=pb.ResultColumns(columns=columns)))
+        limit_mib = self._namespaces.limits.result_mib
+        total = 0
+        for page in _pages(rows):
+            total += page.count
+            self._result_bytes += len(page.json)
+            if self._result_bytes > limit_mib * MIB:
+                raise StatementError(
+                    f"the result is larger than {limit_mib} MiB (--result-mib); add a LIMIT"
+                )
+            self._emit(pb.ExecuteEvent(rows=page))
+        return total
+
+    def _explain_missing(
+        self, name: str, references: Sequence[Reference], namespace: Namespace
+    ) -> None:
+        """Raise StatementError for the table that DuckDB names, with or without its schema."""
+
+        def is_it(schema: str, table: str) -> bool:
+            return fold(name) in (fold(table), fold(f"{schema}.{table}"))
+
+        named = [each for each in references if is_it(each.schema, each.table)]
+        # If the statement does not name it, a view does.
+        for database in [each.database for each in named] or namespace.databases.all:
+            self._explain_hidden(database, namespace, is_it, named)
+        shown = f"{named[0].schema}.{named[0].table}" if len(named) == 1 else name
+        raise StatementError(f'relation "{shown}" does not exist')
+
+    def _explain_hidden(
+        self,
+        database: Database,
+        namespace: Namespace,
+        is_it: Callable[[str, str], bool],
+        named: Sequence[Reference],
+    ) -> None:
+        stream = self._integrations.stream(namespace.id, database)
+        schemas = {fold(each.schema) for each in named}
+        for table in stream.tables if stream else ():
+            is_meant = is_it(table.schema, table.name) and fold(table.schema) in (
+                schemas or {fold(table.schema)}
+            )
+            if is_meant and table.state != TableState.SYNCED:
+                raise StatementError(
+                    f'table "{table.schema}.{table.name}" cannot be queried in state '
+                    f"{table.state}: {table.reason or 'it is being copied'}"
+                )
+        if named and stream and not stream.tables and not stream.HasField("lag_ms"):
+            raise StatementError(
+                f'database "{database.name}" has no tables yet: '
+                + (stream.error or "its integration is starting")
+            )
+
+
+def connect(namespaces: Namespaces, target: pb.QueryTarget) -> tuple[Namespace, Database]:
+    """The namespace and the current database. Raises StatementError."""
+    namespace = namespaces.get(target.namespace)
+    if target.first_database:
+        namespace.create(target.first_database, exist_ok=True)
+    return namespace, namespace.databases.get(target.database)
+
+
+def _commit(cursor: DuckDBPyConnection, namespace: Namespace) -> None:
+    try:
+        cursor.execute("COMMIT")
+    except duckdb.FatalException as error:  # of the checkpoint that may follow the commit
+        raise UnknownOutcome(_message(error, namespace)) from None
+
+
+def _pages(rows: Iterable[str]) -> Iterator[pb.ResultRows]:
+    page: list[bytes] = []
+    size_bytes = 0
+    for row in rows:
+        page.append(row.encode())
+        if len(page[-1]) > _ROW_BYTES:
+            raise StatementError(f"a row of the result is larger than {_ROW_BYTES // MIB} MiB")
+        size_bytes += len(page[-1])
+        if size_bytes >= _PAGE_BYTES or len(page) >= _PAGE_ROWS:
+            yield pb.ResultRows(count=len(page), json=b"[%b]" % b",".join(page))
+            page, size_bytes = [], 0
+    if page:
+        yield pb.ResultRows(count=len(page), json=b"[%b]" % b",".join(page))
+
+
+def _message(error: Exception, namespace: Namespace) -> str:
+    text = _ADVICE.sub("", str(error)) or "Out of Memory Error"
+    if isinstance(error, duckdb.OutOfMemoryException | MemoryError):
+        return f"{text.splitlines()[0]} (see --memory-mib and --temporary-mib)"
+    return namespace.databases.with_user_names(text)

@@ -1,0 +1,135 @@
+"""Resolves the names of tables in a statement to DuckDB's. Pure.
+
+Afterwards a table is fully qualified or a generated name of a common table expression. So DuckDB's
+search path, with its views of the catalog, is never used, and no name can be taken for a file.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final
+
+from sqlglot import exp
+
+from warehouse.query import system_views
+from warehouse.query.databases import DEFAULT_SCHEMA, Database, Databases
+from warehouse.query.errors import StatementError
+from warehouse.replica import is_hidden
+from warehouse.replica.names import fold
+
+_SYSTEM_SCHEMAS: Final = ("information_schema", "pg_catalog")
+_TABLE_FUNCTIONS: Final = ("generate_series",)
+
+
+@dataclass(frozen=True, slots=True)
+class Reference:
+    """A table that a statement names. It need not exist."""
+
+    database: Database
+    schema: str
+    table: str
+
+
+@dataclass(slots=True)
+class Scope:
+    """What names mean to the statements of one transaction."""
+
+    databases: Databases
+    current: Database
+    temporary_tables: set[str] = field(default_factory=set)
+
+
+@dataclass(slots=True)
+class Resolved:
+    """What a statement uses."""
+
+    references: list[Reference] = field(default_factory=list)
+    system_views: set[str] = field(default_factory=set)
+    written: set[Database] = field(default_factory=set)
+
+
+def resolve(tree: exp.Expr, targets: list[exp.Table], scope: Scope) -> Resolved:
+    """Change the tree's names in place. `targets` are written to. Raises StatementError."""
+    resolved = Resolved()
+    names = {id(cte): f"cte_{number}" for number, cte in enumerate(tree.find_all(exp.CTE))}
+    is_temporary = bool(tree.find(exp.TemporaryProperty))
+    for table in list(tree.find_all(exp.Table)):
+        is_target = any(table is each for each in targets)
+        if _is_function(table) or isinstance(table.parent, exp.AlterRename):
+            continue
+        if not is_target and (cte := _common_table(table)):
+            _replace(table, None, None, names[id(cte)])
+        elif is_target and is_temporary:
+            if table.db:
+                raise StatementError("a temporary table cannot be in a schema")
+            _replace(table, "temp", "main", table.name)
+        elif not table.db and fold(table.name) in scope.temporary_tables:
+            _replace(table, "temp", "main", table.name)
+        elif view := system_views.named(fold(table.db), fold(table.name)):
+            if is_target:
+                raise StatementError(f"{table.name} is a system view, and read-only")
+            resolved.system_views.add(view)
+            _replace(table, "temp", "main", system_views.registered_name(view))
+        else:
+            _resolve_stored(table, scope, resolved, is_target=is_target)
+    for cte in tree.find_all(exp.CTE):
+        cte.args["alias"].set("this", exp.to_identifier(names[id(cte)]))
+    for column in tree.find_all(exp.Column):
+        if database := scope.databases.named(column.catalog):
+            column.set("catalog", exp.to_identifier(database.alias))
+    if is_temporary:
+        scope.temporary_tables.update(fold(each.name) for each in targets)
+    return resolved
+
+
+def _resolve_stored(table: exp.Table, scope: Scope, resolved: Resolved, *, is_target: bool) -> None:
+    database = scope.databases.get(table.catalog) if table.catalog else scope.current
+    schema = table.db or DEFAULT_SCHEMA
+    if fold(schema) in _SYSTEM_SCHEMAS or is_hidden(schema):
+        raise StatementError(f'relation "{schema}.{table.name}" does not exist or is not supported')
+    if is_target and database.integration:
+        raise StatementError(
+            f'database "{database.name}" is read-only: an integration fills it. '
+            "Write to another database, such as dev"
+        )
+    if is_target:
+        resolved.written.add(database)
+    resolved.references.append(Reference(database, schema, table.name))
+    _replace(table, database.alias, schema, table.name)
+
+
+def _is_function(table: exp.Table) -> bool:
+    """Raises StatementError for anything but that or a name."""
+    if isinstance(table.this, exp.Anonymous):
+        if table.this.name.lower() not in _TABLE_FUNCTIONS or table.db:
+            raise StatementError(f"function {table.this.name} is not supported in FROM")
+        return True
+    parts = (table.args.get(name) for name in ("catalog", "db", "this"))
+    if not all(part is None or (isinstance(part, exp.Identifier) and part.name) for part in parts):
+        raise StatementError("a table is named as [[database.]schema.]table")
+    return False
+
+
+def _common_table(table: exp.Table) -> exp.CTE | None:
+    """The common table expression that it names, if one is in scope."""
+    child: exp.Expr = table
+    while not table.db and (node := child.parent):
+        if isinstance(node, exp.With):
+            visible = node.expressions if node.recursive else node.expressions[: child.index]
+        else:
+            clause = node.args.get("with_")
+            visible = clause.expressions if clause and clause is not child else []
+        found: exp.CTE | None = next(
+            (cte for cte in visible if fold(cte.alias) == fold(table.name)), None
+        )
+        if found:
+            return found
+        child = node
+    return None
+
+
+def _replace(table: exp.Table, catalog: str | None, schema: str | None, name: str) -> None:
+    if name != table.name and not table.alias:
+        table.set("alias", exp.TableAlias(this=table.this))
+    for part, text in (("catalog", catalog), ("db", schema), ("this", name)):
+        table.set(part, exp.to_identifier(text or None))

@@ -1,0 +1,77 @@
+"""DuckDB's types as Redshift's, and their values as text. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from boreal.rpc.generated.warehouse_query_pb2 import ResultColumn
+
+_INT2: Final = "int2", 5, 0
+_INT8: Final = "int8", 19, 0
+_VARCHAR: Final = "varchar", 65535, 0
+_SUPER: Final = "super", 16384000, 0
+_TYPES: Final = {
+    "BOOLEAN": ("bool", 1, 0),
+    "TINYINT": _INT2,
+    "SMALLINT": _INT2,
+    "INTEGER": ("int4", 10, 0),
+    "BIGINT": _INT8,
+    "HUGEINT": _INT8,  # the type of a sum
+    "UBIGINT": ("numeric", 20, 0),
+    "FLOAT": ("float4", 8, 8),
+    "DOUBLE": ("float8", 17, 17),
+    "BLOB": ("varbyte", 16777216, 0),
+    "DATE": ("date", 13, 0),
+    "TIME": ("time", 15, 6),
+    "TIMESTAMP": ("timestamp", 29, 6),
+    "TIMESTAMP WITH TIME ZONE": ("timestamptz", 35, 6),
+    "INTERVAL": ("interval", 49, 6),
+    "JSON": _SUPER,
+}
+"""Name, precision and scale, as Redshift's JDBC driver reports them."""
+_STANDARD_NAMES: Final = {
+    "bool": "boolean",
+    "int2": "smallint",
+    "int4": "integer",
+    "int8": "bigint",
+    "float4": "real",
+    "float8": "double precision",
+    "varchar": "character varying",
+    "varbyte": "binary varying",
+    "time": "time without time zone",
+    "timestamp": "timestamp without time zone",
+    "timestamptz": "timestamp with time zone",
+}
+_DECIMAL: Final = re.compile(r"DECIMAL\((\d+), ?(\d+)\)")
+
+
+def describe(name: str, duckdb_type: str) -> ResultColumn:
+    """A column of that type. Arrays and JSON are SUPER, and what Redshift lacks is VARCHAR."""
+    if digits := _DECIMAL.fullmatch(duckdb_type):
+        kind, precision, scale = "numeric", int(digits[1]), int(digits[2])
+    elif _is_nested(duckdb_type):
+        kind, precision, scale = _SUPER
+    else:
+        kind, precision, scale = _TYPES.get(duckdb_type, _VARCHAR)
+    return ResultColumn(name=name, type=kind, precision=precision, scale=scale)
+
+
+def standard_name(column: ResultColumn) -> str:
+    """The name of its type in the information schema."""
+    return _STANDARD_NAMES.get(column.type, column.type)
+
+
+def as_text(value: str, duckdb_type: str) -> str:
+    """SQL for the exact text of the expression `value`."""
+    if duckdb_type == "BLOB":
+        return f"lower(hex({value}))"
+    if duckdb_type == "HUGEINT":  # an overflow is an error, as in Redshift
+        value = f"CAST({value} AS BIGINT)"
+    elif _is_nested(duckdb_type):
+        value = f"to_json({value})"
+    return f"CAST({value} AS VARCHAR)"
+
+
+def _is_nested(duckdb_type: str) -> bool:
+    return duckdb_type.endswith("]") or duckdb_type.startswith(("STRUCT", "TUPLE", "MAP"))

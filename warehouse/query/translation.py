@@ -1,0 +1,196 @@
+"""A statement of Redshift as one of DuckDB. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from sqlglot import exp
+from sqlglot.tokens import Token, TokenType
+
+from warehouse.query import dialect
+from warehouse.query.databases import DEFAULT_SCHEMA
+from warehouse.query.errors import StatementError
+from warehouse.query.resolution import Resolved, Scope, resolve
+
+_WRITES: Final = (
+    *(exp.Insert, exp.Update, exp.Delete, exp.Merge),
+    *(exp.TruncateTable, exp.Create, exp.Drop, exp.Alter),
+)
+_OBJECTS: Final = ("TABLE", "VIEW", "SCHEMA")
+_STORAGE_HINTS: Final = (
+    *(exp.DistStyleProperty, exp.DistKeyProperty, exp.SortKeyProperty, exp.BackupProperty),
+    *(exp.PrimaryKey, exp.ForeignKey, exp.UniqueColumnConstraint, exp.PrimaryKeyColumnConstraint),
+    *(exp.Reference, exp.EncodeColumnConstraint),
+)
+"""They change no result: Redshift does not enforce keys."""
+
+
+class Outcome(Enum):
+    """What a statement answers."""
+
+    ROWS = auto()
+    PLAN = auto()
+    COUNT = auto()
+    """How many rows it changed."""
+    NOTHING = auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Translated:
+    """A statement for DuckDB."""
+
+    sql: str
+    outcome: Outcome
+    parameters: Mapping[str, str]
+    """For each name in `sql`, the user's name."""
+    uses: Resolved
+
+
+def translate(sql: str, scope: Scope) -> Translated:
+    """Raises StatementError."""
+    tokens = dialect.tokenize(sql)
+    is_explain = tokens[0].token_type is TokenType.COMMAND and tokens[0].text.upper() == "EXPLAIN"
+    if is_explain:  # the tokenizer has left the rest as one string
+        sql = tokens[-1].text if len(tokens) > 1 else ""
+        tokens = dialect.tokenize(sql)
+    try:
+        return _translate(tokens, sql, scope, is_explain=is_explain)
+    except RecursionError:
+        raise StatementError("the statement is nested too deeply") from None
+
+
+def _translate(tokens: list[Token], sql: str, scope: Scope, *, is_explain: bool) -> Translated:
+    tree = _normalized(dialect.parse(tokens, sql))
+    is_query = isinstance(tree, exp.Query | exp.Values)
+    if not is_query and (is_explain or not isinstance(tree, _WRITES)):
+        raise StatementError(
+            "EXPLAIN is supported for queries, without options"
+            if is_explain
+            else f"this form of {tokens[0].text.upper()[:40]} is not supported"
+        )
+    targets = _targets(tree)
+    for select in tree.find_all(exp.Select):
+        select.set("expressions", [_labelled(each) for each in select.expressions])
+    for call in reversed(list(tree.find_all(exp.Anonymous, exp.CurrentSchema, exp.CurrentCatalog))):
+        _rewrite_call(call, scope)
+    parameters = _number_parameters(tree)
+    uses = resolve(tree, targets, scope)
+    if uses.system_views and tree.args.get("kind") == "VIEW":
+        raise StatementError("a view cannot be defined on a system view")
+    if is_query:
+        outcome = Outcome.PLAN if is_explain else Outcome.ROWS
+    else:
+        outcome = Outcome.COUNT if isinstance(tree, _WRITES[:4]) else Outcome.NOTHING
+    return Translated(sql=dialect.generate(tree), outcome=outcome, parameters=parameters, uses=uses)
+
+
+def _normalized(tree: exp.Expr) -> exp.Expr:
+    """With one form for what Redshift can say in several, and unquoted names in lower case."""
+    if isinstance(tree, exp.Select) and (into := tree.args.get("into")):
+        temporary = [exp.TemporaryProperty()] if into.pop().args.get("temporary") else []
+        properties = exp.Properties(expressions=temporary)
+        tree = exp.Create(this=into.this, kind="TABLE", expression=tree, properties=properties)
+    if isinstance(tree, exp.Delete) and not tree.this and len(tree.args.get("tables") or ()) == 1:
+        tree.set("this", tree.args.pop("tables")[0])
+    for insert in tree.find_all(exp.Insert) if isinstance(tree, exp.Merge) else ():
+        row = insert.this  # without a list of columns, VALUES (...) is parsed as a call
+        if (
+            isinstance(row, exp.Tuple)
+            and (call := row.find(exp.Anonymous))
+            and call.name.upper() == "VALUES"
+        ):
+            insert.set("this", None)
+            insert.set("expression", exp.Tuple(expressions=call.expressions))
+    if isinstance(tree, exp.Create | exp.Alter):
+        tree.set("no_schema_binding", None)  # every view of DuckDB is bound late
+        for hint in list(tree.find_all(*_STORAGE_HINTS)):
+            is_wrapped = isinstance(hint.parent, exp.ColumnConstraint | exp.Constraint)
+            (hint.parent if hint.parent and is_wrapped else hint).pop()
+    if isinstance(tree, exp.Create) and _table_of(tree.this).name.startswith("#"):
+        tree.set("properties", exp.Properties(expressions=[exp.TemporaryProperty()]))
+    for name in tree.find_all(exp.Identifier):
+        if not name.quoted:
+            name.set("this", name.name.encode().lower().decode())
+    return tree
+
+
+def _targets(tree: exp.Expr) -> list[exp.Table]:
+    """The tables, views or schemas that it changes."""
+    for nested in tree.find_all(*_WRITES):
+        if nested is not tree and not isinstance(nested.parent, exp.When | exp.Alter):
+            raise StatementError("a statement cannot contain another one that writes")
+    if isinstance(tree, exp.Create | exp.Drop | exp.Alter) and tree.args["kind"] not in _OBJECTS:
+        raise StatementError(f"{tree.key.upper()} {tree.args['kind']} is not supported")
+    if isinstance(tree, exp.Drop):
+        return [_table_of(each) for each in tree.args.get("tables") or ()]
+    if isinstance(tree, exp.TruncateTable):
+        return [_table_of(each) for each in tree.expressions]
+    return [_table_of(tree.this)] if isinstance(tree, _WRITES) else []
+
+
+def _table_of(node: object) -> exp.Table:
+    table = node.this if isinstance(node, exp.Schema) else node
+    if not isinstance(table, exp.Table) or isinstance(table.this, exp.Func):
+        raise StatementError("syntax error: the statement needs the name of a table")
+    return table
+
+
+def _labelled(column: exp.Expr) -> exp.Expr:
+    """With the name that Redshift gives to a result's column. DuckDB would use its SQL."""
+    if isinstance(column, exp.Alias | exp.Column | exp.Star):
+        return column
+    return exp.Alias(this=column, alias=exp.to_identifier(_label(column), quoted=True))
+
+
+def _label(node: exp.Expr) -> str:
+    match node:
+        case exp.Column() | exp.Anonymous():
+            return node.name if isinstance(node, exp.Column) else node.name.lower()
+        case exp.Cast() | exp.Paren() | exp.Window() | exp.WithinGroup() | exp.Filter():
+            return _label(node.this)
+        case exp.GroupConcat():
+            return "listagg"
+        case exp.Count() | exp.Substring() | exp.Case() | exp.Exists():
+            return node.key
+    return "?column?"
+
+
+def _rewrite_call(call: exp.Expr, scope: Scope) -> None:
+    """Replace the calls that `functions` cannot: they need the scope, or the call's window."""
+    name = call.name.lower() if isinstance(call, exp.Anonymous) else call.key
+    if name in ("current_database", "currentcatalog"):
+        call.replace(exp.Literal.string(scope.current.name))
+    elif name in ("current_schema", "currentschema"):
+        call.replace(exp.Literal.string(DEFAULT_SCHEMA))
+    elif name in ("avg", "ratio_to_report") and len(call.expressions) == 1:
+        if call.expressions[0].find(exp.Select):  # each level would double the tree
+            raise StatementError(f"a subquery is not supported in {name.upper()}")
+        whole = call
+        while isinstance(whole.parent, exp.Filter | exp.Window) and whole.arg_key == "this":
+            whole = whole.parent
+        call.set("this", "sum")
+        total = whole.copy()
+        if name == "avg":  # so the average of integers is an integer, as in Redshift
+            call.set("this", "count")
+            quotient = exp.Div(this=total, expression=_null_if_zero(whole.copy()))
+        else:
+            share = exp.Cast(this=call.expressions[0].copy(), to=exp.DType.DOUBLE.into_expr())
+            quotient = exp.Div(this=share, expression=_null_if_zero(total))
+        whole.replace(exp.Paren(this=quotient))
+
+
+def _null_if_zero(value: exp.Expr) -> exp.Expr:
+    return exp.Anonymous(this="nullif", expressions=[value, exp.Literal.number(0)])
+
+
+def _number_parameters(tree: exp.Expr) -> dict[str, str]:
+    """DuckDB's names ignore case, and cannot start with a digit."""
+    names: dict[str, str] = {}
+    for placeholder in tree.find_all(exp.Placeholder):
+        if not placeholder.this:
+            raise StatementError("a parameter is written as :name")
+        placeholder.set("this", names.setdefault(placeholder.name, f"p{len(names)}"))
+    return {ours: theirs for theirs, ours in names.items()}
