@@ -71,6 +71,7 @@ class Integration:
     status: str
     """As in RDS: creating, active, modifying, syncing, needs_attention, failed or deleting."""
     errors: tuple[str, ...]
+    """Why it does not advance. Single tables have their own reasons."""
     workgroup: Workgroup | None = None
     """One whose system views show it."""
     databases: tuple[Database, ...] = ()
@@ -146,11 +147,15 @@ class Integrations:
         self, integration: Integration, database: Database, tables: Sequence[Table]
     ) -> None:
         """Have tables copied again. `integration` is one with details."""
-        if not (workgroup := integration.workgroup) or not database.name:
-            raise BadUsage(f"{integration.name} has no database in a workgroup to refresh")
+        if integration.is_iceberg or not (workgroup := integration.workgroup):
+            raise BadUsage(
+                "only tables in a workgroup can be refreshed. To copy a table to an Iceberg target "
+                "again, exclude it from the filter and then include it"
+            )
         names = ", ".join(f"{quoted(each.schema)}.{quoted(each.name)}" for each in tables)
+        which = "ALL TABLES" if len(tables) == len(database.tables) else f"TABLE {names}"
         self._warehouse.execute(
-            f"ALTER DATABASE {quoted(database.name)} INTEGRATION REFRESH TABLE {names}",
+            f"ALTER DATABASE {quoted(database.name)} INTEGRATION REFRESH {which}",
             database=workgroup.database,
             workgroup=workgroup.name,
         )
@@ -190,6 +195,7 @@ class Integrations:
 
 
 def _integration(described: _Record) -> Integration:
+    errors = described.get("Errors", ())
     return Integration(
         id=described["IntegrationArn"].rpartition(":")[2],
         name=described["IntegrationName"],
@@ -198,7 +204,9 @@ def _integration(described: _Record) -> Integration:
         target=described["TargetArn"],
         data_filter=described.get("DataFilter", ""),
         status=described["Status"],
-        errors=tuple(each["ErrorMessage"] for each in described.get("Errors", ())),
+        errors=tuple(
+            each["ErrorMessage"] for each in errors if each["ErrorCode"] != "TablesFailed"
+        ),
     )
 
 

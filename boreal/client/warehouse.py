@@ -21,8 +21,6 @@ DEFAULT_DATABASE: Final = "dev"
 
 _DATA: Final = "redshift-data"
 _SERVERLESS: Final = "redshift-serverless"
-_FIRST_POLL_S: Final = 0.01
-_LONGEST_POLL_S: Final = 0.25
 
 Value = bool | int | float | str | bytes | None
 """As the Data API has it: decimals, dates and other types are their exact text."""
@@ -137,11 +135,13 @@ class Warehouse:
         where = {"WorkgroupName": workgroup, "Database": database}
         return str(self._aws.call(_DATA, "execute_statement", Sql=sql, **where)["Id"])
 
-    def poll(self, statement_id: str) -> Finished | None:
-        """None while the statement runs. Raises StatementFailed."""
-        found = self._aws.call(_DATA, "describe_statement", Id=statement_id)
+    def poll(self, statement_id: str, *, wait_s: int = 0) -> Finished | None:
+        """None if the statement still runs after `wait_s`. Raises StatementFailed."""
+        options = {"WaitTimeSeconds": wait_s} if wait_s else {}
+        found = self._aws.call(_DATA, "describe_statement", Id=statement_id, **options)
         if found["Status"] in ("FAILED", "ABORTED"):
-            raise StatementFailed(found.get("Error") or "the statement was cancelled")
+            why = found.get("Error", "").removeprefix("ERROR: ")
+            raise StatementFailed(why or "the statement was cancelled")
         if found["Status"] != "FINISHED":
             return None
         row_count = found.get("ResultRows", -1)
@@ -157,14 +157,12 @@ class Warehouse:
 
         After `timeout_s` the statement is cancelled, and UnknownOutcome is raised.
         """
-        began, delay_s = time.monotonic(), _FIRST_POLL_S
-        while not (finished := self.poll(statement_id)):
+        began = time.monotonic()
+        while not (finished := self.poll(statement_id, wait_s=1)):
             if timeout_s is not None and time.monotonic() - began > timeout_s:
                 with suppress(BorealError):  # the timeout is the error to report
                     self.cancel(statement_id)
                 raise UnknownOutcome(f"the warehouse did not answer within {timeout_s:.0f} s")
-            time.sleep(delay_s)
-            delay_s = min(2 * delay_s, _LONGEST_POLL_S)
         return finished
 
     def cancel(self, statement_id: str) -> None:

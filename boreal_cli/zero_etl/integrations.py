@@ -178,7 +178,7 @@ def _await_copy(session: Session, created: Integration) -> Integration:
                     f"{found.name} does not advance: {error}\nIt is retried, until `{drop_it}`"
                 )
             show_progress(
-                error or f"{view.counted(copying, 'table')} to go, rows",
+                error or f"copying the rows of {view.counted(copying, 'table')}",
                 sum(each.copied_rows for each in found.tables),
                 sum(max(each.estimated_rows, each.copied_rows) for each in found.tables),
             )
