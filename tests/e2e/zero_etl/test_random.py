@@ -194,7 +194,8 @@ def assert_all_equal(source, warehouse):
 @pytest.mark.parametrize("engine", ["postgres", "mysql"])
 def test_both_sides_end_equal_and_every_sum_is_conserved(fleet, account, create, engine, seed):
     name = f"random-{engine}-{seed}"
-    source = create(name, f"--engine={engine}", "--readers=1")
+    source = create(name, f"--engine={engine}")
+    source.boreal("add-reader")
     open_bank(source)
     random_sql, bank_chance = RandomSql(engine, Random(seed)), Random(-seed)
     steps = faults(fleet, source)
