@@ -9,6 +9,15 @@ terraform {
 provider "aws" {
   skip_metadata_api_check = true
   max_retries             = 2
+
+  endpoints {
+    redshift           = var.endpoint
+    redshiftserverless = var.endpoint
+  }
+}
+
+variable "endpoint" {
+  description = "The value of AWS_ENDPOINT_URL"
 }
 
 variable "stage" {

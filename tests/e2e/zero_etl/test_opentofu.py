@@ -25,7 +25,8 @@ def test_apply_plan_modify_and_destroy(fleet, account, tmp_path):
         return found
 
     configuration = Path(__file__).with_name("opentofu.tf")
-    with opentofu(configuration, fleet.boreal("aws-env"), tmp_path) as tofu:
+    endpoint = account.variables["AWS_ENDPOINT_URL"]
+    with opentofu(configuration, fleet.boreal("aws-env"), tmp_path, endpoint=endpoint) as tofu:
         tofu("apply", "-auto-approve")
         tofu("plan", "-detailed-exitcode")
         changes = ("-var=stage=live", "-var=capacity=16", f"-var=filter={FILTER}")
