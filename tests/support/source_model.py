@@ -1,4 +1,4 @@
-"""Dictionaries that follow a PostgreSQL source as a target would, to be compared with its tables."""
+"""Dictionaries that follow a PostgreSQL source as a target would, for comparison with it."""
 
 from __future__ import annotations
 
@@ -43,7 +43,6 @@ class SourceModel:
 
     async def follow(self):
         with self._connect() as session:
-            session.execute("set default_transaction_read_only = off")
             (end,) = session.execute("select pg_logical_emit_message(true, '', '')").fetchone()
         is_new = self._events is None
         self._events = self._events or self.source.events(self.position, [*self.tables.values()])
@@ -125,7 +124,7 @@ class SourceModel:
         await self.catch_up()
         with self._connect() as session:
             session.execute(
-                "set client_encoding = utf8; set datestyle = iso; set timezone = utc;"
+                "set datestyle = iso; set timezone = utc;"
                 " set intervalstyle = postgres; set bytea_output = hex; set extra_float_digits = 3"
             )
             for table in self.tables.values():

@@ -16,7 +16,7 @@ from boreal_cli.imports.files.dump_roles import DumpRoles
 from boreal_cli.imports.files.script import Command, Comment, Item, Statement
 from boreal_cli.imports.files.syntax import decoded, name_of, pattern, shown, string_of
 from boreal_cli.imports.postgres.databases import Locale
-from boreal_cli.imports.postgres.roles import is_built_in
+from boreal_cli.imports.postgres.roles import INTEGRATION, is_built_in
 
 _TEMPLATE = "template1"
 """It belongs to the superuser."""
@@ -58,6 +58,7 @@ _OF_DATABASE = pattern(
     rb"(?:ALTER|COMMENT ON|(?:GRANT|REVOKE) [A-Z, ]+ ON) DATABASE (?P<database>(?:<name>)) "
     rb"(?:SET (?P<setting>(?:<name>)(?:\.<name>)*) )?"
 )
+_TO_INTEGRATION = re.compile(rb'GRANT .* TO "?%b"?;' % INTEGRATION.encode())
 _OF_ROLE = pattern(
     rb"ALTER ROLE (?P<role>(?:<name>)) (?:IN DATABASE (?P<database>(?:<name>)) )?"
     rb"SET (?P<setting>(?:<name>)(?:\.<name>)*) "
@@ -179,7 +180,7 @@ class DumpPlan:
         if database == _TEMPLATE or is_built_in(role):
             if setting:
                 self._leave("settings of roles and databases that every cluster has", setting)
-        else:
+        elif not _TO_INTEGRATION.fullmatch(text):
             self.roles.notice(text)
             self.properties.append(
                 Property(text=text, set_encoding=self._set_encoding, setting=setting)

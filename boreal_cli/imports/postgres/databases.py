@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from boreal.errors import EngineError
 from boreal.names import DATABASE
 from boreal_cli.imports.postgres.capabilities import Capabilities
-from boreal_cli.imports.postgres.roles import ADMIN, is_built_in
+from boreal_cli.imports.postgres.roles import ADMIN, INTEGRATION, is_built_in
 from boreal_cli.imports.postgres.server import Session, explained, identifier, literal, run
 from boreal_cli.imports.source import Finding, left_behind
 from boreal_cli.reporter import Reporter
@@ -162,6 +162,8 @@ def configure_database(target: Session, database: Database, reporter: Reporter) 
         run(target, f"comment on {name} is {literal(database.comment)}")
     run(target, f"revoke all on {name} from public")
     for privilege, grantee, grantable in database.grants:
+        if grantee == INTEGRATION:
+            continue
         whom = identifier(grantee) if grantee else "public"
         run(target, f"grant {privilege} on {name} to {whom}{' with grant option' * grantable}")
     for setting in database.settings:

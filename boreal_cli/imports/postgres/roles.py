@@ -22,9 +22,9 @@ from boreal_cli.imports.source import Finding, left_behind, note
 
 ADMIN = "boreal_admin"
 MANAGERS = "rds_superuser"
-BUILT_IN = frozenset(
-    {MASTER_USER, ADMIN, MANAGERS, "rds_replication", "rds_iam", "boreal_integration"}
-)
+INTEGRATION = "boreal_integration"
+"""A cluster gets it with its first integration, and with the privileges that it needs."""
+BUILT_IN = frozenset({MASTER_USER, ADMIN, INTEGRATION, MANAGERS, "rds_replication", "rds_iam"})
 _GRANTABLE = frozenset(
     {
         *(MANAGERS, "rds_replication", "pg_monitor", "pg_read_all_settings", "pg_read_all_stats"),

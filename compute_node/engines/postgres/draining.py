@@ -8,7 +8,7 @@ import time
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.observability import logs
 from boreal.types import format_lsn
-from compute_node.config import ADMIN, ComputeConfig
+from compute_node.config import ADMIN, INTEGRATION, ComputeConfig
 from compute_node.engines.postgres.server import conflicts
 from compute_node.engines.postgres.server.server import Connection, Postgres, make_durable
 from compute_node.lease import Lease
@@ -29,6 +29,8 @@ _COUNT = f"select count(*) {_CLIENTS}"
 _SUBSCRIBERS_S = 1.0
 """The time that logical subscribers get to confirm the last changes."""
 _SENDERS = f"from pg_stat_activity where backend_type = 'walsender' and usename <> '{ADMIN}'"
+_END_INTEGRATIONS = f"select pg_terminate_backend(pid) {_SENDERS} and usename = '{INTEGRATION}'"
+"""They keep their own position, and would confirm it too late."""
 _COUNT_SENDERS = f"select count(*) {_SENDERS}"
 _END_SENDERS = f"select pg_terminate_backend(pid) {_SENDERS}"
 
@@ -69,6 +71,7 @@ async def drain_subscribers(postgres: Postgres) -> None:
     session = await postgres.session()
     if not await _count(session, _COUNT_SENDERS):
         return
+    await session.execute(_END_INTEGRATIONS.encode())
     await postgres.load_shim("boreal.stop_senders = on")
     timeout = LoadAwareTimeout(_SUBSCRIBERS_S)
     while await _count(session, _COUNT_SENDERS):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, Self
@@ -17,17 +18,18 @@ from warehouse.interfaces import Access
 TIMEOUT_S: Final = 30.0
 """A server that is silent for this long counts as failed."""
 _CONNECT_TIMEOUT_S: Final = 10
-_AT_LOGIN: Final = "-c role=none -c local_preload_libraries= -c statement_timeout=0"
 _SETTINGS: Final = """
-    set search_path = pg_catalog, pg_temp; set row_security = off; set exit_on_error = off;
-    set standard_conforming_strings = on; set quote_all_identifiers = off;
-    set default_transaction_isolation = 'read committed'; set default_transaction_read_only = off;
-    set default_transaction_deferrable = off; set synchronous_commit = on; set jit = off;
-    set max_parallel_workers_per_gather = 0; set client_min_messages = error; set lock_timeout = 0;
-    set idle_session_timeout = '1min'; set idle_in_transaction_session_timeout = '10min';
-    set DateStyle = 'ISO, MDY'; set IntervalStyle = postgres; set TimeZone = 'UTC';
-    set bytea_output = hex; set extra_float_digits = 3"""
+    role=none local_preload_libraries= search_path=pg_catalog,pg_temp row_security=off
+    standard_conforming_strings=on quote_all_identifiers=off exit_on_error=off
+    default_transaction_isolation=read\\ committed default_transaction_read_only=off
+    statement_timeout=0 lock_timeout=0 idle_session_timeout=1min
+    idle_in_transaction_session_timeout=10min synchronous_commit=on client_min_messages=error
+    jit=off max_parallel_workers_per_gather=0 IntervalStyle=postgres bytea_output=hex
+    extra_float_digits=3"""
 """A database's owner can give all of these other defaults."""
+_OPTIONS: Final = re.sub(r"\s+(\w+=)", r" -c \1", _SETTINGS)
+_FORMATS: Final = "set DateStyle = 'ISO, MDY'; set TimeZone = 'UTC'"
+"""As options, libpq would override them with PGDATESTYLE and PGTZ."""
 _ENDS_SESSION: Final = (b"FATAL", b"PANIC")
 _COPYING: Final = (pq.ExecStatus.COPY_OUT, pq.ExecStatus.COPY_BOTH)
 
@@ -60,11 +62,11 @@ class Connection:
                 application_name="boreal zero-ETL",
                 client_encoding="UTF8",
                 connect_timeout=round(stretched_s(_CONNECT_TIMEOUT_S)),
-                options=_AT_LOGIN,
+                options=_OPTIONS,
             )
         connection = cls(session, access.volume)
         try:
-            await connection.query(_SETTINGS)
+            await connection.query(_FORMATS)
         except BaseException:
             connection.close()
             raise

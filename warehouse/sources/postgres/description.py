@@ -6,7 +6,7 @@ A description is the JSON object that the extension makes (`extension/table_desc
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final, Self
 
@@ -91,7 +91,7 @@ def table_of(description: Description) -> Table:
         name=description["name"],
         columns=columns,
         key=tuple(indexes[number] for number in description["key"] if number in indexes),
-        problem=_problem(description),
+        problem=next(_problems(description), ""),
         version=str(_Version.of(description)),
     )
 
@@ -171,23 +171,23 @@ def _column(column: Description) -> Column:
 
 
 def _digits(modifier: int) -> tuple[int, int] | tuple[None, None]:
-    """Precision and scale of a numeric (numeric.c). Its own scale may be negative, or the larger."""
+    """Precision and scale of a numeric (numeric.c), whose scale may be any number."""
     if modifier < 4:
         return None, None
     precision, scale = (modifier - 4) >> 16, (((modifier - 4) & 0x7FF) ^ 1024) - 1024
     return max(precision, precision - scale, scale), max(scale, 0)
 
 
-def _problem(description: Description) -> str:
+def _problems(description: Description) -> Iterator[str]:
     if description["has_bad_name"]:
-        return "one of its names cannot be converted to UTF-8. Rename the object"
+        yield "one of its names cannot be converted to UTF-8. Rename the object"
     if not description["key"]:
-        return "it has no primary key. Add one: ALTER TABLE ... ADD PRIMARY KEY"
+        yield "it has no primary key. Add one: ALTER TABLE ... ADD PRIMARY KEY"
     if description["is_deferrable"]:
-        return "its primary key is deferrable. Replace it with one that is not"
+        yield "its primary key is deferrable. Replace it with one that is not"
     for column in description["columns"]:
         if "names" in column["type_facts"]:
-            return (
+            yield (
                 f'column "{column["name"]}" is of type {column["type_name"]}, whose text changes '
                 "when an object is renamed. Change it to text or oid"
             )
@@ -195,12 +195,11 @@ def _problem(description: Description) -> str:
     for leaf in description["leaves"]:
         it = f'its partition "{leaf["name"]}"' if description["is_partitioned"] else "it"
         if leaf["is_foreign"]:
-            return f"{it} is a foreign table. Detach it"
+            yield f"{it} is a foreign table. Detach it"
         if leaf["is_unlogged"]:
-            return f"{it} is unlogged. Change that: ALTER TABLE ... SET LOGGED"
+            yield f"{it} is unlogged. Change that: ALTER TABLE ... SET LOGGED"
         if not key.issubset(leaf["identity"]):
-            return (
+            yield (
                 f"{it} has a replica identity that lacks the primary key. Change that: "
                 "ALTER TABLE ... REPLICA IDENTITY DEFAULT"
             )
-    return ""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 from typing import Final
@@ -26,15 +26,13 @@ from warehouse.sources.postgres.snapshot import (
     take_snapshot,
 )
 
-# ruff: noqa: S608 - the statements have only a checked slot name and quoted literals
-
 _PLUGIN: Final = "boreal/zero_etl"
 """Relative to PGDATA, where the agent links it."""
 _ALWAYS_OPEN: Final = "postgres"
 _STATUS_INTERVAL_S: Final = 0.5
-_GATHER_S: Final = 0.025
-"""Waking for each commit would cost more CPU than decoding it."""
-_LIST_BYTES: Final = 1 << 20
+_GATHER_S, _GATHER_BYTES = 0.025, 64 << 10
+"""After fewer bytes, more are awaited: waking for each commit costs more than decoding it."""
+_READ_BYTES: Final = 512 << 10
 _KEEP_OPEN_S: Final = 1.0
 """How long a connection waits for the next table's copy."""
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 10, 1200
@@ -53,7 +51,9 @@ class PostgresSource:
         self._database = database
         self._includes = includes
         self._confirmed = 0
-        self._tables: Mapping[TableId, Table] = {}
+        self._status_due_s = 0.0
+        self._decoder: Decoder | None = None
+        """While `events` runs."""
         self._creation_wait_s = _FIRST_WAIT_S
         self._spare: tuple[Connection, asyncio.TimerHandle] | None = None
 
@@ -76,23 +76,13 @@ class PostgresSource:
         """Only durable WAL is decoded, so no failover takes back a commit."""
         with closing(await self._open(replication=True)) as connection:
             await self._start(connection, after)
-            decoder = Decoder(after.offset, known, self._includes)
-            self._tables = decoder.tables
-            silent_s, status_due = 0.0, 0.0
-            while True:
-                if time.monotonic() >= status_due:
-                    connection.send(decoder.status(self._confirmed))
-                    status_due = time.monotonic() + _STATUS_INTERVAL_S
-                size = await _read(connection, decoder)
-                if events := decoder.take():
-                    yield events
-                if size:
-                    silent_s = 0.0
-                    await asyncio.sleep(_GATHER_S if size < _LIST_BYTES / 16 else 0)
-                elif not await connection.poll(_STATUS_INTERVAL_S):
-                    silent_s += _STATUS_INTERVAL_S
-                    if silent_s > TIMEOUT_S and silent_s > stretched_s(TIMEOUT_S):
-                        raise Unreachable(f"the source has not answered for {silent_s:.0f} s")
+            decoder = self._decoder = Decoder(after.offset, known, self._includes)
+            try:
+                while True:
+                    yield await self._next_events(connection, decoder)
+            finally:
+                self._decoder = None
+                self._close_spare()
 
     def confirm(self, offset: int) -> None:
         """It is sent with the next status message."""
@@ -104,7 +94,7 @@ class PostgresSource:
         connection = self._take_spare() or await self._open_for_copy()
         try:
             snapshot = await take_snapshot(connection, table)
-            known = self._tables.get(table)
+            known = self._decoder.tables.get(table) if self._decoder else None
             # Only the stream can tell whether a difference in the version matters, and it will.
             if snapshot and known and replace(snapshot.table, version=known.version) == known:
                 snapshot.table = known
@@ -112,7 +102,7 @@ class PostgresSource:
         except BaseException:
             connection.close()
             raise
-        if self._spare is None and (snapshot is None or snapshot.is_finished):
+        if self._decoder and not self._spare and (snapshot is None or snapshot.is_finished):
             timer = asyncio.get_running_loop().call_later(_KEEP_OPEN_S, self._close_spare)
             self._spare = connection, timer
         else:
@@ -123,6 +113,23 @@ class PostgresSource:
         self._close_spare()
         with closing(await Connection.open(await self._connect(), _ALWAYS_OPEN)) as connection:
             await self._drop_slot(connection)
+
+    async def _next_events(self, connection: Connection, decoder: Decoder) -> list[Event]:
+        silent_s = 0.0
+        while True:
+            if time.monotonic() >= self._status_due_s:
+                connection.send(decoder.status(self._confirmed))
+                self._status_due_s = time.monotonic() + _STATUS_INTERVAL_S
+            if size := await _read(connection, decoder):
+                silent_s = 0.0
+                await asyncio.sleep(_GATHER_S if size < _GATHER_BYTES else 0)
+                await _read(connection, decoder)
+                if events := decoder.take():
+                    return events
+            elif not await connection.poll(_STATUS_INTERVAL_S):
+                silent_s += _STATUS_INTERVAL_S
+                if silent_s > TIMEOUT_S and silent_s > stretched_s(TIMEOUT_S):
+                    raise Unreachable(f"the source has not answered for {silent_s:.0f} s")
 
     # --- connections ---
 
@@ -177,9 +184,10 @@ class PostgresSource:
         """It waits for the open transactions: briefly at first, so that the user learns why."""
         wait_s = self._creation_wait_s
         await connection.query(f"set lock_timeout = '{wait_s}s'")
+        command = f'CREATE_REPLICATION_SLOT "{self._slot}" LOGICAL "{_PLUGIN}"'
         try:
             ((_, consistent, *_),) = await connection.query(
-                f'CREATE_REPLICATION_SLOT "{self._slot}" LOGICAL "{_PLUGIN}" (SNAPSHOT \'nothing\')',
+                f"{command} (SNAPSHOT 'nothing')",
                 2 * wait_s + TIMEOUT_S,
             )
         except EngineError as error:
@@ -221,7 +229,7 @@ class PostgresSource:
 async def _read(connection: Connection, decoder: Decoder) -> int:
     """Decode the messages that have arrived, up to a limit. Returns their size."""
     size = 0
-    while size < _LIST_BYTES:
+    while size < _READ_BYTES:
         message = connection.receive()
         if message is None:
             await connection.results()

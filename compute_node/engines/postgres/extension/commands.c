@@ -342,10 +342,13 @@ on_any_command(PlannedStmt *planned, const char *text, bool is_read_only,
 {
 	bool follows = changes_membership(nodeTag(planned->utilityStmt));
 	ReplicationMembers before = follows ? list_replication_members() : (ReplicationMembers){0};
+	bool logs_table = sets_logged(planned->utilityStmt);
 
 	on_command(planned, text, is_read_only, context, parameters, environment, receiver, completion);
 	if (follows)
 		sync_replication_attribute(before);
+	if (logs_table)
+		announce_set_logged((const AlterTableStmt *) planned->utilityStmt);
 }
 
 void

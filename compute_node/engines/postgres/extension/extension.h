@@ -70,6 +70,10 @@ extern void require_integration_role(void);
 /* Call before any command. Ends the integrations' sessions if they would make it fail. */
 extern void make_way_for_database_command(const Node *statement);
 
+/* After such a command, tell the integrations that they must copy its table again. */
+extern bool sets_logged(const Node *statement);
+extern void announce_set_logged(const AlterTableStmt *alter);
+
 /* Returns once rds.global_db_rpo lets this session commit. */
 extern void wait_for_rpo(void);
 

@@ -22,9 +22,11 @@
 #include "access/htup_details.h"
 #include "access/sysattr.h"
 #include "access/transam.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_type.h"
 #include "common/hashfn.h"
 #include "replication/logical.h"
+#include "replication/message.h"
 #include "replication/output_plugin.h"
 #include "utils/builtins.h"
 #include "utils/fmgrprotos.h"
@@ -35,6 +37,8 @@
 #include "utils/rel.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
+
+#define SET_LOGGED "boreal.set_logged"
 
 enum {
 	MESSAGE_BYTES = 256 << 10, /* a message ends with the record that exceeds it */
@@ -199,8 +203,7 @@ add_description(LogicalDecodingContext *context, Oid oid, bool at_commit)
 	const char *converted;
 	uint64 hash;
 
-	if (table->described_generation == state.generation &&
-		(table->description_hash || !is_current))
+	if (table->described_generation == state.generation && (table->description_hash || !is_current))
 		return;
 	table->described_generation = state.generation;
 	initStringInfo(&record);
@@ -305,7 +308,8 @@ make_layout(RelationState *relation, TupleDesc tuples)
 	ListCell *cell, *number;
 
 	if (!relation->layout_memory)
-		relation->layout_memory = AllocSetContextCreate(state.memory, "layout", ALLOCSET_SMALL_SIZES);
+		relation->layout_memory =
+			AllocSetContextCreate(state.memory, "layout", ALLOCSET_SMALL_SIZES);
 	MemoryContextReset(relation->layout_memory);
 	outer = MemoryContextSwitchTo(relation->layout_memory);
 	relation->column_count = list_length(columns);
@@ -531,6 +535,47 @@ on_change(LogicalDecodingContext *context, ReorderBufferTXN *transaction pg_attr
 	leave_scratch(outer);
 }
 
+/*
+ * If a table is empty when it becomes logged again, the WAL looks like that of a VACUUM FULL,
+ * although its rows may have been deleted meanwhile. So the command leaves a message.
+ */
+bool
+sets_logged(const Node *statement)
+{
+	ListCell *cell;
+
+	if (IsA(statement, AlterTableStmt))
+		foreach(cell, ((const AlterTableStmt *) statement)->cmds)
+			if (((AlterTableCmd *) lfirst(cell))->subtype == AT_SetLogged)
+				return true;
+	return false;
+}
+
+void
+announce_set_logged(const AlterTableStmt *alter)
+{
+	const Oid relation = RangeVarGetRelid(alter->relation, NoLock, true);
+
+	if (OidIsValid(relation) && OidIsValid(integration_role()))
+		LogLogicalMessage(SET_LOGGED, (const char *) &relation, sizeof relation, true);
+}
+
+static void
+on_message(LogicalDecodingContext *context, ReorderBufferTXN *transaction pg_attribute_unused(),
+		   XLogRecPtr lsn pg_attribute_unused(), bool is_transactional, const char *prefix,
+		   Size size, const char *content)
+{
+	MemoryContext outer;
+	Oid relation;
+
+	if (!is_transactional || strcmp(prefix, SET_LOGGED) != 0 || size != sizeof relation)
+		return;
+	memcpy(&relation, content, size);
+	outer = MemoryContextSwitchTo(state.scratch);
+	add_event(context, "stale", replicated_as(relation));
+	leave_scratch(outer);
+}
+
 static void
 on_truncate(LogicalDecodingContext *context, ReorderBufferTXN *transaction pg_attribute_unused(),
 			int count, Relation truncated[], ReorderBufferChange *change pg_attribute_unused())
@@ -620,5 +665,6 @@ _PG_output_plugin_init(OutputPluginCallbacks *callbacks)
 	callbacks->begin_cb = on_begin;
 	callbacks->change_cb = on_change;
 	callbacks->truncate_cb = on_truncate;
+	callbacks->message_cb = on_message;
 	callbacks->commit_cb = on_commit;
 }

@@ -305,13 +305,14 @@ put_column(Description *description, Form_pg_attribute column)
 	if (type && type->typoutput == F_ARRAY_OUT && type->typdelim == ',')
 		element = find_base_type(type->typelem, &modifier);
 	separate(out);
-	appendStringInfo(out, "{\"number\":%d,\"type\":%u,\"element\":%u,\"modifier\":%d,\"name\":",
-					 column->attnum, type ? type->oid : InvalidOid,
-					 element ? element->oid : InvalidOid, modifier);
+	appendStringInfo(
+		out, "{\"number\":%d,\"type\":%u,\"element\":%u,\"modifier\":%d,\"name\":", column->attnum,
+		type ? type->oid : InvalidOid, element ? element->oid : InvalidOid, modifier);
 	put_name(description, NameStr(column->attname));
 	appendStringInfoString(out, ",\"type_name\":");
-	put_name(description, format_type_extended(column->atttypid, column->atttypmod,
-											   FORMAT_TYPE_TYPEMOD_GIVEN | FORMAT_TYPE_ALLOW_INVALID));
+	put_name(description,
+			 format_type_extended(column->atttypid, column->atttypmod,
+								  FORMAT_TYPE_TYPEMOD_GIVEN | FORMAT_TYPE_ALLOW_INVALID));
 	appendStringInfoString(out, ",\"type_facts\":{");
 	put_type_facts(description, column->atttypid);
 	appendStringInfoString(out, "}}");
@@ -346,7 +347,8 @@ put_leaf(Description *description, Form_pg_class class, uint64 attachment)
 	{
 		Form_pg_attribute column = lfirst(cell);
 
-		if (class->relreplident == REPLICA_IDENTITY_FULL || list_member_int(identity, column->attnum))
+		if (class->relreplident == REPLICA_IDENTITY_FULL ||
+			list_member_int(identity, column->attnum))
 		{
 			separate(out);
 			put_name(description, NameStr(column->attname));
@@ -376,8 +378,8 @@ put_leaves(Description *description, Form_pg_class class, uint64 attachment)
 		put_leaf(description, class, attachment);
 		return;
 	}
-	children =
-		find_rows(InheritsRelationId, InheritsParentIndexId, Anum_pg_inherits_inhparent, class->oid);
+	children = find_rows(InheritsRelationId, InheritsParentIndexId, Anum_pg_inherits_inhparent,
+						 class->oid);
 	foreach(cell, children)
 	{
 		HeapTuple row = lfirst(cell);
@@ -402,9 +404,9 @@ describe_table(StringInfo out, Oid table, const DescriptionHooks *hooks)
 		appendStringInfoString(out, "null");
 		return;
 	}
-	appendStringInfo(out, "{\"oid\":%u,\"is_partitioned\":%s,\"is_deferrable\":%s,\"schema\":",
-					 table, boolean(class->relkind == RELKIND_PARTITIONED_TABLE),
-					 boolean(key && !key->indimmediate));
+	appendStringInfo(
+		out, "{\"oid\":%u,\"is_partitioned\":%s,\"is_deferrable\":%s,\"schema\":", table,
+		boolean(class->relkind == RELKIND_PARTITIONED_TABLE), boolean(key && !key->indimmediate));
 	put_name(&description, get_namespace_name(class->relnamespace));
 	appendStringInfoString(out, ",\"name\":");
 	put_name(&description, NameStr(class->relname));

@@ -6,7 +6,7 @@ from itertools import count
 
 import pytest
 
-from compute_node.config import INTEGRATION, MASTER
+from compute_node.config import ADMIN, INTEGRATION, MASTER
 from compute_node.engines.postgres import extension
 from compute_node.engines.postgres.server.integration import IntegrationRole
 from tests.support.admin_sessions import admin_sessions
@@ -44,7 +44,7 @@ class Database:
         self._postgres, self._role = postgres, role
         with postgres.connect(user=MASTER) as session:
             session.execute(f"create database {self.name} {options}")
-        self.model = SourceModel(self.source(), lambda: postgres.connect(self.name))
+        self.model = SourceModel(self.source(), lambda: self.connect(ADMIN))
 
     def source(self, includes=lambda schema, _table: schema != "excluded"):
         return PostgresSource(self._access, self.name, self.name, includes)
@@ -59,8 +59,8 @@ class Database:
             volume=self.volume,
         )
 
-    def connect(self):
-        return self._postgres.connect(self.name, MASTER, client_encoding="UTF8")
+    def connect(self, user=MASTER):
+        return self._postgres.connect(self.name, user, client_encoding="UTF8")
 
     def run(self, *transactions):
         """The rows of the last one, if it has any."""

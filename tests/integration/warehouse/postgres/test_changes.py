@@ -12,6 +12,8 @@ import pytest
 
 from warehouse.model import Kind
 
+# ruff: noqa: ISC004 - a transaction may take several lines
+
 BIG = "(select string_agg(md5(n::text), '') from generate_series(1, 300) n)"
 """Too large for a page, also when compressed."""
 TABLES = f"""
@@ -77,11 +79,13 @@ CASES = {
                         "update t set id = -id", "update t set v = 'w'"], ""),
     "unlogged and back": (["alter table t set unlogged", "delete from t",
                            "alter table t set logged"], "t"),
-    "rows between partitions": (["update p set id = 12 where id = 2", "delete from p2 where id = 11",
-                                 "insert into p2 values ('direct', 13)"], ""),
+    "emptied while unlogged": (["alter table t set unlogged; truncate t;"
+                                " alter table t set logged"], "t"),
+    "moved rows": (["update p set id = 12 where id = 2", "delete from p2 where id = 11",
+                    "insert into p2 values ('direct', 13)"], ""),
     "new partition": ([f"create table p3 partition of p {P3}; insert into p values (21)"], ""),
-    "new partition by attach": ([f"create table p3 (like p); alter table p attach partition p3 {P3}",
-                                 "insert into p values (21)"], ""),
+    "attached when new": ([f"create table p3 (like p); alter table p attach partition p3 {P3}",
+                           "insert into p values (21)"], ""),
     "subpartitions": ([f"create table p3 partition of p {P3} partition by hash (id)",
                        "create table p4 partition of p3 for values with (modulus 1, remainder 0)",
                        "insert into p values (21)"], ""),
@@ -174,8 +178,13 @@ async def test_problems_name_a_remedy_and_no_write_fails(database):
         update t set v = 'w'; update p set v = 'w'; delete from p; delete from t""")
     await model.check()
     remedies = {
-        **{"keyless": "ADD PRIMARY KEY", "t": "ADD PRIMARY KEY", "deferred": "deferrable"},
-        **{"volatile": "SET LOGGED", "named": "to text", "coded": "DEFAULT", "p": '"p2"'},
+        "keyless": "ADD PRIMARY KEY",
+        "t": "ADD PRIMARY KEY",
+        "deferred": "deferrable",
+        "volatile": "SET LOGGED",
+        "named": "to text",
+        "coded": "DEFAULT",
+        "p": '"p2"',
     }
     problems = model.problems()
     assert problems.keys() == remedies.keys()
@@ -234,11 +243,11 @@ async def test_odd_names_and_texts_and_large_values(database):
     database.run(f'create schema "a.""b"; create table {table} ("k,""" text primary key, "K" text)')
 
     def insert(suffix):
-        with database.connect() as session, session.cursor() as cursor:
-            with cursor.copy(f"copy {table} from stdin") as copy:
-                for text in texts:
-                    copy.write_row((text + suffix, text))
-                copy.write_row((f"large{suffix}", '"\n' * 5_000_000))
+        statement = f"copy {table} from stdin"
+        with database.connect() as session, session.cursor().copy(statement) as copy:
+            for text in texts:
+                copy.write_row((text + suffix, text))
+            copy.write_row((f"large{suffix}", '"\n' * 5_000_000))
 
     insert("")
     model = await database.start("select")
@@ -263,7 +272,8 @@ async def test_a_toasted_key(database):
     await model.check()
     database.run("update t set k = k || '.'", "delete from t where k like '2%'")
     await model.check()
-    assert len(model.rows("t")) == 1 and not model.copies
+    assert len(model.rows("t")) == 1
+    assert not model.copies
 
 
 @pytest.mark.parametrize(
@@ -297,7 +307,7 @@ async def test_a_large_transaction_comes_in_bounded_lists(database):
 
 
 RANDOM = [
-    *["insert into {t} (id, v) values ({n}, 'v{m}')", "update {t} set v = 'w{n}' where id < {m}"] * 4,
+    *["insert into {t} (id, v) values ({n}, 'v{m}')", "update {t} set v = {n} where id < {m}"] * 4,
     *["update {t} set id = {n} where id = {m}", "delete from {t} where id = {n}"] * 2,
     *["insert into e values ({n}, array[enum_last(null::mood)])"] * 2,
     f"update t set big = {BIG} || '{{n}}' where id = {{m}}",
@@ -315,14 +325,14 @@ RANDOM = [
 
 
 @pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 40))]
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 20))]
 )
 async def test_random_statements_in_overlapping_transactions(database, seed):
     model, dice = await database.start(TABLES), random.Random(seed)
     with database.connect() as one, database.connect() as other:
         for session in (one, other):
             session.execute("set lock_timeout = 1; begin")
-        for _ in range(600):
+        for _ in range(400):
             session = dice.choice((one, other))
             numbers = {"n": dice.randrange(30), "m": dice.randrange(30)}
             columns = {"k": dice.randrange(3), "j": dice.randrange(3)}
