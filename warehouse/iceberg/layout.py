@@ -1,6 +1,7 @@
 """The names of a table's directory and files. Pure.
 
     DATABASE/SCHEMA/TABLE/metadata/version-hint.text          the highest N
+    DATABASE/SCHEMA/TABLE/metadata/v0.metadata.json           a copy of the highest
     DATABASE/SCHEMA/TABLE/metadata/vN.metadata.json           writing it is the commit
     DATABASE/SCHEMA/TABLE/metadata/boreal-SNAPSHOT-list.avro
     DATABASE/SCHEMA/TABLE/metadata/boreal-SNAPSHOT-manifest.avro
@@ -18,6 +19,9 @@ from typing import Final
 from boreal.archive.store.directory import PARTIAL
 
 HINT: Final = "metadata/version-hint.text"
+LATEST: Final = "metadata/v0.metadata.json"
+"""For catalogs, which point at one file. Readers that list the versions take it for the oldest."""
+POINTERS: Final = (HINT, LATEST)
 _PLAIN: Final = re.compile(r"[A-Za-z0-9_-]{1,128}")
 _VERSION: Final = re.compile(r"metadata/v([1-9][0-9]*)\.metadata\.json")
 _OF_SNAPSHOT: Final = re.compile(
@@ -73,4 +77,4 @@ def is_ours(name: str) -> bool:
     """Whether we name files so, or a write that a crash interrupted."""
     if unfinished := _UNFINISHED.fullmatch(name):
         name = unfinished[1]
-    return name == HINT or bool(version_of(name) or snapshot_of(name))
+    return name in POINTERS or bool(version_of(name) or snapshot_of(name))

@@ -35,9 +35,9 @@ def new_snapshot_id() -> int:
 class IcebergTable:
     """A table as it was when this object was made, with the commits made through it since.
 
-    Files are written first, then the metadata file that commits them, then the version hint. Only
-    after that is a file deleted. So a reader finds a whole snapshot at every moment. After an
-    error, open the table again.
+    Files are written first, then the metadata file that commits them, then its copy and the
+    version hint. Only after that is a file deleted. So a reader finds a whole snapshot at every
+    moment. After an error, open the table again.
     """
 
     def __init__(self, store: TableStore, directory: str, retention_s: int) -> None:
@@ -121,18 +121,18 @@ class IcebergTable:
 
     def clean(self, now_ms: int) -> None:
         """Expire snapshots, and finish or undo what an interrupted commit left."""
-        if self._metadata:
-            if self._retained(self._snapshots, now_ms) != self._snapshots:
-                now_ms = max(now_ms, self._metadata.last_updated_ms + 1)
-                self._publish(self._snapshots, self.schema, now_ms)
-            elif layout.HINT not in self._names or self._get(layout.HINT) != self._hint:
-                self._store.put(self._path(layout.HINT), self._hint)
-        self._delete_unreferenced()
+        if self._metadata and not (layout.HINT in self._names and self._is_hinted()):
+            self._point_to(self._get(layout.metadata_file(self._version)))
+        self._delete_unreferenced()  # first, because the store may be full
+        if self._metadata and self._retained(self._snapshots, now_ms) != self._snapshots:
+            now_ms = max(now_ms, self._metadata.last_updated_ms + 1)
+            self._publish(self._snapshots, self.schema, now_ms)
+            self._delete_unreferenced()
 
     def remove(self) -> None:
         """Delete the table, metadata first. Files that others have put there stay."""
         versions = sorted(filter(layout.version_of, self._names), key=layout.version_of)
-        self._delete([*{layout.HINT}.intersection(self._names), *versions[:-1]])
+        self._delete([*set(layout.POINTERS).intersection(self._names), *versions[:-1]])
         self._delete(versions[-1:])
         self._delete(list(filter(layout.is_ours, self._names)))
 
@@ -140,9 +140,12 @@ class IcebergTable:
     def _snapshots(self) -> list[Snapshot]:
         return self._metadata.snapshots if self._metadata else []
 
-    @property
-    def _hint(self) -> bytes:
-        return str(self._version).encode()
+    def _is_hinted(self) -> bool:
+        return self._get(layout.HINT) == str(self._version).encode()
+
+    def _point_to(self, metadata: bytes) -> None:
+        self._store.put(self._path(layout.LATEST), metadata)
+        self._store.put(self._path(layout.HINT), str(self._version).encode())
 
     def _read_metadata(self) -> TableMetadataV2:
         name = layout.metadata_file(self._version)
@@ -215,7 +218,7 @@ class IcebergTable:
         content = metadata.model_dump_json().encode()
         self._store.decide(self._path(layout.metadata_file(version)), content)
         self._metadata, self._version = metadata, version
-        self._store.put(self._path(layout.HINT), self._hint)
+        self._point_to(content)
 
     def _delete_unreferenced(self) -> None:
         """A file is needed if a retained snapshot added it, or the oldest of them has it."""
@@ -226,7 +229,7 @@ class IcebergTable:
             name
             for name in self._names
             if layout.is_ours(name)
-            and name != layout.HINT
+            and name not in layout.POINTERS
             and layout.version_of(name) < first_version
             and layout.snapshot_of(name) not in retained
         ]

@@ -9,9 +9,11 @@ import pyarrow as pa
 from pyiceberg.table import StaticTable
 
 from warehouse.iceberg.layout import table_directory
+from warehouse.interfaces import Export
 from warehouse.model import Column, Kind, Position, Table, TableId
 
 DATABASE = "shop"
+CAUGHT_UP = Export(behind_s=0, error="", failed={}, unwritten=frozenset())
 
 
 def table(name, *kinds, key=(0,)):

@@ -124,7 +124,9 @@ class Stream:
         """Those of one snapshot."""
         found = {f"file://{path}" for path in directory_of(self.root, of).glob("data/*")}
         assert found == data_files(opened(self.root, of))
-        assert len(list(directory_of(self.root, of).glob("metadata/*"))) == 4
+        metadata = directory_of(self.root, of) / "metadata"
+        assert len(list(metadata.iterdir())) == 5
+        assert len({path.read_bytes() for path in metadata.glob("v*.json")}) == 1
 
 
 @pytest.fixture

@@ -1,6 +1,6 @@
 """The Iceberg target exports by itself, and reports a broken store instead of failing replication.
 
-Method: a real target with its thread and its staging file, on a directory that is blocked by a file.
+Method: a real target with its thread and its staging file, on a directory that a file can block.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from contextlib import closing
 
 from tests.support.waiting import until
 from tests.unit.warehouse.iceberg.tables import (
+    CAUGHT_UP,
     DATABASE,
     batch,
     describe,
@@ -18,11 +19,9 @@ from tests.unit.warehouse.iceberg.tables import (
     table,
 )
 from warehouse.iceberg.target import IcebergTarget
-from warehouse.interfaces import Export
 from warehouse.model import Change, Kind
 
 ITEMS = table("items", Kind.INTEGER, Kind.TEXT)
-CAUGHT_UP = Export(behind_s=0, error="", failed={}, unwritten=frozenset())
 
 
 def started(tmp_path, interval_s):
