@@ -35,6 +35,8 @@ _log = logging.getLogger(__name__)
 
 FILE_BYTES: Final = 64 << 20
 """The rows of one data file, in memory. Parquet makes them several times smaller."""
+_MEMORY_BYTES: Final = 512 << 20
+"""DuckDB's limit. A larger sort uses temporary files."""
 _RETRY_S: Final = 5.0
 _DATABASE: Final = "staging"
 _SETTINGS: Final[dict[str, str | bool | int | float | list[str]]] = {
@@ -56,7 +58,7 @@ class IcebergTarget:
         source_database: str,
         describe: Describe,
         *,
-        memory_bytes: int = 1 << 30,
+        memory_bytes: int = _MEMORY_BYTES,
         file_bytes: int = FILE_BYTES,
     ) -> None:
         """`directory` is private to the stream, and can be deleted after `close`."""
