@@ -1,13 +1,16 @@
 """The statements that write a hidden table.
 
 A batch of changes is one DELETE and one INSERT. An UPDATE in place would make each checkpoint
-rewrite every row group that it touched. The tables have no index: DuckDB keeps one in memory,
-about 27 bytes a row, while the DELETE scans only the key's columns.
+rewrite every row group that it touched. Only rows with UNCHANGED are updated, because to read one
+large value DuckDB decompresses the 2,048 around it.
+
+The tables have no index. DuckDB keeps one in memory, about 27 bytes a row, while the DELETE scans
+only the key's columns.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
@@ -23,7 +26,6 @@ from warehouse.replica.names import stored_name
 from warehouse.replica.types import MAX_DIGITS, duckdb_type, is_adaptive
 
 _BATCH: Final = "temp.main.batch"
-_RESOLVED: Final = "temp.main.resolved"
 
 
 def create(connection: DuckDBPyConnection, table: Table) -> StoredTable:
@@ -65,12 +67,13 @@ def alter(connection: DuckDBPyConnection, stored: StoredTable, after: Table) -> 
     return replace(stored, table=after, scales=scales)
 
 
-def append(connection: DuckDBPyConnection, stored: StoredTable, texts: pa.Table) -> StoredTable:
+def append(
+    connection: DuckDBPyConnection, stored: StoredTable, texts: Sequence[pa.RecordBatch]
+) -> StoredTable:
     """Insert rows of text whose keys are new. Returns the table with the scales it has now."""
-    batches = [batch.columns for batch in texts.to_batches()]
-    for columns in batches:
-        stored = _widen(connection, stored, columns)
-    typed = [pa.record_batch(_typed(stored, columns)) for columns in batches]
+    for batch in texts:
+        stored = _widen(connection, stored, batch.columns)
+    typed = [pa.record_batch(_typed(stored, batch.columns)) for batch in texts]
     with _registered(connection, pa.Table.from_batches(typed)):
         _insert(connection, stored, _BATCH)
     return stored
@@ -84,61 +87,47 @@ def apply(connection: DuckDBPyConnection, stored: StoredTable, net: NetChanges) 
     kept = {}
     for index, column in enumerate(table.columns if net.origins else ()):
         if UNCHANGED in values[index]:
-            kept[column] = pa.array([value is UNCHANGED for value in values[index]])
+            kept[column] = pa.array([value is UNCHANGED for value in values[index]], pa.bool_())
             values[index] = [None if value is UNCHANGED else value for value in values[index]]
     texts = [pa.array(column, pa.string()) for column in values]
     stored = _widen(connection, stored, texts)
 
     batch = _typed(stored, texts)
-    batch["is_live"] = pa.array([row is not None for row in net.rows.values()], pa.bool_())
+    inserted = [row is not None and key not in net.origins for key, row in net.rows.items()]
+    batch["is_inserted"] = pa.array(inserted, pa.bool_())
+    delete = f"DELETE FROM {stored.sql_name} AS old USING {_BATCH} WHERE {_same_key(stored, '')}"
     if net.origins:
         batch |= {f"keeps_{stored_name(column)}": mask for column, mask in kept.items()}
-        batch |= _origins(stored, net)
+        origins = [net.origins.get(key) for key in net.rows]
+        for place, column in enumerate(_key(table)):
+            keys = pa.array([origin[place] if origin else None for origin in origins], pa.string())
+            batch[f"origin_{stored_name(column)}"] = convert(table, column, keys, stored.scales)
+        delete += f" AND NOT EXISTS (FROM {_BATCH} WHERE {_same_key(stored, 'origin_')})"
     with _registered(connection, pa.table(batch)):
+        connection.execute(delete)
         if net.origins:
-            _resolve(connection, stored, list(kept), len(net.origins))
-        connection.execute(
-            f"DELETE FROM {stored.sql_name} AS old USING {_BATCH} WHERE {_same_key(stored, '')}"
-        )
-        if net.origins:
-            _insert(connection, stored, _RESOLVED)
-            connection.execute(f"DROP TABLE {_RESOLVED}")
-            _insert(connection, stored, f"{_BATCH} WHERE is_live AND NOT has_origin")
-        elif batch["is_live"].true_count:
-            _insert(connection, stored, f"{_BATCH} WHERE is_live")
+            _update(connection, stored, kept, len(net.origins))
+        if any(inserted):
+            _insert(connection, stored, f"{_BATCH} WHERE is_inserted")
     return stored
 
 
-def _origins(stored: StoredTable, net: NetChanges) -> dict[str, pa.Array]:
-    """The columns of a batch that say where the rows' UNCHANGED values are."""
-    origins = [net.origins.get(key) for key in net.rows]
-    columns = {"has_origin": pa.array([origin is not None for origin in origins])}
-    for place, column in enumerate(_key(stored.table)):
-        texts = pa.array([origin[place] if origin else None for origin in origins], pa.string())
-        columns[f"origin_{stored_name(column)}"] = convert(
-            stored.table, column, texts, stored.scales
-        )
-    return columns
-
-
-def _resolve(
-    connection: DuckDBPyConnection, stored: StoredTable, kept: Sequence[Column], expected: int
+def _update(
+    connection: DuckDBPyConnection, stored: StoredTable, kept: Mapping[Column, pa.Array], rows: int
 ) -> None:
-    """Complete the rows that have UNCHANGED, before their old versions are deleted.
-
-    The values can be far larger than the batch, and a temporary table spills to disk.
-    """
-    columns = []
+    """Change the rows that have UNCHANGED in place. One statement, because keys may be swapped."""
+    assignments = []
     for column in stored.table.columns:
         name, value = stored_name(column), _value(stored, column)
-        if column in kept:
-            value = f"CASE WHEN batch.keeps_{name} THEN old.{name} ELSE {value} END"
-        columns.append(f"{value} AS {name}")
-    [(found,)] = connection.execute(
-        f"CREATE TEMPORARY TABLE {_RESOLVED} AS SELECT {', '.join(columns)} "
-        f"FROM {stored.sql_name} AS old JOIN {_BATCH} ON {_same_key(stored, 'origin_')}"
+        if column not in kept:
+            assignments.append(f"{name} = {value}")
+        elif kept[column].true_count < rows:
+            assignments.append(f"{name} = if(batch.keeps_{name}, old.{name}, {value})")
+    [(updated,)] = connection.execute(
+        f"UPDATE {stored.sql_name} AS old SET {', '.join(assignments)} "
+        f"FROM {_BATCH} WHERE {_same_key(stored, 'origin_')}"
     ).fetchall()
-    if found != expected:
+    if updated != rows:
         raise missing_row(stored.table)
 
 

@@ -6,7 +6,6 @@ import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Final
 
 import pyarrow as pa
 from duckdb import DuckDBPyConnection
@@ -18,15 +17,10 @@ from warehouse.replica import catalog, rows
 from warehouse.replica.catalog import StoredTable, Tables
 from warehouse.replica.collapse import collapse
 from warehouse.replica.errors import translated
+from warehouse.replica.load import Load
 from warehouse.replica.names import check_names, quote
 
 _log = logs.Log()
-
-_ROW_GROUP_ROWS: Final = 122_880
-_LOAD_ROWS: Final = 4 * _ROW_GROUP_ROWS
-_LOAD_BYTES: Final = 64 << 20
-"""A load commits at either size: DuckDB writes whole row groups once, not through its WAL, and
-short transactions let checkpoints pass."""
 
 Changed = dict[TableId, StoredTable | None]
 
@@ -81,10 +75,9 @@ class DuckDbTarget:
             transaction.commit({})
         try:
             with self.connection() as connection:
-                load = _Load(connection, stored)
+                load = Load(connection, stored)
                 yield load.add
                 load.flush()
-                connection.begin()
                 catalog.write_tables(connection, {}, {table.id: load.stored})
                 self._commit(connection, {table.id: load.stored})
         except BaseException:
@@ -187,31 +180,6 @@ class DuckDbTransaction:
     def _set(self, stored: StoredTable) -> None:
         if stored != self._find(stored.table.id):
             self._changed[stored.table.id] = stored
-
-
-class _Load:
-    """Collects batches, and commits them in large steps."""
-
-    def __init__(self, connection: DuckDBPyConnection, stored: StoredTable) -> None:
-        self.stored = stored
-        self._connection = connection
-        self._batches: list[pa.RecordBatch] = []
-        self._rows = self._bytes = 0
-
-    def add(self, batch: pa.RecordBatch) -> None:
-        self._batches.append(batch)
-        self._rows += batch.num_rows
-        self._bytes += batch.nbytes
-        if self._rows >= _LOAD_ROWS or self._bytes >= _LOAD_BYTES:
-            self.flush()
-
-    def flush(self) -> None:
-        if self._rows:
-            with translated(self.stored.table.id):
-                texts = pa.Table.from_batches(self._batches)
-                self.stored = rows.append(self._connection, self.stored, texts)
-        self._batches = []
-        self._rows = self._bytes = 0
 
 
 def _layout(table: Table) -> object:
