@@ -146,14 +146,14 @@ def _create_view(connection: DuckDBPyConnection, database: str, stored: StoredTa
 
 
 def _write(connection: DuckDBPyConnection, name: str, entries: Mapping[str, str | None]) -> None:
+    # Not an UPDATE: after one, DuckDB makes no checkpoint while an older query runs.
     if entries:
+        connection.execute(f"DELETE FROM {name} WHERE key IN (SELECT unnest(?))", [list(entries)])
+    present = {key: value for key, value in entries.items() if value is not None}
+    if present:
         connection.execute(
-            f"MERGE INTO {name} AS old USING (SELECT unnest(?) AS key, unnest(?) AS value) AS new "
-            "ON old.key = new.key "
-            "WHEN MATCHED AND new.value IS NULL THEN DELETE "
-            "WHEN MATCHED THEN UPDATE SET value = new.value "
-            "WHEN NOT MATCHED AND new.value IS NOT NULL THEN INSERT",
-            [list(entries), list(entries.values())],
+            f"INSERT INTO {name} SELECT unnest(?), unnest(?)",
+            [list(present), list(present.values())],
         )
 
 

@@ -162,12 +162,24 @@ def _typed(stored: StoredTable, texts: Sequence[pa.Array]) -> dict[str, pa.Array
     }
 
 
+class _ArrowStream:
+    """Lets the data be freed: DuckDB holds every registered object until the commit."""
+
+    def __init__(self, batch: pa.Table) -> None:
+        self.batch = batch
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        return self.batch.__arrow_c_stream__(requested_schema)
+
+
 @contextmanager
 def _registered(connection: DuckDBPyConnection, batch: pa.Table) -> Iterator[None]:
-    connection.register("batch", batch)
-    # After an error the transaction accepts no statement, and its connection is closed.
-    yield
-    connection.unregister("batch")
+    stream = _ArrowStream(batch)
+    connection.register("batch", stream)
+    try:
+        yield
+    finally:
+        del stream.batch
 
 
 def _insert(connection: DuckDBPyConnection, stored: StoredTable, source: str) -> None:
