@@ -25,7 +25,6 @@ _FORMAT: Final = f"{HIDDEN_SCHEMA}.format"
 _STATE: Final = f"{HIDDEN_SCHEMA}.state"
 _TABLES: Final = f"{HIDDEN_SCHEMA}.tables"
 _ROWS_PREFIX: Final = "rows_"
-_PERMANENT_SCHEMAS: Final = frozenset({"main", "public"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,7 +109,8 @@ def write_tables(
     database = quote(name)
     for stored in old:
         connection.execute(f"DROP VIEW {database}.{_view(stored)}")
-    in_use = {fold(stored.table.schema) for stored in kept + new} | _PERMANENT_SCHEMAS
+    # DuckDB cannot drop a schema that is named like its database.
+    in_use = {fold(stored.table.schema) for stored in kept + new} | {fold(name), "main", "public"}
     for schema in {fold(stored.table.schema) for stored in old} - in_use:
         connection.execute(f"DROP SCHEMA {database}.{quote(schema)}")
     for stored in new:

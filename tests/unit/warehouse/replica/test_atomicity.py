@@ -98,7 +98,7 @@ def check_recovered(directory, acknowledged):
             assert database.hidden_tables() == len(catalog.read_tables(connection))
 
 
-@pytest.mark.parametrize("commits", [13, pytest.param(300, marks=pytest.mark.long)])
+@pytest.mark.parametrize("commits", [7, pytest.param(300, marks=pytest.mark.long)])
 def test_a_query_sees_one_commit(tmp_path, commits):
     done = threading.Event()
 

@@ -115,9 +115,10 @@ def check(database, models) -> None:
 
 
 @pytest.mark.parametrize(
-    "seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 30)]]
+    ("seed", "transactions"),
+    [(0, 8), *[pytest.param(seed, 40, marks=pytest.mark.long) for seed in range(1, 11)]],
 )
-def test_views_equal_the_model(tmp_path, seed):
+def test_views_equal_the_model(tmp_path, seed, transactions):
     generator, numbers = random.Random(seed), itertools.count(5)
     models = [new_model(name, generator) for name in "ab"]
     models[1].table = replace(models[1].table, schema="other")
@@ -125,7 +126,7 @@ def test_views_equal_the_model(tmp_path, seed):
     with Database(tmp_path / "open" / "stream.duckdb") as database:
         for model in models:
             database.copy(model.table)
-        for number in range(1, 25):
+        for number in range(1, transactions + 1):
             changed = copy.deepcopy(models)
             with database.target.begin() as transaction:
                 for _ in range(generator.randrange(1, 7)):

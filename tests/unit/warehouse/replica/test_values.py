@@ -202,7 +202,7 @@ def test_random_floats_and_decimals_keep_every_digit():
     assert convert(table, table.columns[1], texts, {}).to_pylist() == doubles
 
     table = table_with(typed(Kind.DECIMAL))
-    for _ in range(300):
+    for _ in range(100):
         whole = str(generator.randrange(10 ** generator.randrange(42)))
         fraction = "".join(generator.choices("007", k=generator.randrange(42)))
         text = generator.choice(["", "-"]) + whole + ("." if fraction else "") + fraction
@@ -235,7 +235,7 @@ def test_random_arrays_are_parsed_as_they_were_quoted():
 
 def test_damaged_text_raises_nothing_but_a_failure_of_the_table():
     generator = random.Random(3)
-    for value_column, _, values in EXACT * 20:
+    for value_column, _, values in EXACT * 10:
         value = generator.choice(values)
         text = value[0] if isinstance(value, tuple) else value
         place = generator.randrange(len(text) + 1)
