@@ -286,6 +286,32 @@ groups:
           summary: Commits wait, because no secondary is within rds.global_db_rpo
           description: Repair the link or a secondary, or set rds.global_db_rpo to -1.
 
+  - name: boreal-zero-etl
+    rules:
+      - alert: BorealIntegrationNeedsAttention
+        expr: boreal_warehouse_integration_state{state="needs_attention"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The integration {{ $labels.integration }} does not advance"
+          description: "`boreal integration status` tells why."
+      - alert: BorealIntegrationLag
+        expr: boreal_warehouse_lag_seconds > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.integration }} is {{ $value | humanizeDuration }} behind its source"
+          description: Once the source no longer keeps the log for it, all tables are copied again.
+      - alert: BorealIntegrationTableFailed
+        expr: boreal_warehouse_tables{state="failed"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.integration }} cannot replicate {{ $value }} tables"
+          description: >-
+            `boreal integration status` has the reasons. Repair the tables, or exclude them with the
+            data filter.
+
   - name: boreal-certificates
     rules:
       - alert: BorealCertificateExpires

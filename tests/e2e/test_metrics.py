@@ -25,6 +25,7 @@ from tests.support.prometheus import (
     DEPLOY,
     REGION_METRIC,
     SERVERLESS_METRIC,
+    WAREHOUSE_METRIC,
     Prometheus,
     needed,
     prometheus,
@@ -41,7 +42,7 @@ _TARGETS = "prometheus-targets.json"
 _DASHBOARD = DEPLOY / "grafana" / "dashboards" / "boreal.json"
 _METRIC = re.compile(r"\b(boreal_[a-z0-9_]+)\b")
 _OPTIONAL = re.compile(
-    f"{BACKUP_METRIC.pattern}|{REGION_METRIC.pattern}|{SERVERLESS_METRIC.pattern}"
+    "|".join(x.pattern for x in (BACKUP_METRIC, REGION_METRIC, SERVERLESS_METRIC, WAREHOUSE_METRIC))
 )
 _MOST_SAMPLES = 1000
 """Of one process: labels that grow with the data or with time would soon exceed it."""

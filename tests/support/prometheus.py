@@ -29,6 +29,8 @@ REGION_METRIC = re.compile(r"\bboreal_(?:region|replicator_secondary|writer_rpo)
 """Those that only a region of a global cluster has."""
 SERVERLESS_METRIC = re.compile(r"\bboreal_instance_(?:capacity|cache_resident|working_set)_\w+")
 """Those that only a serverless instance has."""
+WAREHOUSE_METRIC = re.compile(r"\bboreal_warehouse_\w+")
+"""Those that only a fleet with an integration has."""
 
 needed = needs("prometheus", "promtool")
 

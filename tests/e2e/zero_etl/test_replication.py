@@ -6,12 +6,14 @@ its slot away, change the filter, and stop the warehouse or the source.
 
 from __future__ import annotations
 
+import json
 from contextlib import contextmanager
 
 import pytest
 
 from tests.e2e.serverless.clusters import created
 from tests.e2e.zero_etl.replicated import replicated
+from tests.support.prometheus import DEPLOY, WAREHOUSE_METRIC, needed, prometheus
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.zero_etl
@@ -151,3 +153,19 @@ def test_a_stopped_source_needs_attention_and_stays_stopped(account, source):
         copy.catch_up()
         assert copy.sql(IDS) == [(1,), (2,)]
         assert copied_at(copy, "orders") == before
+
+
+@needed
+def test_the_panels_and_alerts_have_data(fleet, account, source, tmp_path):
+    dashboard = json.loads((DEPLOY / "grafana" / "dashboards" / "boreal.json").read_text())
+    queries = [each["expr"] for panel in dashboard["panels"] for each in panel.get("targets", [])]
+    panels = [
+        each.replace("$cluster", "flow").replace("$__rate_interval", "30s")
+        for each in filter(WAREHOUSE_METRIC.search, queries)
+    ]
+    alerted = WAREHOUSE_METRIC.findall((DEPLOY / "prometheus" / "alerts.yml").read_text())
+    assert panels
+    with replicated(account, source, "flow-metrics") as copy:
+        copy.catch_up()
+        with prometheus(tmp_path, fleet.directory / "prometheus-targets.json") as running:
+            until(lambda: all(map(running.values, panels + alerted)), "data of every query")

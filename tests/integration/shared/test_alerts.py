@@ -47,6 +47,9 @@ def healthy() -> dict[str, str]:
         'boreal_backup_latest_restorable_timestamp_seconds{cluster="main"}': "0+60x40",
         'boreal_backup_latest_restorable_timestamp_seconds{cluster="new"}': "0x40",
         'boreal_backup_gaps{cluster="main"}': "1x40",
+        'boreal_warehouse_integration_state{state="active"}': "1x40",
+        'boreal_warehouse_tables{state="synced"}': "3x40",
+        "boreal_warehouse_lag_seconds": "0.5x40",
         **{
             f'boreal_commit_latency_seconds_bucket{{instance="db-1",le="{bound}"}}': "0+600x40"
             for bound in ("0.131072", "0.262144", "0.524288", "+Inf")
@@ -138,6 +141,11 @@ CASES: dict[str, dict[str, str]] = {
     "BorealSecondaryDisconnected": {f"boreal_replicator_secondary_connected{SECONDARY}": "0x40"},
     "BorealRpoBlocksCommits": {'boreal_writer_rpo_blocked{instance="db-1"}': "1x40"},
     "BorealInstanceCutOff": {'boreal_instance_cut_off{instance="db-2"}': "1x40"},
+    "BorealIntegrationNeedsAttention": {
+        'boreal_warehouse_integration_state{state="needs_attention"}': "1x40"
+    },
+    "BorealIntegrationLag": {"boreal_warehouse_lag_seconds": "301x40"},
+    "BorealIntegrationTableFailed": {'boreal_warehouse_tables{state="failed"}': "1x40"},
     "BorealCertificateExpires": {
         'boreal_certificate_expiry_timestamp_seconds{instance="sn-1"}': f"{21 * DAY}x40"
     },
