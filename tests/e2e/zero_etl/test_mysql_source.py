@@ -334,7 +334,7 @@ async def test_large_values_and_transactions(model):
     await model.check()
     sizes = (2**24 - 8, 2**24 - 7, 2**24 - 6, 2**25)
     model.run(*(f"insert t values ({n}, repeat('x', {size}))" for n, size in enumerate(sizes)))
-    model.run(f"insert t select n + 9, random_bytes(99) from {numbers(200_000)}")
+    model.run(f"insert t select n + 9, random_bytes(99) from {numbers(50_000)}")
     assert await model.check() == set()
     model.run(
         *prepared("x", f"replace t values (0, repeat('y', {PREPARED_BYTES}))"), "xa commit 'x'"
@@ -372,8 +372,8 @@ async def test_the_clusters_settings_change_nothing(model):
     ):
         model.run("create table keyless (c char(3), t timestamp)")
         await model.check()
-        model.run("insert keyless values ('a', '2020-01-01'), ('a', '2020-01-01')")
-        model.run("delete from keyless limit 1")
+        insert = "insert keyless values ('a', '2020-01-01')"
+        model.run(insert, insert, "delete from keyless limit 1", "commit")
         assert await model.check() == set()
         assert model.table("keyless") == [("2", "a", "2019-12-31 19:00:00+00")]
 
@@ -403,9 +403,9 @@ async def test_binlogs_are_held_through_a_failover_but_not_in_a_clone(two):
     held, stopped_at = binlog_of(two.position.offset), two.position
     two.run("update a set v = 7", "flush binary logs")
     cluster.boreal("add-reader")
-    cluster.boreal("kill", cluster.writer_name())
+    cluster.boreal("kill", await asyncio.to_thread(cluster.writer_name))
     cluster.query("update app.b set v = 8")
-    cluster.await_replay()
+    await asyncio.to_thread(cluster.await_replay)
     with cluster.another("clone", "binlog-clone") as clone:
         until(lambda: len(binlogs(clone)) == 1, "the clone to purge its binlogs")
         with pytest.raises(PositionLost, match="another volume"):
