@@ -130,7 +130,10 @@ class Applier:
             for table in chosen:
                 edit.refresh(table, tables.REQUESTED)
 
-        self._transact(hide, self.progress)
+        progress = self.progress
+        if progress.phase is Phase.ACTIVE and len(chosen) == len(self._entries):
+            progress = replace(progress, phase=Phase.SYNCING, reason=tables.REQUESTED)
+        self._transact(hide, progress)
 
     def _position(self) -> Position:
         if self.progress.position is None:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from contextlib import closing
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
+from warehouse.errors import PositionLost
 from warehouse.model import Change, Commit, Defined, Dropped, Event, Truncated
 from warehouse.replication.spool import Spool
 
@@ -40,13 +42,13 @@ class Inbox:
     """What was received and not yet taken. A transaction counts only once its commit has come."""
 
     def __init__(self, after_offset: int, directory: Path, memory_bytes: int) -> None:
-        self._offset = after_offset
+        self._after = self._offset = after_offset
         self._directory, self._memory_bytes = directory, memory_bytes
         self._open: Spool[list[TableEvent]] | None = None
         self.batch: Batch | None = None
 
     def add(self, events: Sequence[Event]) -> None:
-        """Raises DiskFull."""
+        """Skips what the source repeats at first. Raises PositionLost if it does so later."""
         part: list[TableEvent] = []
         for event in events:
             if isinstance(event, Commit):
@@ -75,7 +77,7 @@ class Inbox:
 
     def _commit(self, commit: Commit) -> None:
         if commit.offset <= self._offset and self._open:
-            self._remove_duplicates(self._open, keep_ddl=commit.offset == self._offset)
+            self._remove_duplicates(self._open, commit.offset)
         if commit.offset < self._offset:
             return
         self._offset = commit.offset
@@ -86,14 +88,20 @@ class Inbox:
             self.batch.transactions.append((commit, spool))
             self.batch.size_bytes += spool.size_bytes + _TRANSACTION_BYTES
 
-    def _remove_duplicates(self, spool: Spool[list[TableEvent]], *, keep_ddl: bool) -> None:
+    def _remove_duplicates(self, spool: Spool[list[TableEvent]], offset: int) -> None:
         """A source announces a change of the filter at the last offset, so DDL there is kept.
 
         It may also be DDL that is sent twice, and so it is not trusted to keep the rows.
         """
         self._open = None
-        try:
-            for events, _ in spool.read() if keep_ddl else ():
-                self._extend([each for each in events if isinstance(each, Defined | Dropped)])
-        finally:
-            spool.close()
+        with closing(spool):
+            for events, _ in spool.read():
+                ddl = [each for each in events if isinstance(each, Defined | Dropped)]
+                if self._offset > self._after and len(ddl) < len(events):
+                    raise PositionLost(f"the source sent changes out of order, at offset {offset}")
+                if offset == self._offset:
+                    self._extend([_without_rows(each) for each in ddl])
+
+
+def _without_rows(event: Defined | Dropped) -> TableEvent:
+    return replace(event, keeps_rows=False) if isinstance(event, Defined) else event

@@ -65,10 +65,10 @@ class _Job:
 class Integration:
     """Brings its streams in line with the record that it was last given."""
 
-    def __init__(self, record: Record, context: Context) -> None:
+    def __init__(self, record: Record, context: Context, *, is_saved: bool) -> None:
         self._context = context
         self._record = self._wanted = record
-        self._is_saved = False
+        self._saved = record if is_saved else None
         self._changed = asyncio.Event()
         self._jobs: dict[str, _Job] = {}
         self._error = ""
@@ -147,14 +147,20 @@ class Integration:
         if not goals:
             await in_thread(record.forget, self._context.records)
             return True
-        if record != self._record or not self._is_saved:
-            await in_thread(record.save, self._context.records)
-        self._record, self._is_saved = record, True
+        if record.streams.keys() - kept.keys():
+            await self._save(record)
+        self._record = record
         for database in ended:
             del self._jobs[database]
         for database, goal in goals.items():
             await self._assign(database, goal, group)
+        await self._save(record)  # last, so that a full disk does not keep a slot from its drop
         return False
+
+    async def _save(self, record: Record) -> None:
+        if record != self._saved:
+            await in_thread(record.save, self._context.records)
+            self._saved = record
 
     async def _assign(
         self, database: str, goal: DataFilter | _End, group: asyncio.TaskGroup

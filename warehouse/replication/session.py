@@ -112,7 +112,7 @@ class Session:
             refusal = refusals.reason if is_hopeless else ""
             await in_thread(self._applier.apply, batch, refusal=refusal)
         except Exception as error:
-            if batch.transactions and not isinstance(error, DiskFull):
+            if batch.transactions and not isinstance(error, DiskFull | OSError):
                 refusals.count += 1
                 refusals.reason = f"its changes could not be applied: {error}"
             raise

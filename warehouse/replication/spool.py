@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import os
 import pickle
 import struct
@@ -10,8 +9,6 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Final, Generic, TypeVar
-
-from boreal.errors import DiskFull
 
 _T = TypeVar("_T")
 _LENGTH: Final = struct.Struct("<Q")
@@ -30,7 +27,7 @@ class Spool(Generic[_T]):
         self.size_bytes = 0
 
     def append(self, record: _T) -> None:
-        """Raises DiskFull, after which it can only be closed."""
+        """After an OSError it can only be closed."""
         data = pickle.dumps(record, pickle.HIGHEST_PROTOCOL)
         self._tail += _LENGTH.pack(len(data))
         self._tail += data
@@ -57,14 +54,9 @@ class Spool(Generic[_T]):
         return self._tail[start - self._written : start - self._written + length]
 
     def _spill(self) -> None:
-        try:
-            if self._file is None:
-                self._file = tempfile.TemporaryFile(dir=self._directory, buffering=0)  # noqa: SIM115
-            while self._tail:
-                count = self._file.write(self._tail)
-                self._written += count
-                del self._tail[:count]
-        except OSError as error:
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
-                raise
-            raise DiskFull(f"the disk of {self._directory} is full; free some space") from error
+        if self._file is None:
+            self._file = tempfile.TemporaryFile(dir=self._directory, buffering=0)  # noqa: SIM115
+        while self._tail:
+            count = self._file.write(self._tail)
+            self._written += count
+            del self._tail[:count]

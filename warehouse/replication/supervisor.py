@@ -26,7 +26,7 @@ class Supervisor:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._integrations = {
-            each.id: Integration(each, context) for each in load_all(context.records)
+            each.id: Integration(each, context, is_saved=True) for each in load_all(context.records)
         }
 
     async def run(self, catalog: CatalogClient) -> NoReturn:
@@ -69,7 +69,7 @@ class Supervisor:
         for integration, running in self._integrations.items():
             running.want(wanted.pop(integration, None))
         for integration, record in wanted.items():
-            self._integrations[integration] = Integration(record, self._context)
+            self._integrations[integration] = Integration(record, self._context, is_saved=False)
             group.create_task(self._run_one(integration))
 
     async def _run_one(self, integration: str) -> None:

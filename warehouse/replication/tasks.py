@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any
 
-from boreal.errors import BorealError, Internal
+from boreal.errors import BorealError, DiskFull, Internal
 from boreal.observability import logs
 
 _log = logs.Log()
@@ -70,5 +71,7 @@ def cause_of(error: Exception) -> BorealError:
     """An error to show to users. An unexpected one is logged with its traceback."""
     if isinstance(error, BorealError):
         return error
+    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return DiskFull("the warehouse's disk is full; free some space")
     _log.error("unexpected error in replication", exc_info=error)
     return Internal(f"{type(error).__name__}: {error}")

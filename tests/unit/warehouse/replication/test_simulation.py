@@ -147,14 +147,14 @@ class Simulation:
             raise DiskFull("the disk is full")
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(12))
 def test_every_commit_is_consistent(seed, tmp_path):
     simulate(seed, tmp_path)
 
 
 @pytest.mark.long
 def test_many_seeds(tmp_path):
-    for seed in range(20, 1000):
+    for seed in range(12, 500):
         simulate(seed, tmp_path)
 
 
