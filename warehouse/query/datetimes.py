@@ -52,7 +52,12 @@ _PARSED: Final = {
 """The patterns of TO_DATE and TO_TIMESTAMP."""
 _NUMBERS: Final = {
     **{pattern: code for pattern, code in _PARSED.items() if pattern.isupper() and code != "%p"},
-    **{"YY": "%y", "DDD": "%j", "IYYY": "%G", "IW": "%V", "MS": "%g", "US": "%f"},
+    "YY": "%y",
+    "DDD": "%j",
+    "IYYY": "%G",
+    "IW": "%V",
+    "MS": "%g",
+    "US": "%f",
 }
 _NAMES: Final = {
     "Month": "rpad(strftime({0}, '%B'), 9, ' ')",

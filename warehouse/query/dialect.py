@@ -28,6 +28,14 @@ _NODES_PER_TOKEN: Final = 20
 """Bounds the parser's backtracking."""
 _WORD: Final = re.compile(r"[0-9a-zA-Z_]+")
 
+
+class Unrounded(exp.Expression):
+    """An operand of a comparison: text that reads as a fraction.
+
+    DuckDB would round it to the other operand's type, so that `quantity > '1.5'` missed 2.
+    """
+
+
 _NODES: Final = frozenset(
     getattr(exp, name)
     for name in """
@@ -52,7 +60,12 @@ _TYPES: Final = frozenset(
     TIME TIMESTAMP TIMESTAMPTZ INTERVAL VARBINARY SUPER JSON UUID ARRAY
     """.split()
 )
-_CHARACTER_TYPES: Final = ("char", "nchar", "bpchar", "varchar", "nvarchar", "text")
+_FIXED_LENGTH_TYPES: Final = (exp.DType.CHAR, exp.DType.NCHAR)
+_CHARACTER_TYPES: Final = (
+    *_FIXED_LENGTH_TYPES,
+    *(exp.DType.BPCHAR, exp.DType.VARCHAR, exp.DType.NVARCHAR, exp.DType.TEXT),
+)
+_TIME_TYPES: Final = (exp.DType.TIME, exp.DType.TIMESTAMP, exp.DType.TIMESTAMPTZ)
 _SYNTAX_FUNCTIONS: Final = (
     "CAST TRY_CAST CONVERT EXTRACT LISTAGG STRING_AGG POSITION SUBSTRING TRIM".split()
 )
@@ -64,6 +77,11 @@ class _Parser(RedshiftParser):
     }
     FUNCTION_PARSERS: ClassVar[dict[str, Any]] = {
         name: RedshiftParser.FUNCTION_PARSERS[name] for name in _SYNTAX_FUNCTIONS
+    }
+    CONSTRAINT_PARSERS: ClassVar[dict[str, Any]] = {
+        **RedshiftParser.CONSTRAINT_PARSERS,
+        "DISTKEY": lambda _: exp.DistKeyProperty(),
+        "SORTKEY": lambda _: exp.SortKeyProperty(),
     }
     SUPPORTS_IMPLICIT_UNNEST = False  # it would misread `FROM sales.sales, sales.items`
 
@@ -124,9 +142,10 @@ def generate(tree: exp.Expr) -> str:
 
 
 def _check(node: exp.Expr) -> None:
-    is_known = type(node) in _NODES
+    is_known = type(node) in _NODES or isinstance(node, Unrounded)
     if isinstance(node, exp.DataType):
-        is_known = is_known and node.this in _TYPES
+        has_precision = node.expressions and node.this in _TIME_TYPES
+        is_known = is_known and node.this in _TYPES and not has_precision
     elif isinstance(node, exp.Var):  # it is generated without quotes
         is_known = bool(_WORD.fullmatch(node.name))
     elif isinstance(node, exp.Alias):  # the tokenizer takes `5 #3` for an alias
@@ -137,10 +156,25 @@ def _check(node: exp.Expr) -> None:
 
 
 def _call(generator: DuckDBGenerator, name: str, *arguments: exp.Expr | None) -> str:
-    sql = functions.call(name, [generator.sql(each) for each in arguments if each is not None])
+    texts = [generator.sql(each) for each in arguments if each is not None]
+    return _bounded(functions.call(name, texts))
+
+
+def _bounded(sql: str) -> str:
     if len(sql) > _MAX_SQL_CHARACTERS:
-        raise StatementError("the statement nests too many calls")
+        raise StatementError("the statement is nested too deeply")
     return sql
+
+
+def _unrounded(generator: DuckDBGenerator, node: Unrounded) -> str:
+    operands = node.parent.args if node.parent else {}
+    other = operands["expression" if node.arg_key == "this" else "this"]
+    text = generator.sql(node.this)
+    value = f"cast_to_type({text}, {generator.sql(other)})"
+    return _bounded(
+        f"CASE WHEN CAST(CAST({value} AS VARCHAR) AS DOUBLE) = CAST({text} AS DOUBLE) THEN {value} "
+        f"ELSE error({text} || ' would be rounded for the comparison; cast it to DECIMAL') END"
+    )
 
 
 def _anonymous(generator: DuckDBGenerator, node: exp.Anonymous) -> str:
@@ -160,20 +194,25 @@ def _nulls(generator: DuckDBGenerator, node: exp.IgnoreNulls | exp.RespectNulls)
 
 
 def _data_type(generator: DuckDBGenerator, node: exp.DataType) -> str:
-    if node.is_type("decimal") and not node.expressions:
+    if node.this is exp.DType.DECIMAL and not node.expressions:
         return "DECIMAL(18, 0)"
-    if node.is_type(*_CHARACTER_TYPES):
+    if node.this in _CHARACTER_TYPES:
         return "VARCHAR"
-    return "JSON" if node.is_type("super") else generator.datatype_sql(node)
+    return "JSON" if node.this is exp.DType.SUPER else generator.datatype_sql(node)
 
 
 def _cast(generator: DuckDBGenerator, node: exp.Cast) -> str:
     """A cast to a string of some length truncates."""
     keyword = "TRY_CAST" if isinstance(node, exp.TryCast) else "CAST"
     sql = f"{keyword}({generator.sql(node.this)} AS {generator.sql(node.to)})"
-    default = "1" if node.to.is_type("char", "nchar") else ""
+    if node.to.this in _CHARACTER_TYPES and isinstance(node.this, exp.Column) and node.this.table:
+        sql = (  # it may be `column.key` of a SUPER value, whose strings lose their quotes
+            f"CASE WHEN typeof({generator.sql(node.this)}) = 'JSON' "
+            f"THEN json_extract_string({sql}, '$') ELSE {sql} END"
+        )
+    default = "1" if node.to.this in _FIXED_LENGTH_TYPES else ""
     length = node.to.expressions[0].name if node.to.expressions else default
-    is_limited = node.to.is_type(*_CHARACTER_TYPES) and length.isdecimal()
+    is_limited = node.to.this in _CHARACTER_TYPES and length.isdecimal()
     return f"left({sql}, {length})" if is_limited else sql
 
 
@@ -224,6 +263,7 @@ _OVERRIDES: Final[dict[type[exp.Expr], Callable[..., str]]] = {
     exp.SimilarTo: _similar_to,
     exp.Substring: _substring,
     exp.TryCast: _cast,
+    Unrounded: _unrounded,
     exp.WithinGroup: lambda generator, node: (
         f"{generator.sql(node.this)} WITHIN GROUP ({generator.sql(node.expression)})"
     ),

@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from typing import Final
 
 import duckdb
@@ -13,17 +14,15 @@ from duckdb import DuckDBPyConnection, StatementType
 
 from boreal.errors import UnknownOutcome
 from boreal.rpc.generated import warehouse_query_pb2 as pb
-from warehouse.model import TableState
-from warehouse.query import administration, commands, result_types, system_views
+from warehouse.query import administration, commands, missing_tables, result_types, system_views
 from warehouse.query.administration import Integrations
 from warehouse.query.databases import Database
 from warehouse.query.errors import StatementError
 from warehouse.query.limits import MIB
 from warehouse.query.namespaces import Namespace, Namespaces, begin
-from warehouse.query.resolution import Reference, Scope
+from warehouse.query.resolution import Scope
 from warehouse.query.translation import Outcome, Translated, translate
 from warehouse.query.watchdog import Watchdog
-from warehouse.replica.names import fold
 
 _PAGE_BYTES: Final = MIB
 _PAGE_ROWS: Final = 5000
@@ -41,9 +40,8 @@ _STATEMENT_TYPES: Final = {
         *(StatementType.ALTER, StatementType.DELETE),
     ),
 }
-_MISSING: Final = re.compile(r'Table with name "?(.*?)"? does not exist', re.DOTALL)
 _ADVICE: Final = re.compile(
-    r"\s*(\n\nLINE \d|Did you mean|Possible solutions|Use TRY\().*", re.DOTALL
+    r"\s*(\n\nLINE \d|Did you mean|Candidate functions|Possible solutions|Use TRY\().*", re.DOTALL
 )
 """It is about the generated SQL, hidden tables, or settings that users cannot change."""
 
@@ -100,6 +98,7 @@ class Execution:
             else:
                 self._run_transaction(namespace, Scope(namespace.databases, current))
         except (duckdb.Error, MemoryError, OSError) as error:
+            namespace.repair()
             raise self._stop or StatementError(_message(error, namespace)) from None
 
     def _check_stop(self) -> None:
@@ -139,9 +138,7 @@ class Execution:
         try:
             if len(self._request.sqls) > 1 and commands.parse(sql):
                 raise StatementError("a statement about a database cannot be part of a transaction")
-            statement = translate(sql, scope)
-            for name in set(statement.parameters.values()) - self._request.parameters.keys():
-                raise StatementError(f"the parameter :{name} has no value")
+            statement = translate(sql, scope, self._request.parameters)
             is_removal = statement.sql.startswith(("DROP", "TRUNCATE"))
             if statement.uses.written and not is_removal and (full := self._watchdog.check_room()):
                 raise StatementError(f"the statement was refused because {full}")
@@ -176,8 +173,9 @@ class Execution:
                 return self._send([column], (json.dumps([line]) for line in lines))
             answer = cursor.execute(statement.sql, values).fetchall()
         except duckdb.CatalogException as error:
-            if missing := _MISSING.search(str(error)):
-                self._explain_missing(missing[1], statement.uses.references, namespace)
+            stream_of = partial(self._integrations.stream, namespace.id)
+            if why := missing_tables.explain(str(error), statement.uses, scope, stream_of):
+                raise StatementError(why) from None
             raise
         return int(answer[0][0]) if statement.outcome is Outcome.COUNT else -1
 
@@ -212,45 +210,6 @@ class Execution:
             self._emit(pb.ExecuteEvent(rows=page))
         return total
 
-    def _explain_missing(
-        self, name: str, references: Sequence[Reference], namespace: Namespace
-    ) -> None:
-        """Raise StatementError for the table that DuckDB names, with or without its schema."""
-
-        def is_it(schema: str, table: str) -> bool:
-            return fold(name) in (fold(table), fold(f"{schema}.{table}"))
-
-        named = [each for each in references if is_it(each.schema, each.table)]
-        # If the statement does not name it, a view does.
-        for database in [each.database for each in named] or namespace.databases.all:
-            self._explain_hidden(database, namespace, is_it, named)
-        shown = f"{named[0].schema}.{named[0].table}" if len(named) == 1 else name
-        raise StatementError(f'relation "{shown}" does not exist')
-
-    def _explain_hidden(
-        self,
-        database: Database,
-        namespace: Namespace,
-        is_it: Callable[[str, str], bool],
-        named: Sequence[Reference],
-    ) -> None:
-        stream = self._integrations.stream(namespace.id, database)
-        schemas = {fold(each.schema) for each in named}
-        for table in stream.tables if stream else ():
-            is_meant = is_it(table.schema, table.name) and fold(table.schema) in (
-                schemas or {fold(table.schema)}
-            )
-            if is_meant and table.state != TableState.SYNCED:
-                raise StatementError(
-                    f'table "{table.schema}.{table.name}" cannot be queried in state '
-                    f"{table.state}: {table.reason or 'it is being copied'}"
-                )
-        if named and stream and not stream.tables and not stream.HasField("lag_ms"):
-            raise StatementError(
-                f'database "{database.name}" has no tables yet: '
-                + (stream.error or "its integration is starting")
-            )
-
 
 def connect(namespaces: Namespaces, target: pb.QueryTarget) -> tuple[Namespace, Database]:
     """The namespace and the current database. Raises StatementError."""
@@ -263,7 +222,10 @@ def connect(namespaces: Namespaces, target: pb.QueryTarget) -> tuple[Namespace, 
 def _commit(cursor: DuckDBPyConnection, namespace: Namespace) -> None:
     try:
         cursor.execute("COMMIT")
-    except duckdb.FatalException as error:  # of the checkpoint that may follow the commit
+    except duckdb.Error as error:
+        if "invalidated" not in str(error):
+            raise
+        namespace.repair()  # a checkpoint has failed, perhaps after the commit was durable
         raise UnknownOutcome(_message(error, namespace)) from None
 
 

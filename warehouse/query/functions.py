@@ -23,7 +23,7 @@ _SAME: Final = frozenset(
     random round sign sin sqrt tan trunc
     ascii chr left length lower ltrim md5 repeat replace reverse right rtrim sha1 split_part strpos
     translate upper
-    coalesce greatest least nullif last_day now version
+    coalesce greatest grouping least nullif last_day now version
     """.split()
 )
 _DUCKDB_ONLY: Final = frozenset(

@@ -30,7 +30,8 @@ from warehouse.replica.target import DuckDbTarget
 
 _ID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _LEAST_MEMORY_MIB: Final = 64
-_WRITE_MARKER: Final = f"{HIDDEN_SCHEMA}.write_marker"
+_MARKER: Final = f"{HIDDEN_SCHEMA}.marker"
+"""An empty table in every database."""
 
 _log = logs.Log()
 
@@ -73,6 +74,11 @@ class Namespace:
         share_mib = self._memory_mib // min(self._limits.concurrent_statements + 1, 4)
         cursor.execute(f"SET operator_memory_limit = '{share_mib}MiB'")
         return cursor
+
+    def repair(self) -> None:
+        """Attach the databases again that a failed write has made unusable."""
+        with self._lock, closing(self.cursor()) as cursor:
+            self._attach_all(cursor)
 
     def create(self, name: str, *, exist_ok: bool) -> None:
         """Make a writable database. Raises StatementError."""
@@ -153,23 +159,29 @@ class Namespace:
         self._remove_unlisted()
         shutil.rmtree(self._directory / "temporary", ignore_errors=True)
         instance = _confined_instance(self._directory, self._memory_mib, self._limits)
-        for database in self.databases.all:
-            try:
-                self._attach(instance, database)
-            except duckdb.Error as error:  # the other databases are still of use
-                _log.error("a database cannot be opened", database=database.name, why=str(error))
+        self._attach_all(instance)
         return instance
 
+    def _attach_all(self, cursor: DuckDBPyConnection) -> None:
+        for database in self.databases.all:
+            try:
+                self._attach(cursor, database)
+            except duckdb.Error as error:  # the other databases are still of use
+                _log.error("a database cannot be opened", database=database.name, why=str(error))
+
     def _attach(self, cursor: DuckDBPyConnection, database: Database) -> None:
+        """Unless it works. DuckDB invalidates a database when its checkpoint fails."""
         alias = database.alias
+        with suppress(duckdb.IOException, duckdb.BinderException, duckdb.CatalogException):
+            cursor.execute(f"FROM {alias}.{_MARKER}").fetchall()
+            return
+        cursor.execute(f"DETACH DATABASE IF EXISTS {alias}")
         path = _literal(str(self._directory / f"{alias}.data"))
-        cursor.execute(f"ATTACH IF NOT EXISTS {path} AS {alias} (TYPE duckdb)")
+        cursor.execute(f"ATTACH {path} AS {alias} (TYPE duckdb)")
         if not database.integration:
-            cursor.execute(
-                f"CREATE SCHEMA IF NOT EXISTS {alias}.{DEFAULT_SCHEMA};"
-                f"CREATE SCHEMA IF NOT EXISTS {alias}.{HIDDEN_SCHEMA};"
-                f"CREATE TABLE IF NOT EXISTS {alias}.{_WRITE_MARKER} (unused BOOLEAN)"
-            )
+            cursor.execute(f"CREATE SCHEMA IF NOT EXISTS {alias}.{DEFAULT_SCHEMA}")
+        cursor.execute(f"CREATE SCHEMA IF NOT EXISTS {alias}.{HIDDEN_SCHEMA}")
+        cursor.execute(f"CREATE TABLE IF NOT EXISTS {alias}.{_MARKER} (unused BOOLEAN)")
         sync_directory(self._directory)
 
     def _remove_unlisted(self) -> None:
@@ -256,7 +268,7 @@ def begin(cursor: DuckDBPyConnection, writable: Database | None) -> None:
         cursor.execute("BEGIN TRANSACTION READ ONLY")
     else:  # a transaction can write to one database only, and this decides which
         cursor.execute("BEGIN TRANSACTION")
-        cursor.execute(f"DELETE FROM {writable.alias}.{_WRITE_MARKER}")  # noqa: S608
+        cursor.execute(f"DELETE FROM {writable.alias}.{_MARKER}")  # noqa: S608
 
 
 def _confined_instance(directory: Path, memory_mib: int, limits: Limits) -> DuckDBPyConnection:
@@ -277,6 +289,7 @@ def _confined_instance(directory: Path, memory_mib: int, limits: Limits) -> Duck
         "allocator_background_threads": "true",  # else freed memory stays resident
         "TimeZone": "'UTC'",
         "integer_division": "true",
+        "ieee_floating_point_ops": "false",  # so ln(0) is an error, as in Redshift
         "catalog_error_max_schemas": "0",
         "allowed_directories": f"[{_literal(f'{directory}/')}]",  # for ATTACH
         "allowed_configs": "['memory_limit', 'operator_memory_limit']",

@@ -52,24 +52,20 @@ def resolve(tree: exp.Expr, targets: list[exp.Table], scope: Scope) -> Resolved:
     """Change the tree's names in place. `targets` are written to. Raises StatementError."""
     resolved = Resolved()
     names = {id(cte): f"cte_{number}" for number, cte in enumerate(tree.find_all(exp.CTE))}
-    is_temporary = bool(tree.find(exp.TemporaryProperty))
-    for table in list(tree.find_all(exp.Table)):
+    if tree.find(exp.TemporaryProperty):
+        if any(each.db for each in targets):
+            raise StatementError("a temporary table cannot be in a schema")
+        created = {fold(each.name) for each in targets}
+    else:
+        created = set()
+    for table in filter(_needs_resolving, list(tree.find_all(exp.Table))):
         is_target = any(table is each for each in targets)
-        if _is_function(table) or isinstance(table.parent, exp.AlterRename):
-            continue
         if not is_target and (cte := _common_table(table)):
             _replace(table, None, None, names[id(cte)])
-        elif is_target and is_temporary:
-            if table.db:
-                raise StatementError("a temporary table cannot be in a schema")
+        elif (is_target and created) or (
+            not table.db and fold(table.name) in scope.temporary_tables
+        ):
             _replace(table, "temp", "main", table.name)
-        elif not table.db and fold(table.name) in scope.temporary_tables:
-            _replace(table, "temp", "main", table.name)
-        elif view := system_views.named(fold(table.db), fold(table.name)):
-            if is_target:
-                raise StatementError(f"{table.name} is a system view, and read-only")
-            resolved.system_views.add(view)
-            _replace(table, "temp", "main", system_views.registered_name(view))
         else:
             _resolve_stored(table, scope, resolved, is_target=is_target)
     for cte in tree.find_all(exp.CTE):
@@ -77,13 +73,18 @@ def resolve(tree: exp.Expr, targets: list[exp.Table], scope: Scope) -> Resolved:
     for column in tree.find_all(exp.Column):
         if database := scope.databases.named(column.catalog):
             column.set("catalog", exp.to_identifier(database.alias))
-    if is_temporary:
-        scope.temporary_tables.update(fold(each.name) for each in targets)
+    scope.temporary_tables |= created
     return resolved
 
 
 def _resolve_stored(table: exp.Table, scope: Scope, resolved: Resolved, *, is_target: bool) -> None:
     database = scope.databases.get(table.catalog) if table.catalog else scope.current
+    if view := system_views.named(fold(table.db), fold(table.name)):
+        if is_target or database != scope.current:
+            raise StatementError(f"{table.name} can only be read, and in the current database")
+        resolved.system_views.add(view)
+        _replace(table, "temp", "main", system_views.registered_name(view))
+        return
     schema = table.db or DEFAULT_SCHEMA
     if fold(schema) in _SYSTEM_SCHEMAS or is_hidden(schema):
         raise StatementError(f'relation "{schema}.{table.name}" does not exist or is not supported')
@@ -98,16 +99,20 @@ def _resolve_stored(table: exp.Table, scope: Scope, resolved: Resolved, *, is_ta
     _replace(table, database.alias, schema, table.name)
 
 
-def _is_function(table: exp.Table) -> bool:
-    """Raises StatementError for anything but that or a name."""
+def _needs_resolving(table: exp.Table) -> bool:
+    """False for a function and for a table's new name. Raises StatementError."""
+    if isinstance(table.parent, exp.AlterRename):
+        if table.db:
+            raise StatementError("a table's new name cannot have a schema")
+        return False
     if isinstance(table.this, exp.Anonymous):
         if table.this.name.lower() not in _TABLE_FUNCTIONS or table.db:
             raise StatementError(f"function {table.this.name} is not supported in FROM")
-        return True
+        return False
     parts = (table.args.get(name) for name in ("catalog", "db", "this"))
     if not all(part is None or (isinstance(part, exp.Identifier) and part.name) for part in parts):
         raise StatementError("a table is named as [[database.]schema.]table")
-    return False
+    return True
 
 
 def _common_table(table: exp.Table) -> exp.CTE | None:

@@ -102,16 +102,21 @@ _CURRENT_TABLES: Final = "table_catalog table_schema table_name table_type"
 _CURRENT_COLUMNS: Final = f"table_catalog table_schema {_OF_COLUMN}"
 _VIEWS: Final[Mapping[str, tuple[str, Callable[[Sources], _Rows]]]] = {
     "pg_catalog.svv_integration": (
-        "integration_id target_database source state current_lag:bigint "
-        "last_replicated_checkpoint total_tables_replicated:int total_tables_failed:int "
-        "source_database integration_name source_cluster status error iceberg_url data_filter "
-        "total_tables_copying:int applied_changes:bigint last_commit_timestamp:timestamp",
+        (
+            "integration_id target_database source state current_lag:bigint "
+            "last_replicated_checkpoint total_tables_replicated:int total_tables_failed:int "
+            "source_database integration_name source_cluster status error iceberg_url data_filter "
+            "total_tables_copying:int applied_changes:bigint last_commit_timestamp:timestamp"
+        ),
         _integrations,
     ),
     "pg_catalog.svv_integration_table_state": (
-        "integration_id target_database schema_name table_name table_state "
-        "table_last_replicated_checkpoint reason last_updated_timestamp:timestamp "
-        "integration_name source_cluster source_database copied_rows:bigint estimated_rows:bigint",
+        (
+            "integration_id target_database schema_name table_name table_state "
+            "table_last_replicated_checkpoint reason last_updated_timestamp:timestamp "
+            "integration_name source_cluster source_database "
+            "copied_rows:bigint estimated_rows:bigint"
+        ),
         _table_states,
     ),
     "pg_catalog.svv_redshift_databases": (

@@ -8,17 +8,17 @@ from enum import Enum, auto
 from typing import Final
 
 from sqlglot import exp
-from sqlglot.tokens import Token, TokenType
+from sqlglot.tokens import TokenType
 
-from warehouse.query import dialect
+from warehouse.query import dialect, parameters
 from warehouse.query.databases import DEFAULT_SCHEMA
 from warehouse.query.errors import StatementError
 from warehouse.query.resolution import Resolved, Scope, resolve
 
-_WRITES: Final = (
-    *(exp.Insert, exp.Update, exp.Delete, exp.Merge),
-    *(exp.TruncateTable, exp.Create, exp.Drop, exp.Alter),
-)
+_CHANGES_ROWS: Final = (exp.Insert, exp.Update, exp.Delete, exp.Merge)
+_WRITES: Final = (*_CHANGES_ROWS, exp.TruncateTable, exp.Create, exp.Drop, exp.Alter)
+_MAX_COPIED_NODES: Final = 5000
+"""Each nested average doubles the tree."""
 _OBJECTS: Final = ("TABLE", "VIEW", "SCHEMA")
 _STORAGE_HINTS: Final = (
     *(exp.DistStyleProperty, exp.DistKeyProperty, exp.SortKeyProperty, exp.BackupProperty),
@@ -49,42 +49,41 @@ class Translated:
     uses: Resolved
 
 
-def translate(sql: str, scope: Scope) -> Translated:
-    """Raises StatementError."""
+def translate(sql: str, scope: Scope, values: Mapping[str, str]) -> Translated:
+    """`values` are the parameters'. Raises StatementError."""
     tokens = dialect.tokenize(sql)
     is_explain = tokens[0].token_type is TokenType.COMMAND and tokens[0].text.upper() == "EXPLAIN"
     if is_explain:  # the tokenizer has left the rest as one string
         sql = tokens[-1].text if len(tokens) > 1 else ""
         tokens = dialect.tokenize(sql)
     try:
-        return _translate(tokens, sql, scope, is_explain=is_explain)
+        tree = _normalized(dialect.parse(tokens, sql))
+        if isinstance(tree, exp.Query):
+            outcome = Outcome.PLAN if is_explain else Outcome.ROWS
+        elif is_explain:
+            raise StatementError("EXPLAIN is supported for queries, without options")
+        elif isinstance(tree, _WRITES):
+            outcome = Outcome.COUNT if isinstance(tree, _CHANGES_ROWS) else Outcome.NOTHING
+        else:
+            raise StatementError(f"this {tokens[0].text.upper()[:40]} statement is not supported")
+        return _translate(tree, outcome, scope, values)
     except RecursionError:
         raise StatementError("the statement is nested too deeply") from None
 
 
-def _translate(tokens: list[Token], sql: str, scope: Scope, *, is_explain: bool) -> Translated:
-    tree = _normalized(dialect.parse(tokens, sql))
-    is_query = isinstance(tree, exp.Query | exp.Values)
-    if not is_query and (is_explain or not isinstance(tree, _WRITES)):
-        raise StatementError(
-            "EXPLAIN is supported for queries, without options"
-            if is_explain
-            else f"this form of {tokens[0].text.upper()[:40]} is not supported"
-        )
+def _translate(
+    tree: exp.Expr, outcome: Outcome, scope: Scope, values: Mapping[str, str]
+) -> Translated:
     targets = _targets(tree)
     for select in tree.find_all(exp.Select):
         select.set("expressions", [_labelled(each) for each in select.expressions])
     for call in reversed(list(tree.find_all(exp.Anonymous, exp.CurrentSchema, exp.CurrentCatalog))):
         _rewrite_call(call, scope)
-    parameters = _number_parameters(tree)
+    names = parameters.bind(tree, values)
     uses = resolve(tree, targets, scope)
     if uses.system_views and tree.args.get("kind") == "VIEW":
         raise StatementError("a view cannot be defined on a system view")
-    if is_query:
-        outcome = Outcome.PLAN if is_explain else Outcome.ROWS
-    else:
-        outcome = Outcome.COUNT if isinstance(tree, _WRITES[:4]) else Outcome.NOTHING
-    return Translated(sql=dialect.generate(tree), outcome=outcome, parameters=parameters, uses=uses)
+    return Translated(sql=dialect.generate(tree), outcome=outcome, parameters=names, uses=uses)
 
 
 def _normalized(tree: exp.Expr) -> exp.Expr:
@@ -166,11 +165,11 @@ def _rewrite_call(call: exp.Expr, scope: Scope) -> None:
     elif name in ("current_schema", "currentschema"):
         call.replace(exp.Literal.string(DEFAULT_SCHEMA))
     elif name in ("avg", "ratio_to_report") and len(call.expressions) == 1:
-        if call.expressions[0].find(exp.Select):  # each level would double the tree
-            raise StatementError(f"a subquery is not supported in {name.upper()}")
         whole = call
         while isinstance(whole.parent, exp.Filter | exp.Window) and whole.arg_key == "this":
             whole = whole.parent
+        if sum(1 for _ in whole.walk()) > _MAX_COPIED_NODES:
+            raise StatementError(f"the argument of {name.upper()} is too complex")
         call.set("this", "sum")
         total = whole.copy()
         if name == "avg":  # so the average of integers is an integer, as in Redshift
@@ -184,13 +183,3 @@ def _rewrite_call(call: exp.Expr, scope: Scope) -> None:
 
 def _null_if_zero(value: exp.Expr) -> exp.Expr:
     return exp.Anonymous(this="nullif", expressions=[value, exp.Literal.number(0)])
-
-
-def _number_parameters(tree: exp.Expr) -> dict[str, str]:
-    """DuckDB's names ignore case, and cannot start with a digit."""
-    names: dict[str, str] = {}
-    for placeholder in tree.find_all(exp.Placeholder):
-        if not placeholder.this:
-            raise StatementError("a parameter is written as :name")
-        placeholder.set("this", names.setdefault(placeholder.name, f"p{len(names)}"))
-    return {ours: theirs for theirs, ours in names.items()}

@@ -36,7 +36,7 @@ _REFUSED: Final = {
     "SessionId": _NO_SESSIONS,
     "SessionKeepAliveSeconds": _NO_SESSIONS,
     "ClusterIdentifier": _NO_CLUSTERS,
-    "DbUser": "DbUser is for provisioned clusters. The warehouse has no users; IAM controls access.",
+    "DbUser": "The warehouse has no database users: IAM controls access. Leave out DbUser.",
     "WithEvent": "Boreal has no EventBridge. Poll DescribeStatement, or give WaitTimeSeconds.",
 }
 

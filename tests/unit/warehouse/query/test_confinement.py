@@ -56,7 +56,7 @@ copy orders to 'orders.csv'
 export database 'exported'
 select * from _boreal.state
 select * from shop."_BOREAL".state
-select * from dev._boreal.write_marker
+select * from dev._boreal.marker
 drop schema dev._boreal cascade
 create view dev.public.v as select * from shop._boreal.state
 select * from loading
@@ -135,13 +135,14 @@ def test_duckdb_itself_refuses_other_files_and_settings(shared):
             cursor.execute("SET enable_external_access = true")
 
 
-async def test_mixed_up_statements_run_or_fail_plainly(warehouse):
-    chance = random.Random(1)
+@pytest.mark.parametrize("rounds", [300, pytest.param(10_000, marks=pytest.mark.long)])
+async def test_mixed_up_statements_run_or_fail_plainly(warehouse, rounds):
+    chance = random.Random(rounds)
     samples = [*REFUSED, *(f"select {sql}" for sql, _ in VALUES), *(sql for sql, _ in QUERIES)]
     samples.append("alter database shop integration refresh all tables in schema a , b")
     samples = [sql.replace("(", " ( ").replace(")", " ) ").split() for sql in samples]
     words = [word for sample in samples for word in sample]
-    for _ in range(600):
+    for _ in range(rounds):
         mixed = list(chance.choice(samples))
         for _ in range(chance.randint(1, 2)):
             at = chance.randrange(len(mixed) + 1)

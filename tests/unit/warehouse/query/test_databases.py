@@ -31,6 +31,7 @@ async def test_dev_is_writable(warehouse):
         "alter table t drop column more",
         "alter table t rename to u",
         "create schema reports",
+        "create table reports.keys (a int not null distkey sortkey, b super, unique (a))",
         "select * into reports.copy from u",
         "create view v as select sum(amount) from shop.public.orders with no schema binding",
     )
@@ -47,7 +48,7 @@ async def test_dev_is_writable(warehouse):
 async def test_a_batch_is_one_transaction(warehouse):
     with pytest.raises(StatementError, match="Division by zero"):
         await warehouse.run("create table t as select 1 as a", "select a / 0 from t")
-    with pytest.raises(StatementError, match='relation "public.t" does not exist'):
+    with pytest.raises(StatementError, match="does not exist"):
         await warehouse.run("select * from t")
 
 

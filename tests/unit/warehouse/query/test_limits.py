@@ -6,12 +6,15 @@ Method: small limits, statements that exceed each, then a statement and a load t
 from __future__ import annotations
 
 import asyncio
-from contextlib import contextmanager
+import resource
+from contextlib import closing, contextmanager
 
+import duckdb
 import psutil
 import pytest
 
-from tests.unit.warehouse.query.warehouse import Warehouse, load, table
+from boreal.errors import UnknownOutcome
+from tests.unit.warehouse.query.warehouse import NAMESPACE, Warehouse, load, table
 from warehouse.query.errors import StatementError
 
 ENDLESS = "select max(n % 7) from generate_series(1, 1000000000000000) g(n)"
@@ -28,9 +31,11 @@ def limited(directory, **limits):
 
 
 async def test_time(tmp_path):
-    with limited(tmp_path, statement_timeout_s=0.1) as warehouse:
-        with pytest.raises(StatementError, match="statement-timeout-s"):
-            await warehouse.run(ENDLESS)
+    with (
+        limited(tmp_path, statement_timeout_s=0.1) as warehouse,
+        pytest.raises(StatementError, match="statement-timeout-s"),
+    ):
+        await warehouse.run(ENDLESS)
 
 
 async def test_result_size(tmp_path):
@@ -64,6 +69,41 @@ async def test_memory(tmp_path, sql):
             with pytest.raises(StatementError, match="memory-mib"):
                 await warehouse.run(sql)
         assert await warehouse.rows("select 1") == [("1",)]
+
+
+@contextmanager
+def files_of_at_most(size_bytes):
+    before = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (size_bytes, before[1]))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, before)
+
+
+@pytest.mark.long
+async def test_a_database_whose_checkpoint_failed_is_attached_again(warehouse):
+    await warehouse.run("create table t (s varchar)")
+    insert = "insert into t select repeat(md5(random()::varchar), 5) from generate_series(1, 55000)"
+    committed = 0
+    with files_of_at_most(18 << 20), pytest.raises(UnknownOutcome):  # noqa: PT012
+        for _ in range(100):
+            committed += (await warehouse.run(insert)).count
+    ((count,),) = await warehouse.rows("select count(*) from t")
+    assert int(count) in (committed, committed + 55000)
+
+
+@pytest.mark.long
+async def test_a_replica_whose_checkpoint_failed_is_attached_again(warehouse):
+    namespace = warehouse.namespaces.get(NAMESPACE)
+    with (
+        closing(namespace.cursor()) as cursor,
+        files_of_at_most(1 << 14),
+        pytest.raises(duckdb.Error),
+    ):
+        cursor.execute(f"CHECKPOINT {namespace.databases.get('shop').alias}")
+    load(warehouse.target(), table("later"), [(1, 1)])
+    assert await warehouse.rows("select count(*) from shop.public.orders") == [("2",)]
 
 
 async def test_cancel_ends_running_and_waiting_statements_and_rolls_back(tmp_path):

@@ -23,6 +23,7 @@ VALUES = [
     ("1.5::numeric", "2"),
     ("12345678901234567890.123456789", "12345678901234567890.123456789"),
     ("'abcd'::varchar(2)", "ab"),
+    ("d > '10.24' and s <> '1.5' and i * '0.5' = 3.5", "true"),
     ("convert(int, '12')", "12"),
     ("nvl(n, null, 'x')", "x"),
     ("nvl2(n, 1, 2)", "2"),
@@ -82,27 +83,36 @@ QUERIES = [
     ("select approximate count(distinct x) from {}", ["2"]),
     ("select lag(x) ignore nulls over (order by x desc) from {} order by x", ["2", None, None]),
     (
-        "select first_value(x ignore nulls) over (order by x desc rows between unbounded preceding"
-        " and unbounded following) from {} limit 1",
+        (
+            "select first_value(x ignore nulls) over (order by x desc "
+            " rows between unbounded preceding and unbounded following) from {} limit 1"
+        ),
         ["2"],
     ),
     ("select x from {} minus select 1 order by 1", ["2", None]),
     ("select x from {} qualify row_number() over (order by x) = 2", ["2"]),
     ("select count(*) from {}, generate_series(1, 2) g", ["6"]),
+    ("""select j.a::varchar from (select '{{"a": "x"}}'::super as j) t""", ["x"]),
     ("select y from unnest(array[4, 5]) u(y)", ["4", "5"]),
     ("select count(*) from shop.public.orders where shop.public.orders.id = 1", ["1"]),
     (
-        "with orders as (select id + 5 as id from shop.public.orders) select max(orders.id) from orders",
+        "with t as (select 5 + max(id) from shop.public.orders) select t.* from t",
         ["7"],
     ),
     (
-        "with recursive r(n) as (select 1 union all select n + 1 from r where n < 3)"
-        " select sum(n) from r",
+        (
+            "with recursive r(n) as (select 1 union all select n + 1 from r where n < 3)"
+            " select sum(n) from r"
+        ),
         ["6"],
     ),
 ]
 REFUSED = [
     "select 1 / 0",
+    "select ln(0)",
+    "select * from shop.public.orders where id > '1.5'",
+    "select * from shop.public.orders where id in (7, '1.4')",
+    "select " + "avg(" * 25 + "1" + ")" * 25,
     "select 5 #3",
     "select (array[1, 2])[0]",
     "select to_char(now(), 'YYYY-WW')",
@@ -156,7 +166,7 @@ async def test_columns_have_redshifts_names_and_types(shared):
 
 
 async def test_parameters_are_values(shared):
-    sql = "select :a, :A, ':a', :1::int + amount from shop.public.orders where id = :from limit :n"
+    sql = "select :a, :A, ':a', :1 + amount from shop.public.orders where id = :from limit :n"
     values = {"a": "'; drop table x; --", "A": "é", "1": "5", "from": "2", "n": "1"}
     assert await shared.rows(sql, **values) == [(values["a"], "é", ":a", "30")]
     assert await shared.rows("select dateadd(day, :n, :d)", n="1", d="2024-01-01") == [

@@ -1,0 +1,62 @@
+"""Parameters, and strings that stand for numbers. Pure.
+
+A parameter's value is text, like a string constant, and gets its type from where it is used.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from sqlglot import exp
+
+from warehouse.query.dialect import Unrounded
+from warehouse.query.errors import StatementError
+
+_NUMBER: Final = re.compile(r"[-+]?(\d{1,19})(?:\.(\d{1,19}))?", re.ASCII)
+_FRACTION: Final = re.compile(r"\s*[-+]?(\d*\.\d+|\d+\.?\d*[eE]-\d+)\s*", re.ASCII)
+_ARITHMETIC: Final = (exp.Add, exp.Sub, exp.Mul, exp.Div, exp.Mod, exp.Neg)
+_COMPARISONS: Final = (exp.EQ, exp.NEQ, exp.GT, exp.GTE, exp.LT, exp.LTE, exp.In, exp.Between)
+
+
+def bind(tree: exp.Expr, given: Mapping[str, str]) -> dict[str, str]:
+    """Rename the tree's parameters. Returns the user's name for each. Raises StatementError.
+
+    DuckDB's names ignore case, and cannot start with a digit.
+    """
+    names: dict[str, str] = {}
+    for node in list(tree.find_all(exp.Placeholder, exp.Literal)):
+        if isinstance(node, exp.Placeholder):
+            if not node.this:
+                raise StatementError("a parameter is written as :name")
+            if node.name not in given:
+                raise StatementError(f"the parameter :{node.name} has no value")
+            value = given[node.name]
+            node.set("this", names.setdefault(node.name, f"p{len(names)}"))
+            _give_type(node, value)
+        elif node.is_string:
+            _give_type(node, node.name)
+    return {ours: theirs for theirs, ours in names.items()}
+
+
+def _give_type(node: exp.Expr, value: str) -> None:
+    parent = node.parent
+    if isinstance(parent, _ARITHMETIC) and (number := _NUMBER.fullmatch(value)):
+        if isinstance(parent, exp.Add) and _is_text(parent.left) and _is_text(parent.right):
+            return  # Redshift would concatenate them, and DuckDB refuses
+        node.replace(exp.cast(node.copy(), _number_type(number[1], number[2] or "")))
+    elif isinstance(parent, _COMPARISONS) and _FRACTION.fullmatch(value):
+        other = parent.args.get("expression") if node is parent.this else parent.this
+        if other and not _is_text(other) and not isinstance(other, exp.Any | exp.All | Unrounded):
+            node.replace(Unrounded(this=node.copy()))
+
+
+def _number_type(whole: str, fraction: str) -> str:
+    if fraction or len(whole) > 18:
+        return f"DECIMAL({len(whole) + len(fraction)}, {len(fraction)})"
+    return "INT" if int(whole) < 1 << 31 else "BIGINT"
+
+
+def _is_text(node: exp.Expr) -> bool:
+    return isinstance(node, exp.Placeholder) or node.is_string
