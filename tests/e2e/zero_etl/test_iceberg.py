@@ -47,10 +47,8 @@ def test_changes_ddl_and_a_kill(fleet, account, create, tmp_path):
         until(lambda: "infinity" in integration.tables()["terms"][1], "the failure of terms")
         assert integration.tables()["terms"][0] == "Failed"
         for step in range(20):
-            source.query(
-                f"update accounts set balance = balance - {step} where id = {chance.randint(1, 50)};"
-                f"update accounts set balance = balance + {step} where id = {chance.randint(1, 50)}"
-            )
+            change = "update accounts set balance = balance + {} where id = {};"
+            source.query("".join(change.format(x, chance.randint(1, 50)) for x in (step, -step)))
             if step == 10:
                 fleet.boreal("kill", "warehouse")
                 fleet.boreal("restart", "warehouse")
