@@ -106,9 +106,10 @@ class Stream:
     def _error(self) -> str:
         if (found := self._interruption) is None:
             return ""
-        is_lasting = isinstance(found.error, DatabaseMissing | SourceInactive | DiskFull)
+        if isinstance(found.error, DatabaseMissing | SourceInactive | DiskFull):
+            return found.error.message
         is_long = time.monotonic() - found.since > self._bounds.tolerated_s
-        return found.error.message if is_lasting or is_long else ""
+        return found.error.message if is_long and not isinstance(found.error, PositionLost) else ""
 
     async def _follow_once(self, source: Source) -> None:
         applier = await self._open()

@@ -237,4 +237,6 @@ class MemorySource:
         yield self.take_snapshot(table, self.sent)
 
     async def drop(self):
+        if self.outage:
+            raise self.outage
         self.confirmed = 0
