@@ -31,7 +31,7 @@ from warehouse.replica.target import DuckDbTarget
 _ID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _LEAST_MEMORY_MIB: Final = 64
 _MARKER: Final = f"{HIDDEN_SCHEMA}.marker"
-"""An empty table in every database."""
+"""An empty table in every writable database."""
 
 _log = logs.Log()
 
@@ -173,15 +173,15 @@ class Namespace:
         """Unless it works. DuckDB invalidates a database when its checkpoint fails."""
         alias = database.alias
         with suppress(duckdb.IOException, duckdb.BinderException, duckdb.CatalogException):
-            cursor.execute(f"FROM {alias}.{_MARKER}").fetchall()
+            cursor.execute(f"SHOW TABLES FROM {alias}.main").fetchall()
             return
         cursor.execute(f"DETACH DATABASE IF EXISTS {alias}")
         path = _literal(str(self._directory / f"{alias}.data"))
         cursor.execute(f"ATTACH {path} AS {alias} (TYPE duckdb)")
         if not database.integration:
             cursor.execute(f"CREATE SCHEMA IF NOT EXISTS {alias}.{DEFAULT_SCHEMA}")
-        cursor.execute(f"CREATE SCHEMA IF NOT EXISTS {alias}.{HIDDEN_SCHEMA}")
-        cursor.execute(f"CREATE TABLE IF NOT EXISTS {alias}.{_MARKER} (unused BOOLEAN)")
+            cursor.execute(f"CREATE SCHEMA IF NOT EXISTS {alias}.{HIDDEN_SCHEMA}")
+            cursor.execute(f"CREATE TABLE IF NOT EXISTS {alias}.{_MARKER} (unused BOOLEAN)")
         sync_directory(self._directory)
 
     def _remove_unlisted(self) -> None:
