@@ -120,7 +120,8 @@ class Connection:
 
     async def wait(self, timeout_s: float = TIMEOUT_S) -> None:
         """Wait for more input."""
-        if not await self.poll(stretched_s(timeout_s)):
+        # The load is read only when needed: that costs as much as the wait itself.
+        if not (await self.poll(timeout_s) or await self.poll(stretched_s(timeout_s) - timeout_s)):
             raise Unreachable(f"the source has not answered for {timeout_s:.0f} s")
 
     async def poll(self, timeout_s: float) -> bool:

@@ -26,6 +26,8 @@ EMPTY_COMMIT: Final = "select pg_logical_emit_message(true, 'boreal', '')"
 """Writes a commit, and so waits until all earlier WAL is durable."""
 
 _BATCH_BYTES: Final = 8 << 20
+_GATHER_S: Final = 0.001
+"""The server writes 8 KiB at a time. Waking for each would cost more than parsing them."""
 _LOCK_TIMEOUT: Final = "200ms"
 """Meanwhile DDL may be waiting for a partition that is locked already."""
 _SCAN_TIMEOUT_S: Final = 600.0
@@ -93,6 +95,7 @@ class PostgresSnapshot:
             elif message:
                 text += message
             else:
+                await asyncio.sleep(_GATHER_S)
                 await self.connection.wait(_SCAN_TIMEOUT_S)
         return text if len(text) > len(_FIRST_LINE) else None
 
