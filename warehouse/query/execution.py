@@ -12,7 +12,7 @@ from typing import Final
 import duckdb
 from duckdb import DuckDBPyConnection, StatementType
 
-from boreal.errors import UnknownOutcome
+from boreal.errors import NotNow, UnknownOutcome
 from boreal.rpc.generated import warehouse_query_pb2 as pb
 from warehouse.query import administration, commands, missing_tables, result_types, system_views
 from warehouse.query.administration import Integrations
@@ -61,6 +61,7 @@ class Execution:
         watchdog: Watchdog,
         emit: Callable[[pb.ExecuteEvent], object],
     ) -> None:
+        self.namespace_id = request.target.namespace
         self._request = request
         self._namespaces = namespaces
         self._integrations = integrations
@@ -98,7 +99,7 @@ class Execution:
             else:
                 self._run_transaction(namespace, Scope(namespace.databases, current))
         except (duckdb.Error, MemoryError, OSError) as error:
-            namespace.repair()
+            _repair(namespace)
             raise self._stop or StatementError(_message(error, namespace)) from None
 
     def _check_stop(self) -> None:
@@ -175,7 +176,7 @@ class Execution:
         except duckdb.CatalogException as error:
             stream_of = partial(self._integrations.stream, namespace.id)
             if why := missing_tables.explain(str(error), statement.uses, scope, stream_of):
-                raise StatementError(why) from None
+                raise StatementError(scope.databases.with_user_names(why)) from None
             raise
         return int(answer[0][0]) if statement.outcome is Outcome.COUNT else -1
 
@@ -219,13 +220,18 @@ def connect(namespaces: Namespaces, target: pb.QueryTarget) -> tuple[Namespace, 
     return namespace, namespace.databases.get(target.database)
 
 
+def _repair(namespace: Namespace) -> None:
+    with suppress(NotNow, duckdb.Error):  # the statement's error is the one to report
+        namespace.repair()
+
+
 def _commit(cursor: DuckDBPyConnection, namespace: Namespace) -> None:
     try:
         cursor.execute("COMMIT")
     except duckdb.Error as error:
         if "invalidated" not in str(error):
             raise
-        namespace.repair()  # a checkpoint has failed, perhaps after the commit was durable
+        _repair(namespace)  # a checkpoint has failed, perhaps after the commit was durable
         raise UnknownOutcome(_message(error, namespace)) from None
 
 

@@ -123,12 +123,15 @@ class Namespace:
                     _log.warning("a namespace keeps its former memory limit", why=str(error))
 
     def close(self) -> None:
-        """For good. It also closes the cursors."""
+        """For good, with its cursors. NotNow while one of them is busy: call it again."""
         with self._lock:
             self._is_closed = True
-            if self._instance:
-                self._instance.close()
-                self._instance = None
+            try:
+                if self._instance:
+                    self._instance.close()
+            except duckdb.ResourceInUseException as error:
+                raise NotNow(f"namespace {self.id} is still in use") from error
+            self._instance = None
 
     def _load(self) -> Databases:
         path = self._directory / "databases.json"
@@ -232,12 +235,13 @@ class Namespaces:
         return database.name if database else ""
 
     def drop(self, namespace: str) -> None:
-        """Delete a namespace's data, if it has any. It blocks."""
+        """Delete a namespace's data, if it has any. It blocks. Raises NotNow."""
         path = self._path(namespace)
         deleted = path.with_name(f"{namespace}.{secrets.token_hex(4)}.deleted")
         with self._lock:
-            if found := self._open.pop(namespace, None):
+            if found := self._open.get(namespace):
                 found.close()
+                del self._open[namespace]
                 self._share_memory()
             with suppress(FileNotFoundError):
                 path.rename(deleted)

@@ -36,6 +36,7 @@ class QueriesService(QueriesServicer):
         self._replication = replication
         self._watchdog = Watchdog(namespaces.limits, namespaces.directory)
         self._threads = ThreadPoolExecutor(namespaces.limits.concurrent_statements, "statement")
+        self._running: dict[asyncio.Task[bool], Execution] = {}
 
     async def Execute(
         self, request_iterator: AsyncIterator[pb.ExecuteRequest], context: Any
@@ -53,6 +54,8 @@ class QueriesService(QueriesServicer):
         )
         cancellation = asyncio.ensure_future(_second(requests))
         running = asyncio.create_task(self._supervise(execution, cancellation))
+        self._running[running] = execution
+        running.add_done_callback(self._running.pop)
         running.add_done_callback(lambda _: events.put_nowait(None))
         try:
             while event := await events.get():
@@ -109,10 +112,17 @@ class QueriesService(QueriesServicer):
     async def DropNamespace(
         self, request: pb.DropNamespaceRequest, context: Any
     ) -> pb.DropNamespaceResponse:
-        """NotNow while an integration still fills it, which would create it again."""
+        """It cancels its statements. NotNow while an integration would create it again."""
         for each in self._replication.statuses(False):
             if each.namespace == request.namespace and each.state != IntegrationStatus.DELETING:
                 raise NotNow(f"integration {each.name} still uses the namespace")
+        ending = {
+            task: x for task, x in self._running.items() if x.namespace_id == request.namespace
+        }
+        for execution in ending.values():
+            execution.cancel()
+        if ending:
+            await asyncio.wait(ending)
         await in_thread(self._namespaces.drop, request.namespace)
         return pb.DropNamespaceResponse()
 

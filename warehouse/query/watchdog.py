@@ -50,12 +50,18 @@ class Watchdog:
             self._running += 1
             self._limit_allocations()
         try:
-            yield lambda: self._violation(started, free_at_start_bytes)
+            yield lambda: self._check(started, free_at_start_bytes)
         finally:
             with self._lock:
                 self._running -= 1
                 if not self._running:
                     resource.setrlimit(resource.RLIMIT_DATA, self._usual_limit)
+
+    def _check(self, started: float, free_at_start_bytes: int) -> str | None:
+        try:
+            return self._violation(started, free_at_start_bytes)
+        except (MemoryError, OSError) as error:
+            return f"the warehouse is out of memory or files ({error!r}; see --memory-mib)"
 
     def _violation(self, started: float, free_at_start_bytes: int) -> str | None:
         limits = self._limits

@@ -103,6 +103,7 @@ def test_a_batch_with_a_wrong_statement(data, mode, wrong, statuses, has_table):
     sqls = ["create table batch (a int)", wrong, "select 1"]
     done = ended(data, data.batch_execute_statement(**WHERE, Sqls=sqls, ExecutionMode=mode))
     assert done["Error"].startswith("Query #2 failed with ERROR: ")
+    assert "StatementError" not in done["Error"]
     assert [each["Status"] for each in done["SubStatements"]] == statuses
     assert (run(data, "drop table batch")["Status"] == "FINISHED") == has_table
 

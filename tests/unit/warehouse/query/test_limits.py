@@ -14,6 +14,7 @@ import psutil
 import pytest
 
 from boreal.errors import UnknownOutcome
+from boreal.rpc.generated.warehouse_query_pb2 import DropNamespaceRequest
 from tests.unit.warehouse.query.warehouse import NAMESPACE, Warehouse, load, table
 from warehouse.query.errors import StatementError
 
@@ -125,3 +126,12 @@ async def test_a_client_that_goes_away_ends_its_statement(tmp_path):
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(warehouse.run(ENDLESS), 0.2)
         assert await warehouse.rows("select 1") == [("1",)]
+
+
+async def test_deleting_a_namespace_ends_its_statements(warehouse, tmp_path):
+    warehouse.replication.integrations = []
+    running = asyncio.create_task(warehouse.run(ENDLESS))
+    await warehouse.run("select 1")
+    await warehouse.service.DropNamespace(DropNamespaceRequest(namespace=NAMESPACE), None)
+    assert (await running).is_cancelled
+    assert list(tmp_path.iterdir()) == []
