@@ -12,7 +12,11 @@ from boreal.errors import BorealError, DiskFull, Failed
 from warehouse.errors import TableFailed
 from warehouse.model import TableId
 
-_DATA_ERRORS: Final = (duckdb.ConversionException, duckdb.OutOfRangeException)
+_DATA_ERRORS: Final = (
+    duckdb.ConversionException,
+    duckdb.InvalidInputException,
+    duckdb.OutOfRangeException,
+)
 _NO_ROOM: Final = ("No space left on device", "Disk quota exceeded", "File too large")
 _MAX_MESSAGE_CHARACTERS: Final = 300
 
