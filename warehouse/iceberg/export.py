@@ -67,7 +67,8 @@ class Exporter:
         """Commit every table that has changed, all at one source position. Raises BorealError."""
         with self._writing() as connection:
             journal.condense(connection)
-        self._store.claim()
+        if self._store.claim():
+            self._expiry_ms.clear()  # somebody may have emptied it
         with self._staging.connection() as reading:
             self._reading = reading
             reading.begin()

@@ -48,14 +48,14 @@ class TableStore:
         scheme, bucket, prefix = self._location
         return f"{scheme}://{'/'.join(filter(None, (bucket, prefix, name)))}"
 
-    def claim(self) -> None:
-        """Take the location if it is empty, or confirm that it is ours. Raises NotOurs.
+    def claim(self) -> bool:
+        """Take the location if it is empty (True), or confirm that it is ours. Raises NotOurs.
 
         Each claimant writes its own file and then looks for others, so at most one goes on.
         """
         if self._undecided:
             self.decide(*self._undecided)
-        if not (owners := self._owners()):
+        if is_new := not (owners := self._owners()):
             if self._run(self._has_other_files()):
                 raise NotOurs(f"{self.url()} is not empty. Use a new directory or prefix")
             self.put(f"{_OWNERS}/{self.owner}", _NOTICE)
@@ -66,6 +66,7 @@ class TableStore:
                 f"{self.url()} has the tables of another integration, {min(others)}. Use a new "
                 "directory or prefix, or empty this one"
             )
+        return is_new
 
     def put(self, name: str, data: bytes) -> None:
         """Create or replace an object."""

@@ -333,7 +333,6 @@ def test_a_lost_staging_database_or_table_is_written_anew(streams):
     second.copy(ITEMS, [("2", "second")])
     assert rows_of(second.exported(ITEMS)) == [(2, "second")]
     shutil.rmtree(second.root)
-    second.restart()
     assert rows_of(second.exported(ITEMS)) == [(2, "second")]
 
 
