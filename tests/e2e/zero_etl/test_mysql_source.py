@@ -97,6 +97,7 @@ async def test_random_numbers_and_times_have_one_text(model):
     assert await model.check() == set()
 
 
+@pytest.mark.long
 async def test_multibyte_character_sets_are_decoded_as_mysql_does(model):
     for charset, codec in CODECS.items():
         if not charset.startswith(("utf", "ucs")):

@@ -136,9 +136,9 @@ class Session:
         async with self._guarded():
             await self._connection.send(command, body)
 
-    async def receive(self, enough_bytes: int) -> list[bytes]:
+    async def receive(self, enough_bytes: int, silence_s: float = SILENCE_S) -> list[bytes]:
         """The next messages, perhaps none. It gathers them for a moment, or until it has enough."""
-        async with self._guarded():
+        async with self._guarded(silence_s):
             pieces = [await self._connection.receive(_READ_BYTES)]
             size_bytes = len(pieces[0])
             # The next call reports a closed connection.
@@ -158,12 +158,12 @@ class Session:
         self._connection.abort()
 
     @asynccontextmanager
-    async def _guarded(self) -> AsyncIterator[None]:
+    async def _guarded(self, silence_s: float = SILENCE_S) -> AsyncIterator[None]:
         try:
-            async with asyncio.timeout(SILENCE_S):
+            async with asyncio.timeout(silence_s):
                 yield
         except TimeoutError:
-            raise Unreachable(f"the source has not answered for {SILENCE_S} s") from None
+            raise Unreachable(f"the source has not answered for {silence_s} s") from None
         except (pymysql.Error, OSError) as error:
             match error:
                 case pymysql.Error(args=(int(number), str(text))) if number not in _CLIENT_ERRORS:

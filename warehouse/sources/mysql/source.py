@@ -29,6 +29,8 @@ from warehouse.sources.mysql.tables import Tables
 
 _BATCH_BYTES: Final = 256 * 1024
 _HEARTBEAT_NS: Final = 500_000_000
+_DUMP_SILENCE_S: Final = 10
+"""A writer that sends no heartbeat for this long is frozen, and probably replaced."""
 _PAUSE_S: Final = 300
 """The server ends a dump that is not read for this long. Until then it cannot purge its binlog."""
 _DUMP: Final = struct.Struct("<IHI")
@@ -77,7 +79,7 @@ class MysqlSource:
             while True:
                 held = await self._move_hold(session, held, max(after.offset, self._confirmed))
                 if not messages:
-                    messages += await dump.receive(_BATCH_BYTES)
+                    messages += await dump.receive(_BATCH_BYTES, _DUMP_SILENCE_S)
                 if messages and wire.is_end(messages[-1]):
                     raise Unreachable("the source has ended the binlog dump")
                 events = await asyncio.to_thread(decoder.decode, messages, time.time())
