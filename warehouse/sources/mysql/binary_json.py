@@ -85,8 +85,9 @@ def _double(number: float) -> str:
     if exact.adjusted() in _POSITIONAL or has_fraction:
         return f"{exact:f}"
     sign, digits, _ = exact.as_tuple()
-    first, *rest = "".join(map(str, digits)).rstrip("0")
-    return f"{'-' * sign}{first}{'.' * bool(rest)}{''.join(rest)}e{exact.adjusted()}"
+    text = "".join(map(str, digits)).rstrip("0")
+    mantissa = f"{text[0]}.{text[1:]}".removesuffix(".")
+    return f"{'-' * sign}{mantissa}e{exact.adjusted()}"
 
 
 def _opaque(column_type: int, raw: bytes) -> str:
