@@ -155,6 +155,9 @@ class Execution:
         parsed = cursor.extract_statements(statement.sql)
         if len(parsed) != 1 or parsed[0].type not in _STATEMENT_TYPES[statement.outcome]:
             raise StatementError("this statement is not supported")
+        stream_of = partial(self._integrations.stream, namespace.id)
+        if why := missing_tables.explain_shadowed(statement.uses, stream_of):
+            raise StatementError(why)
         sources = system_views.Sources(
             cursor=cursor,
             databases=scope.databases,
@@ -174,7 +177,6 @@ class Execution:
                 return self._send([column], (json.dumps([line]) for line in lines))
             answer = cursor.execute(statement.sql, values).fetchall()
         except duckdb.CatalogException as error:
-            stream_of = partial(self._integrations.stream, namespace.id)
             if why := missing_tables.explain(str(error), statement.uses, scope, stream_of):
                 raise StatementError(scope.databases.with_user_names(why)) from None
             raise

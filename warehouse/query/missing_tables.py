@@ -44,6 +44,23 @@ def explain(
     return f'relation "{shown}" does not exist'
 
 
+def explain_shadowed(
+    uses: Resolved, stream_of: Callable[[Database], StreamStatus | None]
+) -> str | None:
+    """A message if DuckDB, which ignores case, would read another table than the one named."""
+    for database in {each.database for each in uses.references if each.database.integration}:
+        stream = stream_of(database)
+        tables = stream.tables if stream else []
+        named = {(each.schema, each.table) for each in uses.references if each.database == database}
+        visible = {(fold(t.schema), fold(t.name)) for t in tables if t.state == TableState.SYNCED}
+        for table in tables:
+            is_hidden = table.state not in (TableState.SYNCED, TableState.DELETED)
+            is_named = (table.schema, table.name) in named
+            if is_hidden and is_named and (fold(table.schema), fold(table.name)) in visible:
+                return _why_hidden(table)
+    return None
+
+
 def _why_hidden(table: TableStatus) -> str:
     name = f'table "{table.schema}.{table.name}"'
     if table.state == TableState.SYNCED:

@@ -96,6 +96,15 @@ def test_databases_without_their_list_are_not_removed(warehouse, tmp_path):
         Warehouse(tmp_path).target()
 
 
+async def test_a_failed_table_is_not_answered_by_one_that_differs_in_case(warehouse):
+    tables = warehouse.replication.stream.tables
+    tables.add(schema="public", name="orders", state="Synced")
+    tables.add(schema="public", name="Orders", state="Failed", reason="Rename one.")
+    await warehouse.run("select * from shop.public.orders")
+    with pytest.raises(StatementError, match="in state Failed: Rename one"):
+        await warehouse.run('select * from shop.public."Orders"')
+
+
 async def test_a_hidden_table_says_why(warehouse):
     await warehouse.run("create view v as select * from shop.public.orders")
     with warehouse.target().begin() as transaction:
