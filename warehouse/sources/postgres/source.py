@@ -95,8 +95,7 @@ class PostgresSource:
         try:
             snapshot = await take_snapshot(connection, table)
             known = self._decoder.tables.get(table) if self._decoder else None
-            # Only the stream can tell whether a difference in the version matters, and it will.
-            if snapshot and known and replace(snapshot.table, version=known.version) == known:
+            if snapshot and known and _outline(snapshot.table) == _outline(known):
                 snapshot.table = known
             yield snapshot
         except BaseException:
@@ -224,6 +223,12 @@ class PostgresSource:
             raise PositionLost(f"the replication slot {self._slot} was moved or replaced")
         await connection.query(EMPTY_COMMIT)  # at its first commit the plugin describes all tables
         await connection.query(f'START_REPLICATION SLOT "{self._slot}" LOGICAL {start}')
+
+
+def _outline(table: Table) -> Table:
+    """Without the version, which only the stream can judge, and types' names, which may be old."""
+    columns = tuple(replace(column, source_type="") for column in table.columns)
+    return replace(table, columns=columns, version="")
 
 
 async def _read(connection: Connection, decoder: Decoder) -> int:

@@ -22,6 +22,7 @@
 #include "access/htup_details.h"
 #include "access/sysattr.h"
 #include "access/transam.h"
+#include "catalog/index.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_type.h"
 #include "common/hashfn.h"
@@ -61,11 +62,13 @@ typedef struct RelationState
 
 	/* As a table. */
 	uint64 described_generation;
-	uint64 description_hash; /* of what was sent last; 0 if that was not current */
+	uint64 description_hash;   /* of what was sent last; 0 if that was not current */
+	uint64 description_number; /* unique to what was sent last */
 
 	/* As a relation with rows. */
 	uint64 layout_generation;
-	Oid table; /* of its last change; InvalidOid before the first */
+	uint64 layout_number; /* of the description that it was made for */
+	Oid table;			  /* of its last change; InvalidOid before the first */
 	MemoryContext layout_memory;
 	OutputColumn *columns;
 	int column_count;
@@ -79,7 +82,7 @@ static struct
 	HTAB *relations;
 	HTAB *changed; /* the OIDs to describe at the next commit */
 	bool all_changed;
-	uint64 generation;
+	uint64 generation, descriptions_sent;
 	XLogRecPtr last_ddl_lsn;
 	ReorderBufferTXN *transaction;
 	StringInfoData message;
@@ -213,9 +216,10 @@ add_description(LogicalDecodingContext *context, Oid oid, bool at_commit)
 	if (hash == table->description_hash)
 		return;
 	table->description_hash = is_current ? hash : 0;
-	if (at_commit)
+	table->description_number = ++state.descriptions_sent;
+	if (is_current)
 		state.last_ddl_lsn = state.transaction->end_lsn;
-	else
+	if (!at_commit)
 		hash_search(state.changed, &oid, HASH_ENTER, NULL);
 	appendStringInfoString(&record, is_current ? ",true]" : ",false]");
 	if (!(converted = as_utf8(record.data, record.len)))
@@ -274,7 +278,9 @@ describe_changed(LogicalDecodingContext *context)
 		return;
 	foreach(cell, oids)
 	{
-		const Oid oid = lfirst_oid(cell), table = replicated_as(oid);
+		/* A partitioned table's key can become valid with an invalidation of its index alone. */
+		const Oid oid = lfirst_oid(cell), indexed = IndexGetRelation(oid, true);
+		const Oid table = replicated_as(OidIsValid(indexed) ? indexed : oid);
 
 		if (table != oid)
 		{
@@ -351,20 +357,26 @@ static RelationState *
 prepare_relation(LogicalDecodingContext *context, Relation changed)
 {
 	RelationState *relation = state_of(RelationGetRelid(changed));
-	Oid table;
+	Oid table = relation->table;
+	uint64 number;
 
-	if (relation->layout_generation == state.generation)
-		return relation;
-	if (!OidIsValid(table = replicated_as(relation->oid)))
-		return NULL;
-	relation->layout_generation = state.generation;
-	if (table != relation->table && table != relation->oid)
-		state_of(table)->described_generation = 0; /* it may lack this partition */
-	if (OidIsValid(relation->table) && table != relation->table)
-		add_event(context, "stale", relation->table);
+	if (relation->layout_generation != state.generation)
+	{
+		if (!OidIsValid(table = replicated_as(relation->oid)))
+			return NULL;
+		relation->layout_generation = state.generation;
+		relation->layout_number = 0;
+		if (table != relation->table && table != relation->oid)
+			state_of(table)->described_generation = 0; /* it may lack this partition */
+		if (OidIsValid(relation->table) && table != relation->table)
+			add_event(context, "stale", relation->table);
+	}
 	add_description(context, table, false);
 	relation->table = table;
-	make_layout(relation, RelationGetDescr(changed));
+	number = state_of(table)->description_number;
+	if (relation->layout_number != number) /* a table's key can change without its partitions' */
+		make_layout(relation, RelationGetDescr(changed));
+	relation->layout_number = number;
 	return relation;
 }
 
@@ -566,13 +578,18 @@ on_message(LogicalDecodingContext *context, ReorderBufferTXN *transaction pg_att
 		   Size size, const char *content)
 {
 	MemoryContext outer;
-	Oid relation;
+	Oid relation, table;
 
 	if (!is_transactional || strcmp(prefix, SET_LOGGED) != 0 || size != sizeof relation)
 		return;
 	memcpy(&relation, content, size);
 	outer = MemoryContextSwitchTo(state.scratch);
-	add_event(context, "stale", replicated_as(relation));
+	if (OidIsValid(table = replicated_as(relation)))
+	{
+		add_event(context, "stale", table);
+		if (!OidIsValid(state_of(relation)->table))
+			state_of(relation)->table = table; /* it may have rows, should it become a partition */
+	}
 	leave_scratch(outer);
 }
 

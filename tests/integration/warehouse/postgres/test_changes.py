@@ -91,6 +91,10 @@ CASES = {
                        "insert into p values (21)"], ""),
     "attached with rows": (["create table p3 (like p); insert into p3 values (21);"
                             f" alter table p attach partition p3 {P3}"], "p"),
+    "attached once logged": (["create unlogged table p3 (like p); insert into p3 values (21);"
+                              " alter table p3 set logged;"
+                              f" alter table p attach partition p3 {P3}"],
+                             "p"),
     "detached": (["alter table p detach partition p1"], "p p1"),
     "detached concurrently": (["alter table p detach partition p1 concurrently"], "p p1"),
     "detached and attached": (["alter table p detach partition p1; delete from p1;"
@@ -127,12 +131,35 @@ def _tables(database):
     return {oid for (oid,) in database.run(query)}
 
 
+async def test_a_partitioned_table_gets_its_key_as_pg_restore_adds_it(database):
+    model = await database.start(
+        "create table p (id int not null) partition by list (id)",
+        "create table p1 partition of p (primary key (id)) default",
+    )
+    for statement in (
+        "alter table only p add primary key (id)",
+        "insert into p values (1)",
+        "alter index p_pkey attach partition p1_pkey",
+        "insert into p values (2)",
+    ):
+        database.run(statement)
+        await model.check()
+    assert model.rows("p") == {("1",), ("2",)}
+
+
+async def test_a_table_can_be_copied_after_its_type_was_renamed(database):
+    model = await database.start(TABLES)
+    database.run("alter type mood rename to feeling")
+    await model.follow()
+    await model.copy(model.named("e").id)
+
+
 @pytest.mark.parametrize("restart", [False, True])
 async def test_an_open_transaction_printed_a_label_that_was_renamed(database, restart):
     model = await database.start(TABLES)
     with database.connect() as slow, slow.transaction():
         slow.execute("insert into e values (2, '{ok}')")
-        database.run("alter type mood rename value 'ok' to 'fine'", NEW)
+        database.run("alter type mood rename value 'ok' to 'fine'; delete from e", NEW)
         await model.check()
         if restart:
             await model.disconnect()
