@@ -14,7 +14,7 @@ from typing import Any, Final
 from boreal.client.aws import AwsClient
 from boreal.client.warehouse import Warehouse, Workgroup, quoted
 from boreal.errors import BadUsage, BorealError
-from boreal.iceberg_url import is_iceberg_url
+from boreal.iceberg_url import is_iceberg_url, parse_iceberg_url
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import ALLOW_UNENCRYPTED_TAG
 
@@ -22,6 +22,8 @@ SYNCED: Final = "Synced"
 FAILED: Final = "Failed"
 _DELETED: Final = "Deleted"
 _VIEW_S: Final = 10.0
+_SHORTEST_TARGET: Final = 20
+"""botocore refuses a shorter TargetArn."""
 
 _Record = Mapping[str, Any]
 
@@ -128,6 +130,8 @@ class Integrations:
         allow_unencrypted: bool = False,
     ) -> Integration:
         """`target` is a namespace's ARN or an iceberg:// URL. Does not wait for the first copy."""
+        if is_iceberg_url(target) and len(target) < _SHORTEST_TARGET:
+            target += f"?interval={parse_iceberg_url(target).interval_s}"  # the default
         options: dict[str, Any] = {"DataFilter": data_filter} if data_filter else {}
         if allow_unencrypted:
             options["Tags"] = [{"Key": ALLOW_UNENCRYPTED_TAG, "Value": "true"}]

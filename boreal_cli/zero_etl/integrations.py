@@ -18,6 +18,7 @@ from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal_cli.backups.progress import progress_bar
 from boreal_cli.common import agrees
 from boreal_cli.interrupt import on_interrupt
+from boreal_cli.printable import printable
 from boreal_cli.summary import Terminal
 from boreal_cli.table import show
 from boreal_cli.zero_etl import view
@@ -63,7 +64,7 @@ def create(session: Session, request: Request, *, wait: bool) -> None:
         click.echo(f"\nThe first copy has begun. Follow it with: {status}")
         return
     with on_interrupt(lambda: f"interrupted. The first copy goes on; see `{status}`"):
-        copied = _await_copy(session, created)
+        copied = _await_copy(session, created, terminal)
     states = [each.state for each in copied.tables]
     synced = view.counted(states.count(SYNCED), "table")
     terminal.phase(f"copied {synced}", terminal.elapsed_s - created_s)
@@ -161,9 +162,9 @@ def _current(session: Session, integration: Integration) -> Integration | None:
     return next((each for each in session.integrations.listed() if each.id == integration.id), None)
 
 
-def _await_copy(session: Session, created: Integration) -> Integration:
+def _await_copy(session: Session, created: Integration, terminal: Terminal) -> Integration:
     """Show progress until every table is synced or has failed. Failed if an error lasts."""
-    stuck, delay_s = LoadAwareTimeout(_STUCK_S), _FIRST_POLL_S
+    stuck, delay_s, told = LoadAwareTimeout(_STUCK_S), _FIRST_POLL_S, ""
     with progress_bar(in_bytes=False) as show_progress:
         while (listed := _current(session, created)) and listed.status != "deleting":
             (found,) = session.integrations.with_details([listed])
@@ -177,11 +178,15 @@ def _await_copy(session: Session, created: Integration) -> Integration:
                 raise Failed(
                     f"{found.name} does not advance: {error}\nIt is retried, until `{drop_it}`"
                 )
-            show_progress(
-                error or f"copying the rows of {view.counted(copying, 'table')}",
-                sum(each.copied_rows for each in found.tables),
-                sum(max(each.estimated_rows, each.copied_rows) for each in found.tables),
-            )
+            elif error != told:
+                terminal.notice(f"retrying: {printable(error)}")
+                told = error
+            if copying:
+                show_progress(
+                    f"copying the rows of {view.counted(copying, 'table')}",
+                    sum(each.copied_rows for each in found.tables),
+                    sum(max(each.estimated_rows, each.copied_rows) for each in found.tables),
+                )
             time.sleep(delay_s)
             delay_s = min(1.5 * delay_s, _LONGEST_POLL_S)
     raise Failed(f"{created.name} was deleted before its first copy was complete")
