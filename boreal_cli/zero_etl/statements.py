@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import sys
 from functools import partial
 from typing import BinaryIO, Final
@@ -19,6 +20,7 @@ from boreal_cli.zero_etl.session import Session
 _MAX_BYTES: Final = 1 << 20
 """Above the API's limit. It keeps a dump that is given by mistake out of memory."""
 _CANCEL_S: Final = 10.0
+_INTERRUPTS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _REPLICATED: Final = (
     "SELECT target_database FROM svv_integration WHERE target_database <> '' AND "
     "coalesce(iceberg_url, '') = '' ORDER BY 1"
@@ -54,11 +56,8 @@ def run(
     workgroup = _workgroup(session, workgroup_name)
     replicated = [] if database else _replicated(session, workgroup)
     chosen = database or (replicated[0] if len(replicated) == 1 else workgroup.database)
-    with on_interrupt(lambda: "interrupted. The statement may have been submitted"):
-        statement_id = session.warehouse.start(sql, database=chosen, workgroup=workgroup.name)
     try:
-        with on_interrupt(partial(_cancel, session, statement_id)):
-            finished = session.warehouse.wait(statement_id)
+        finished = _execute(session, sql, chosen, workgroup)
     except StatementFailed as error:
         if others := [name for name in replicated if name != chosen]:
             hint = f"It ran in database {chosen}; --database chooses one of {', '.join(others)}"
@@ -84,6 +83,18 @@ def _replicated(session: Session, workgroup: Workgroup) -> list[str]:
         _REPLICATED, database=workgroup.database, workgroup=workgroup.name
     )
     return [str(name) for (name,) in result.rows]
+
+
+def _execute(session: Session, sql: str, database: str, workgroup: Workgroup) -> Finished:
+    # A statement can be cancelled only once its id is known, so signals wait until then.
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, _INTERRUPTS)
+    try:
+        statement_id = session.warehouse.start(sql, database=database, workgroup=workgroup.name)
+        with on_interrupt(partial(_cancel, session, statement_id)):
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+            return session.warehouse.wait(statement_id)
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
 def _cancel(session: Session, statement_id: str) -> str:

@@ -76,14 +76,14 @@ def test_a_failed_statement_and_a_refused_command_have_their_exit_codes(fleet):
 
 @pytest.mark.usefixtures("printed")
 def test_ctrl_c_cancels_the_statement(fleet, account):
-    endless = "select count(*) from range(1000000000000) as t(n) where n % 7 = 9 - n"
+    endless = "select max(n % 9) from generate_series(1, 1000000000000000) g(n)"
     client = account.client("redshift-data")
 
     def listed(state):
         found = client.list_statements(Status=state)["Statements"]
         return [each for each in found if each["QueryString"] == endless]
 
-    command = words(fleet, "warehouse sql", *THERE, endless)
+    command = ["env", "--default-signal=INT", *words(fleet, "warehouse sql", *THERE, endless)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as running:
         try:
             until(lambda: listed("STARTED"), "the statement to run")
