@@ -81,7 +81,7 @@ def test_ctrl_c_cancels_the_statement(fleet, account):
 
     def listed(state):
         found = client.list_statements(Status=state)["Statements"]
-        return [each for each in found if each["QueryString"] == endless]
+        return any(each["QueryString"] == endless for each in found)
 
     command = ["env", "--default-signal=INT", *words(fleet, "warehouse sql", *THERE, endless)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as running:
