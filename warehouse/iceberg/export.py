@@ -21,6 +21,7 @@ from warehouse.iceberg.table import IcebergTable
 from warehouse.model import Position, TableId
 from warehouse.replica import catalog
 from warehouse.replica.catalog import StoredTable
+from warehouse.replica.errors import OutOfMemory
 from warehouse.replica.target import DuckDbTarget
 
 _log = logging.getLogger(__name__)
@@ -30,6 +31,9 @@ Describe = Callable[[Mapping[str, str]], tuple[Position, Collection[tuple[str, s
 whatever their state. None while those are not known."""
 
 _OF_ONE_TABLE: Final = (Unrepresentable, NotOurs, NewerFormat, CorruptData, Internal)
+_TOO_WIDE: Final = (
+    "its rows are too large to be sorted in the export's memory. Exclude it in the data filter"
+)
 
 
 class Exporter:
@@ -69,25 +73,31 @@ class Exporter:
             journal.condense(connection)
         if self._store.claim():
             self._expiry_ms.clear()  # somebody may have emptied it
-        with self._staging.connection() as reading:
-            self._reading = reading
-            reading.begin()
-            if source := self._describe(catalog.read_state(reading)):
-                self._export_all(reading, *source, only_copied=only_copied)
+        too_wide: set[TableId] = set()
+        while not self._try_export(too_wide, only_copied=only_copied):
+            _log.info("Exporting the other tables, at a later position")
 
     def interrupt(self) -> None:
         """From any thread: end the query that runs, if any."""
         if reading := self._reading:
             reading.interrupt()
 
+    def _try_export(self, too_wide: set[TableId], *, only_copied: bool) -> bool:
+        """False if a table has been added to `too_wide`, because its error ends the transaction."""
+        with self._staging.connection() as reading:
+            self._reading = reading
+            reading.begin()
+            source = self._describe(catalog.read_state(reading))
+            return not source or self._export_all(reading, *source, too_wide, only_copied)
+
     def _export_all(
         self,
         reading: DuckDBPyConnection,
         position: Position,
         names: Collection[tuple[str, str]],
-        *,
+        too_wide: set[TableId],
         only_copied: bool,
-    ) -> None:
+    ) -> bool:
         tables = {key: x for key, x in catalog.read_tables(reading).items() if x.is_published}
         backlogs = journal.backlogs(reading)
         summary = {
@@ -100,12 +110,17 @@ class Exporter:
                 journal.forget(connection, key, backlogs[key])
         for key, stored in tables.items():
             backlog = backlogs.get(key)
-            if only_copied and not (backlog and backlog.scope is Scope.PUBLISHED):
+            is_copied = backlog and backlog.scope is Scope.PUBLISHED
+            if key in too_wide or (only_copied and not is_copied):
                 continue
             try:
                 self._export(reading, stored, backlog, summary)
             except _OF_ONE_TABLE as error:
                 self._set_failure(key, error.message)
+            except OutOfMemory:
+                self._set_failure(key, _TOO_WIDE)
+                too_wide.add(key)
+                return False
             else:
                 self._set_failure(key, "")
         if not only_copied:
@@ -113,6 +128,7 @@ class Exporter:
             at_source = {self._directory(*name) for name in names}
             for directory in journal.exported_directories(reading) - published:
                 self._retire(directory, keep=directory in at_source)
+        return True
 
     def _export(
         self,

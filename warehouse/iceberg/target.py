@@ -35,7 +35,7 @@ _log = logging.getLogger(__name__)
 
 FILE_BYTES: Final = 64 << 20
 """The rows of one data file, in memory. Parquet makes them several times smaller."""
-_MEMORY_BYTES: Final = 512 << 20
+_MEMORY_BYTES: Final = 1 << 30
 """DuckDB's limit. A larger sort uses temporary files."""
 _RETRY_S: Final = 5.0
 _DATABASE: Final = "staging"

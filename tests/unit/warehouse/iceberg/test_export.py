@@ -360,6 +360,15 @@ def test_infinity_fails_its_table_alone_until_it_is_gone(stream, kind, value):
     assert rows_of(stream.exported(of)) == [(1, None, [])]
 
 
+def test_a_table_that_exceeds_the_memory_fails_alone(stream):
+    stream.copy(OTHER, [(str(n), f"{n:020000}") for n in range(2000)])
+    stream.copy(ITEMS, [("1", "one")])
+    stream.instance.execute("SET temp_directory = ''; SET memory_limit = '80MB'")
+    stream.exporter.export()
+    assert "too large" in stream.exporter.failed[OTHER.id]
+    assert rows_of(opened(stream.root, ITEMS)) == [(1, "one")]
+
+
 def test_a_location_that_is_in_use_is_refused(streams):
     ours, theirs = streams(), streams(owner="theirs")
     for each in (ours, theirs):
