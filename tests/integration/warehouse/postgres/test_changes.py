@@ -358,7 +358,8 @@ async def test_random_statements_in_overlapping_transactions(database, seed):
     model, dice = await database.start(TABLES), random.Random(seed)
     with database.connect() as one, database.connect() as other:
         for session in (one, other):
-            session.execute("set lock_timeout = 1; begin")
+            session.execute("set lock_timeout = 1")  # by itself, or a rollback would undo it
+            session.execute("begin")
         for _ in range(400):
             session = dice.choice((one, other))
             numbers = {"n": dice.randrange(30), "m": dice.randrange(30)}
