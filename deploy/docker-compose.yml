@@ -313,6 +313,7 @@ services:
       <<: *s3-environment  # for Iceberg targets
       BOREAL_CONTROL: ${BOREAL_PREFIX-}control:7000
       BOREAL_TLS_DIR: /etc/boreal/tls
+      BOREAL_ENDPOINT: ${BOREAL_PREFIX-}endpoints:5432
       BOREAL_PORT: "7600"
       BOREAL_METRICS_PORT: "9101"
       # Its limits (docs/warehouse.md), from the shell or deploy/.env if they are set.

@@ -53,6 +53,7 @@ class Config:
     """The command line."""
 
     control: str
+    endpoint: str
     host: str
     port: int
     metrics_port: int | None
@@ -71,7 +72,7 @@ async def serve(config: Config, namespaces: Namespaces) -> None:
             records=config.data_dir / "integrations",
             spools=config.data_dir / "spool",
             connectors=EngineConnectors(namespaces, config.data_dir / "iceberg"),
-            writers=Writers(),
+            writers=Writers(config.endpoint),
             bounds=Bounds(),
         )
     )
@@ -106,6 +107,12 @@ def _exit_after(seconds: float) -> None:
 
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})
 @click.option("--control", required=True, help="HOST:PORT of the control plane.")
+@click.option(
+    "--endpoint",
+    metavar="HOST:PORT",
+    default="",
+    help="The first cluster's writer endpoint. Needed only if the control plane has no runtime.",
+)
 @click.option("--host", default="127.0.0.1", show_default=True, help="Address to listen on.")
 @click.option("--port", required=True, type=int, help="The port of its gRPC services.")
 @click.option("--metrics-port", type=click.IntRange(1, 65535), help="HTTP: Prometheus metrics.")

@@ -45,7 +45,7 @@ FLOWS = {
     ("aws", "warehouse", 7600),
     ("warehouse", "control", 7000),
     ("warehouse", "compute", 7101),  # its account at the source
-    ("warehouse", "compute", 5432),
+    ("warehouse", "endpoints", 5432),
     ("etcd", "etcd", 2379),
     ("etcd", "etcd", 2380),
 }

@@ -6,6 +6,7 @@ from typing import Final
 
 from boreal.errors import NotNow
 from boreal.load_aware_timeout import stretched_s
+from boreal.names import FIRST
 from boreal.rpc.edge import calling, identity_directory, open_channel
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec
@@ -23,7 +24,9 @@ class Writers:
     of a paused cluster would resume it.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, first_endpoint: str = "") -> None:
+        """`first_endpoint` is the first cluster's, for a control plane without a runtime."""
+        self._first_endpoint = first_endpoint
         self._entries: dict[str, CatalogEntry] | None = None
 
     def update(self, listing: CatalogListing) -> None:
@@ -42,13 +45,13 @@ class Writers:
             raise NotNow("the control plane has not answered since the warehouse started")
         if (entry := self._entries.get(uid)) is None:
             raise SourceInactive("the source cluster is deleted")
-        agent = _agent_address(entry)
+        agent, endpoint = _agent_address(entry), self._endpoint(entry)
         async with open_channel(agent) as channel:
             with calling(entry.state.writer, "GrantIntegration"):
                 login = await compute_pb2_grpc.ComputeStub(channel).GrantIntegration(
                     compute_pb2.GrantIntegrationRequest(), timeout=stretched_s(_GRANT_S)
                 )
-        host, _, port = entry.state.placement.internal_endpoint.rpartition(":")
+        host, _, port = endpoint.rpartition(":")
         identity = identity_directory()
         return Access(
             host=host,
@@ -57,6 +60,15 @@ class Writers:
             password=login.password,
             authority=identity / AUTHORITY_FILE if identity else None,
             volume=login.volume_id,
+        )
+
+    def _endpoint(self, entry: CatalogEntry) -> str:
+        given = self._first_endpoint if entry.spec.name == FIRST else ""
+        if endpoint := entry.state.placement.internal_endpoint or given:
+            return endpoint
+        raise SourceInactive(
+            f"the address of {entry.spec.name} is unknown, because the control plane does not "
+            "start its endpoints; zero-ETL needs a control plane with a runtime"
         )
 
 
@@ -73,9 +85,4 @@ def _agent_address(entry: CatalogEntry) -> str:
     writer = next((each for each in state.instances if each.name == state.writer), None)
     if writer is None or not (writer.serving and writer.agent_address):
         raise NotNow(f"the cluster {name} has no writer that takes clients")
-    if not state.placement.internal_endpoint:
-        raise SourceInactive(
-            f"the address of {name} is unknown, because the control plane does not start its "
-            "endpoints; zero-ETL needs a control plane with a runtime"
-        )
     return writer.agent_address

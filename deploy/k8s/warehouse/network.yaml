@@ -22,13 +22,18 @@ spec:
               app.kubernetes.io/component: control
       ports:
         - {port: 7000, protocol: TCP}
-    # A writer's agent grants the account with which it logs in at the SQL port.
+    # A writer's agent grants the account with which it logs in at the writer endpoint.
     - to:
         - podSelector:
             matchLabels:
               app.kubernetes.io/component: compute
       ports:
         - {port: 7101, protocol: TCP}
+    - to:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/component: endpoints
+      ports:
         - {port: 5432, protocol: TCP}
     # The object store of Iceberg targets, as for the replicator.
     - ports:
@@ -88,4 +93,3 @@ spec:
               app.kubernetes.io/component: warehouse
       ports:
         - {port: 7101, protocol: TCP}
-        - {port: 5432, protocol: TCP}

@@ -56,6 +56,7 @@ spec:
             - warehouse
             - --data-dir=/var/lib/boreal/data
             - --control=control:7000
+            - --endpoint=boreal-writer:5432
             - --host=0.0.0.0
             - --port=7600
             - --metrics-port=9101
