@@ -13,7 +13,7 @@ from collections import deque
 from dataclasses import dataclass
 from typing import NoReturn
 
-from sqlglot.tokens import TokenType
+from sqlglot.tokenizer_core import TokenType
 
 from warehouse.query import dialect
 from warehouse.query.databases import DEFAULT_SCHEMA

@@ -17,7 +17,7 @@ from sqlglot.dialects.redshift import Redshift
 from sqlglot.errors import ParseError, SqlglotError
 from sqlglot.generators.duckdb import DuckDBGenerator
 from sqlglot.parsers.redshift import RedshiftParser
-from sqlglot.tokens import Token, TokenType
+from sqlglot.tokenizer_core import Token, TokenType
 
 from warehouse.query import datetimes, functions
 from warehouse.query.errors import StatementError

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from functools import partial
 from typing import Any
 
 import duckdb
@@ -50,7 +49,7 @@ class QueriesService(QueriesServicer):
             self._namespaces,
             Integrations(self._replication, loop),
             self._watchdog,
-            partial(loop.call_soon_threadsafe, events.put_nowait),
+            lambda event: loop.call_soon_threadsafe(events.put_nowait, event),
         )
         cancellation = asyncio.ensure_future(_second(requests))
         running = asyncio.create_task(self._supervise(execution, cancellation))

@@ -8,7 +8,7 @@ from enum import Enum, auto
 from typing import Final
 
 from sqlglot import exp
-from sqlglot.tokens import TokenType
+from sqlglot.tokenizer_core import TokenType
 
 from warehouse.query import dialect, parameters
 from warehouse.query.databases import DEFAULT_SCHEMA

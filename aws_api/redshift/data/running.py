@@ -64,7 +64,8 @@ class Runner:
         if statement.cancel.is_set():
             return
         async with self._warehouse.channel("the statement") as channel:
-            call: Any = QueriesStub(channel).Execute(timeout=_DEADLINE_S)
+            stub: Any = QueriesStub(channel)  # its types lack the call without an iterator
+            call = stub.Execute(timeout=_DEADLINE_S)
             sending = asyncio.create_task(_send(call, request, statement.cancel))
             try:
                 part = parts[0]
