@@ -206,4 +206,4 @@ def _value(field: Mapping[str, Any]) -> Value:
     ((kind, value),) = field.items()
     if kind == "doubleValue":
         return float(value)  # NaN and the infinities are strings in JSON
-    return None if kind == "isNull" else value  # type: ignore[no-any-return]
+    return None if kind == "isNull" else value
