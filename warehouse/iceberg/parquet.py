@@ -18,7 +18,7 @@ from boreal.errors import Failed
 
 _ROW_GROUP_ROWS: Final = 128 * 1024
 _BOUND_CHARACTERS: Final = 64
-_INTEGERS: Final = {
+_INTEGERS: Final[dict[type, tuple[pa.DataType, int]]] = {
     types.DateType: (pa.int32(), 2**31 - 1),
     types.TimestampType: (pa.int64(), 2**63 - 1),
     types.TimestamptzType: (pa.int64(), 2**63 - 1),

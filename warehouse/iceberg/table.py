@@ -10,8 +10,8 @@ from pyiceberg.manifest import DataFile, ManifestEntry
 from pyiceberg.partitioning import UNPARTITIONED_PARTITION_SPEC
 from pyiceberg.schema import Schema
 from pyiceberg.table.metadata import TableMetadataV2
-from pyiceberg.table.refs import MAIN_BRANCH, SnapshotRef, SnapshotRefType
-from pyiceberg.table.snapshots import Operation, Snapshot, SnapshotLogEntry, Summary
+from pyiceberg.table.refs import MAIN_BRANCH
+from pyiceberg.table.snapshots import Operation, Snapshot, Summary
 from pyiceberg.table.sorting import UNSORTED_SORT_ORDER
 
 from boreal.errors import NewerFormat
@@ -203,14 +203,10 @@ class IcebergTable:
             "snapshots": snapshots,
             "current_snapshot_id": current.snapshot_id,
             "snapshot_log": [
-                SnapshotLogEntry(snapshot_id=each.snapshot_id, timestamp_ms=each.timestamp_ms)
+                {"snapshot-id": each.snapshot_id, "timestamp-ms": each.timestamp_ms}
                 for each in snapshots
             ],
-            "refs": {
-                MAIN_BRANCH: SnapshotRef(
-                    snapshot_id=current.snapshot_id, snapshot_ref_type=SnapshotRefType.BRANCH
-                )
-            },
+            "refs": {MAIN_BRANCH: {"snapshot-id": current.snapshot_id, "type": "branch"}},
         }
         if self._metadata:
             fields["table_uuid"] = self._metadata.table_uuid

@@ -40,7 +40,7 @@ def test_changes_ddl_and_a_kill(fleet, account, create, tmp_path):
         "create table terms (id int primary key, ends date, length interval);"
         "insert into terms values (1, 'infinity', '1 mon 25:00')"
     )
-    tables, chance = tmp_path / "boreal" / "public", random.Random(1)
+    tables, chance = tmp_path / "postgres" / "public", random.Random(1)
     url = f"iceberg://{tmp_path}?interval=1"
     with replicated(account, source, "lake", TargetArn=url) as integration:
         wait_for(tables / "accounts", [(n, 100) for n in range(1, 51)])
