@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
@@ -11,6 +10,7 @@ from typing import Final
 from duckdb import DuckDBPyConnection
 
 from boreal.errors import CorruptData, Internal, NewerFormat
+from boreal.observability import logs
 from warehouse.iceberg import journal, layout
 from warehouse.iceberg.journal import Backlog, Export, Scope
 from warehouse.iceberg.parquet import Unrepresentable
@@ -24,7 +24,7 @@ from warehouse.replica.catalog import StoredTable
 from warehouse.replica.errors import OutOfMemory
 from warehouse.replica.target import DuckDbTarget
 
-_log = logging.getLogger(__name__)
+_log = logs.Log()
 
 Describe = Callable[[Mapping[str, str]], tuple[Position, Collection[tuple[str, str]]] | None]
 """Reads `Target.state`: the position, and the schemas and names of the source's included tables,
@@ -75,7 +75,7 @@ class Exporter:
             self._expiry_ms.clear()  # somebody may have emptied it
         too_wide: set[TableId] = set()
         while not self._try_export(too_wide, only_copied=only_copied):
-            _log.info("Exporting the other tables, at a later position")
+            _log.info("the export starts again, without a table that does not fit its memory")
 
     def interrupt(self) -> None:
         """From any thread: end the query that runs, if any."""
@@ -166,7 +166,7 @@ class Exporter:
                 target = self._open(directory, clean=True)
                 self._expiry_ms[directory] = target.next_expiry_ms or math.inf
         except _OF_ONE_TABLE as error:
-            _log.warning("Leaving %s as it is: %s", directory, error.message)
+            _log.warning("an Iceberg table is left as it is", table=directory, why=error.message)
             if keep:
                 self._expiry_ms[directory] = math.inf
         if not keep:
@@ -185,7 +185,7 @@ class Exporter:
 
     def _set_failure(self, table: TableId, reason: str) -> None:
         if reason != self.failed.get(table, ""):
-            _log.warning("The export of table %s: %s", table, reason or "it works again")
+            _log.info("export state", table=table, failed=bool(reason), why=reason)
             self.failed = {key: x for key, x in {**self.failed, table: reason}.items() if x}
 
     def _directory(self, schema: str, name: str) -> str:

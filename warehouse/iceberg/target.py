@@ -8,7 +8,6 @@ keys. So the source's log is released at the usual pace, however slow or broken 
 from __future__ import annotations
 
 import itertools
-import logging
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -21,6 +20,7 @@ import pyarrow as pa
 
 from boreal.errors import BorealError
 from boreal.iceberg_url import parse_iceberg_url
+from boreal.observability import logs
 from warehouse.iceberg import journal
 from warehouse.iceberg.columns import storable
 from warehouse.iceberg.export import Describe, Exporter
@@ -31,7 +31,7 @@ from warehouse.model import Change, Key, Table, TableId
 from warehouse.replica.errors import translated
 from warehouse.replica.target import DuckDbTarget, DuckDbTransaction
 
-_log = logging.getLogger(__name__)
+_log = logs.Log()
 
 FILE_BYTES: Final = 64 << 20
 """The rows of one data file, in memory. Parquet makes them several times smaller."""
@@ -164,7 +164,7 @@ class IcebergTarget:
             is_known = isinstance(error, BorealError)
             message = str(error) if is_known else f"the export failed: {error!r}"
             if message != self._error and not self._closing.is_set():
-                _log.warning("Cannot export: %s", message, exc_info=not is_known)
+                _log.warning("the export is interrupted", why=message, exc_info=not is_known)
                 self._error = message
         else:
             self._error = ""
