@@ -42,6 +42,8 @@ class TableStore:
         self._loop = asyncio.new_event_loop()
         self._stopped = asyncio.Event()
         self._undecided: tuple[str, bytes] | None = None
+        self._claimed_unix_us: int | None = None
+        """When the owner's file was written, as the last `claim` found it."""
 
     def url(self, name: str = "") -> str:
         """An object's location, as Iceberg's metadata has it."""
@@ -49,24 +51,26 @@ class TableStore:
         return f"{scheme}://{'/'.join(filter(None, (bucket, prefix, name)))}"
 
     def claim(self) -> bool:
-        """Take the location if it is empty (True), or confirm that it is ours. Raises NotOurs.
+        """Take the location if it is empty, or confirm that it is ours. Raises NotOurs.
 
+        True if it was taken since the last call, perhaps by another stream of the integration.
         Each claimant writes its own file and then looks for others, so at most one goes on.
         """
         if self._undecided:
             self.decide(*self._undecided)
-        if is_new := not (owners := self._owners()):
+        if is_empty := not (owners := self._owners()):
             if self._run(self._has_other_files()):
                 raise NotOurs(f"{self.url()} is not empty. Use a new directory or prefix")
             self.put(f"{_OWNERS}/{self.owner}", _NOTICE)
-            if (owners := self._owners()) != {self.owner}:
+            if (owners := self._owners()).keys() != {self.owner}:
                 self.delete([f"{_OWNERS}/{self.owner}"])
-        if others := owners - {self.owner}:
+        if others := owners.keys() - {self.owner}:
             raise NotOurs(
                 f"{self.url()} has the tables of another integration, {min(others)}. Use a new "
                 "directory or prefix, or empty this one"
             )
-        return is_new
+        before, self._claimed_unix_us = self._claimed_unix_us, owners.get(self.owner)
+        return is_empty or before != self._claimed_unix_us
 
     def put(self, name: str, data: bytes) -> None:
         """Create or replace an object."""
@@ -120,8 +124,16 @@ class TableStore:
         self._loop.run_until_complete(self._loop.shutdown_default_executor())
         self._loop.close()
 
-    def _owners(self) -> set[str]:
-        return {name.partition(".")[0] for name in self.names(_OWNERS)}
+    def _owners(self) -> dict[str, int]:
+        """With the times of their files."""
+
+        async def listed() -> dict[str, int]:
+            return {
+                each.name[len(_OWNERS) + 1 :].partition(".")[0]: each.modified_unix_us
+                async for each in self._store.list(_OWNERS)
+            }
+
+        return self._run(listed())
 
     async def _has_other_files(self) -> bool:
         async for each in self._store.list(""):

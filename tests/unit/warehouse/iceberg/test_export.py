@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import os
 import random
 import shutil
 from dataclasses import replace
@@ -334,6 +335,17 @@ def test_a_lost_staging_database_or_table_is_written_anew(streams):
     assert rows_of(second.exported(ITEMS)) == [(2, "second")]
     shutil.rmtree(second.root)
     assert rows_of(second.exported(ITEMS)) == [(2, "second")]
+
+
+def test_each_stream_fills_an_emptied_location(streams):
+    first, second = streams(), streams()
+    second.copy(ITEMS, [("1", "idle")])
+    second.exporter.export()
+    os.utime(second.root / ".boreal" / second.owner, (0, 0))  # it was claimed long ago
+    second.exporter.export()
+    shutil.rmtree(second.root)
+    first.exporter.export()
+    assert rows_of(second.exported(ITEMS)) == [(1, "idle")]
 
 
 def test_a_long_backlog_is_condensed(stream):
