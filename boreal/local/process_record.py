@@ -11,6 +11,8 @@ from enum import Enum
 from functools import cache
 from pathlib import Path
 
+FORMAT = 1
+"""Of a record. It tells which release started the process: that of 1 knows the warehouse."""
 _ENDED = frozenset("ZX")
 
 
@@ -52,6 +54,7 @@ class Record:
     birth: str = ""
     command: tuple[str, ...]
     wanted: bool
+    format: int = FORMAT
 
     def to_json(self) -> str:
         """As it is written."""
@@ -67,6 +70,7 @@ class Record:
                 birth=raw["birth"],
                 command=tuple(raw["command"]),
                 wanted=raw["wanted"],
+                format=int(raw.get("format", 0)),
             )
         except (ValueError, KeyError, TypeError):
             return None

@@ -272,7 +272,9 @@ class LocalProcesses:
         complete.
         """
         record = str(process_record.record_path(self._directory, name))
-        rest = f'"command": {json.dumps(command)}, "wanted": true'
+        rest = (
+            f'"command": {json.dumps(command)}, "wanted": true, "format": {process_record.FORMAT}'
+        )
         log = str(self.log_path(name))
         try:
             said = fork_server.start(

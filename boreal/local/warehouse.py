@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Final
 
 from boreal.errors import BadUsage
-from boreal.local import allocation, cluster
+from boreal.local import allocation, cluster, process_record
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import command_line
 from boreal.local.ports import accepts
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.local.tls_files import certify
-from boreal.names import HOST, WAREHOUSE
+from boreal.names import CONTROL, HOST, WAREHOUSE
 from boreal.waiting import wait_until
 
 NOT_INSTALLED: Final = (
@@ -38,6 +38,20 @@ def check_installed() -> None:
         raise BadUsage(NOT_INSTALLED)
 
 
+def check_control_plane(fleet: Path) -> None:
+    """Raise BadUsage if it is of a release that cannot read the warehouse's part of cluster.json.
+
+    Call it before that part is written: such a control plane could no longer start any instance.
+    """
+    record = process_record.read(fleet, CONTROL)
+    if record and record.lives and not record.format:
+        where = cluster.where_option(fleet)
+        raise BadUsage(
+            "an earlier release of Boreal started this fleet, and it has no zero-ETL; restart the "
+            f"fleet with `boreal down{where}` and `boreal up{where}`"
+        )
+
+
 def address(fleet: Path) -> str:
     """HOST:PORT; empty if the fleet has no warehouse."""
     return _address(cluster.load(fleet))
@@ -49,6 +63,7 @@ def ensure(fleet: Path) -> str:
     If it has died since, the supervisor restarts it. Raises BadUsage or ProcessFailed.
     """
     check_installed()
+    check_control_plane(fleet)
     processes = LocalProcesses(fleet)
     with cluster.editing(fleet) as before:
         config = allocation.with_warehouse(before)

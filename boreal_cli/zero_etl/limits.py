@@ -6,15 +6,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
 
-from warehouse.query.limits import OPTIONS, Limits
-
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.command_lines import control_plane_runs
+from boreal.local.warehouse import check_control_plane
 from boreal.names import WAREHOUSE
 from boreal_cli.lifecycle import restart
 from boreal_cli.summary import Terminal
 from boreal_cli.table import Column, room, show, table
+from warehouse.query.limits import OPTIONS, Limits
 
 _COLUMNS = (Column("limit"), Column("value", right=True), Column("", spare=1))
 _MAX_DIGITS = 9
@@ -28,6 +28,7 @@ def run(fleet: Path, assignments: Sequence[str]) -> None:
         chosen = {name: value for name, value in merged.items() if value is not None}
         config = replace(before, warehouse_limits=chosen)
         if config != before:
+            check_control_plane(fleet)
             config.save()
     if config != before and config.warehouses and control_plane_runs(config):
         restart(config, WAREHOUSE, Terminal())

@@ -12,6 +12,7 @@ from boreal.client.integrations import Integration, Integrations
 from boreal.client.warehouse import Warehouse
 from boreal.errors import BadUsage, BorealError
 from boreal.local.cluster import ClusterConfig, where_option
+from boreal.local.warehouse import check_control_plane
 from boreal_cli.aws import environment
 from boreal_cli.printable import printable
 
@@ -47,7 +48,10 @@ class Session:
 @contextmanager
 def connected(place: Place) -> Iterator[Session]:
     """A local fleet's AWS API is started if necessary."""
-    where = where_option(place.fleet) if isinstance(place, ClusterConfig) else ""
+    where = ""
+    if isinstance(place, ClusterConfig):
+        check_control_plane(place.fleet)  # its AWS API may be as old, and not know the calls
+        where = where_option(place.fleet)
     with closing(AwsClient(environment(place))) as aws:
         try:
             yield Session(aws, where)

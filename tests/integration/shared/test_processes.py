@@ -22,7 +22,7 @@ import psutil
 import pytest
 
 from boreal.errors import BadUsage, ProcessFailed
-from boreal.local import detach
+from boreal.local import detach, warehouse
 from boreal.local.process_record import Record
 from boreal.local.process_tree import exists
 from boreal.local.processes import LocalProcesses, ProcessState
@@ -328,3 +328,16 @@ def test_who_waits_for_another_command_says_so(processes: LocalProcesses, tmp_pa
         assert not processes.status("a").alive
     starting.join()
     assert processes.status("a").alive
+
+
+def test_a_control_plane_of_an_earlier_release_gets_no_warehouse(processes, tmp_path):
+    processes.start("control", SLEEPER)
+    warehouse.check_control_plane(tmp_path)
+    path = tmp_path / "run" / "control.json"
+    record = json.loads(path.read_text())
+    del record["format"]
+    path.write_text(json.dumps(record))
+    with pytest.raises(BadUsage, match=r"earlier release.*boreal down"):
+        warehouse.check_control_plane(tmp_path)
+    processes.stop("control")
+    warehouse.check_control_plane(tmp_path)
