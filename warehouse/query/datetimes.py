@@ -133,13 +133,21 @@ def convert_timezone(arguments: Sequence[str]) -> str:
     """CONVERT_TIMEZONE([source,] target, time)."""
     given = ["'UTC'", *arguments] if len(arguments) == 2 else arguments
     source, target, time = _exactly(3, given, "CONVERT_TIMEZONE")
-    # Redshift reads UTC+2 as POSIX does, west of Greenwich, and DuckDB as east.
-    source, target = (
-        f"CASE WHEN regexp_matches({zone}, '^[^/]*[-+]') "
-        f"THEN error('give a time zone by its name, not by an offset') ELSE {zone} END"
-        for zone in (source, target)
+    return at_time_zone(at_time_zone(_timestamp(time), source), target)
+
+
+def at_time_zone(time: str, zone: str) -> str:
+    """The operator AT TIME ZONE.
+
+    Redshift reads UTC+2 as POSIX does, west of Greenwich, and DuckDB as east. For DuckDB, PST has
+    daylight saving time and BST is in Bangladesh.
+    """
+    return (
+        f"timezone(CASE WHEN regexp_matches({zone}, '^([^/]*[-+]|...$)') "
+        f"AND upper({zone}) NOT IN ('UTC', 'GMT', 'EST', 'MST', 'HST') "
+        "THEN error('give a time zone by a name such as America/Los_Angeles, "
+        f"not by an offset or an abbreviation') ELSE {zone} END, {_typed(time)})"
     )
-    return f"timezone({target}, timezone({source}, {_timestamp(time)}))"
 
 
 def to_char(arguments: Sequence[str]) -> str:

@@ -113,7 +113,7 @@ def parse(tokens: list[Token], sql: str) -> exp.Expr:
     """Raises StatementError."""
     parser = _Parser(dialect=Redshift(), max_nodes=_NODES_PER_TOKEN * len(tokens) + 1000)
     try:
-        (tree,) = parser.parse(tokens, sql)
+        tree = next(iter(parser.parse(tokens, sql)), None)  # none if it starts with ELSE
     except ParseError as error:
         where = next(iter(error.errors), {})
         raise StatementError(
@@ -121,7 +121,7 @@ def parse(tokens: list[Token], sql: str) -> exp.Expr:
             f"(line {where.get('line')}, column {where.get('col')})"
         ) from None
     if tree is None:
-        raise StatementError("the statement is empty")
+        raise StatementError(f'syntax error at or near "{tokens[0].text[:60]}"')
     return tree
 
 
@@ -205,6 +205,8 @@ def _cast(generator: DuckDBGenerator, node: exp.Cast) -> str:
     """A cast to a string of some length truncates."""
     keyword = "TRY_CAST" if isinstance(node, exp.TryCast) else "CAST"
     sql = f"{keyword}({generator.sql(node.this)} AS {generator.sql(node.to)})"
+    if node.to.this is exp.DType.DECIMAL:
+        return f"(+{sql})"  # so that `rounding` can tell it from DuckDB's own casts
     if node.to.this in _CHARACTER_TYPES and isinstance(node.this, exp.Column) and node.this.table:
         sql = (  # it may be `column.key` of a SUPER value, whose strings lose their quotes
             f"CASE WHEN typeof({generator.sql(node.this)}) = 'JSON' "
@@ -243,8 +245,25 @@ def _interval(generator: DuckDBGenerator, node: exp.Interval) -> str:
     return f"CAST({generator.sql(text)} AS INTERVAL)"
 
 
+def _within_group(generator: DuckDBGenerator, node: exp.WithinGroup) -> str:
+    """As a window function, DuckDB has a percentile only under another name."""
+    call, keys = node.this, node.expression.expressions
+    name = call.name.lower()
+    is_percentile = name in ("percentile_cont", "percentile_disc") and len(call.expressions) == 1
+    if is_percentile and isinstance(node.parent, exp.Window) and node.arg_key == "this":
+        if len(keys) != 1 or keys[0].args.get("desc"):
+            raise StatementError(f"{name} with OVER is supported with one ascending sort key")
+        return _call(
+            generator, name.replace("percentile", "quantile"), keys[0].this, *call.expressions
+        )
+    return f"{generator.sql(call)} WITHIN GROUP ({generator.sql(node.expression)})"
+
+
 _OVERRIDES: Final[dict[type[exp.Expr], Callable[..., str]]] = {
     exp.Anonymous: _anonymous,
+    exp.AtTimeZone: lambda generator, node: _bounded(
+        datetimes.at_time_zone(generator.sql(node.this), generator.sql(node, "zone"))
+    ),
     exp.Cast: _cast,
     exp.CurrentTimestamp: lambda _, node: (
         "CAST(now() AS TIMESTAMP)" if node.args.get("sysdate") else "now()"
@@ -264,9 +283,7 @@ _OVERRIDES: Final[dict[type[exp.Expr], Callable[..., str]]] = {
     exp.Substring: _substring,
     exp.TryCast: _cast,
     Unrounded: _unrounded,
-    exp.WithinGroup: lambda generator, node: (
-        f"{generator.sql(node.this)} WITHIN GROUP ({generator.sql(node.expression)})"
-    ),
+    exp.WithinGroup: _within_group,
 }
 
 

@@ -14,7 +14,14 @@ from duckdb import DuckDBPyConnection, StatementType
 
 from boreal.errors import NotNow, UnknownOutcome
 from boreal.rpc.generated import warehouse_query_pb2 as pb
-from warehouse.query import administration, commands, missing_tables, result_types, system_views
+from warehouse.query import (
+    administration,
+    commands,
+    missing_tables,
+    result_types,
+    rounding,
+    system_views,
+)
 from warehouse.query.administration import Integrations
 from warehouse.query.databases import Database
 from warehouse.query.errors import StatementError
@@ -168,6 +175,8 @@ class Execution:
             system_views.register(view, sources)
         values = {ours: self._request.parameters[x] for ours, x in statement.parameters.items()}
         try:
+            if statement.reads_rows:
+                rounding.check(cursor, statement.sql, values)
             if statement.outcome is Outcome.ROWS:
                 return self._query(cursor, statement.sql, values)
             if statement.outcome is Outcome.PLAN:

@@ -59,6 +59,7 @@ _TEMPLATES: Final[Mapping[tuple[str, int], str]] = {
     ("character_length", 1): "length({0})",
     ("charindex", 2): "strpos({1}, {0})",
     ("concat", 2): "{0} || {1}",  # DuckDB's concat skips NULL
+    ("date", 1): "CAST({0} AS DATE)",
     ("date_part_year", 1): "year(CAST({0} AS DATE))",
     ("dexp", 1): "exp({0})",
     ("dlog1", 1): "ln({0})",
@@ -66,6 +67,7 @@ _TEMPLATES: Final[Mapping[tuple[str, int], str]] = {
     ("get_array_length", 1): "json_array_length(to_json({0}))",
     ("getdate", 0): "date_trunc('second', CAST(now() AS TIMESTAMP))",
     ("is_valid_json", 1): "json_valid({0})",
+    ("isnull", 2): "coalesce({0}, {1})",
     ("json_array_length", 1): "json_array_length({0})",
     ("json_extract_array_element_text", 2): (
         "CASE WHEN {1} >= 0 THEN json_extract_string({0}, CAST({1} AS BIGINT)) END"
@@ -89,8 +91,8 @@ _TEMPLATES: Final[Mapping[tuple[str, int], str]] = {
     ("replicate", 2): "repeat({0}, {1})",
     ("rpad", 2): "rpad({0}, CAST({1} AS INTEGER), ' ')",
     ("rpad", 3): "rpad({0}, CAST({1} AS INTEGER), {2})",
-    ("substring", 2): f"substring({{0}}, {_START})",
-    ("substring", 3): _SUBSTRING,
+    **dict.fromkeys([("substr", 2), ("substring", 2)], f"substring({{0}}, {_START})"),
+    **dict.fromkeys([("substr", 3), ("substring", 3)], _SUBSTRING),
     ("textlen", 1): "length({0})",
 }
 """By name and number of arguments."""

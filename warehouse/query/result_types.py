@@ -66,6 +66,10 @@ def as_text(value: str, duckdb_type: str) -> str:
     """SQL for the exact text of the expression `value`."""
     if duckdb_type == "BLOB":
         return f"lower(hex({value}))"
+    if (digits := _DECIMAL.fullmatch(duckdb_type)) and digits[1] == digits[2]:
+        return rf"regexp_replace(CAST({value} AS VARCHAR), '^(-?)\.', '\10.')"  # DuckDB prints .5
+    if duckdb_type in ("DATE", "TIMESTAMP", "TIMESTAMP WITH TIME ZONE"):
+        return rf"regexp_replace(CAST({value} AS VARCHAR), ' \(BC\)(.*)', '\1 BC')"
     if duckdb_type == "HUGEINT":  # an overflow is an error, as in Redshift
         value = f"CAST({value} AS BIGINT)"
     elif _is_nested(duckdb_type):

@@ -47,6 +47,8 @@ class Translated:
     parameters: Mapping[str, str]
     """For each name in `sql`, the user's name."""
     uses: Resolved
+    reads_rows: bool
+    """Whether it runs a query, or changes rows."""
 
 
 def translate(sql: str, scope: Scope, values: Mapping[str, str]) -> Translated:
@@ -83,7 +85,14 @@ def _translate(
     uses = resolve(tree, targets, scope)
     if uses.system_views and tree.args.get("kind") == "VIEW":
         raise StatementError("a view cannot be defined on a system view")
-    return Translated(sql=dialect.generate(tree), outcome=outcome, parameters=names, uses=uses)
+    fills_table = tree.args.get("kind") == "TABLE" and tree.expression is not None
+    return Translated(
+        sql=dialect.generate(tree),
+        outcome=outcome,
+        parameters=names,
+        uses=uses,
+        reads_rows=fills_table or outcome is not Outcome.NOTHING,
+    )
 
 
 def _normalized(tree: exp.Expr) -> exp.Expr:

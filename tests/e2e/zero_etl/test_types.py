@@ -150,8 +150,6 @@ def test_postgres(account, create):
         def is_equal(type_name, column, row_id, value):
             if type_name.endswith("[]") and type_name != "box[]" and value is not None:
                 value = json.loads(value, parse_int=str, parse_float=str)
-            elif isinstance(value, str) and " (BC)" in value:
-                value = value.replace(" (BC)", "") + " BC"
             elif not isinstance(value, bytes | None):
                 value = str(value)
             # Text tells -0 from 0 and a month from 30 days. A numeric may gain or lose zeros.

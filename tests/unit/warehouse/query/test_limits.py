@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import resource
+import shutil
 from contextlib import closing, contextmanager
 
 import duckdb
@@ -47,7 +48,9 @@ async def test_result_size(tmp_path):
             await warehouse.run("select repeat('x', 5000000)")
 
 
-async def test_disk(tmp_path):
+async def test_disk(tmp_path, monkeypatch):
+    usage = shutil.disk_usage(tmp_path)  # other tests write to this disk
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
     with limited(tmp_path, free_disk_mib=1 << 40) as warehouse:
         with pytest.raises(StatementError, match="of the disk are free"):
             await warehouse.run("create table t as select 1")

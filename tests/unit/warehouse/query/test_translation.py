@@ -68,6 +68,14 @@ VALUES = [
     ("'infinity'::timestamp", "infinity"),
     ("array[12345678901234567890.5, null]", "[12345678901234567890.5,null]"),
     ("'ab'::varbyte", "6162"),
+    ("0.00999::decimal(5, 5)", "0.00999"),
+    ("-0.5::decimal(2, 2)", "-0.50"),
+    ("date '0001-01-01' - 1", "0001-12-31 BC"),
+    ("timestamptz '0001-01-01' - interval '1 hour'", "0001-12-31 23:00:00+00 BC"),
+    ("date(ts) || substr(s, 2, 1) || isnull(n, 'x')", "2024-01-31bx"),
+    ("ts at time zone 'utc' at time zone 'America/New_York'", "2024-01-31 10:20:30.5"),
+    ("coalesce(d::decimal(38, 1), 0.00)", "10.3"),
+    ("case when i = 0 then i::decimal(38, 3) else d * 0.5 end", "5.125"),
 ]
 NUMBERS = "(select 1 as x union all select 2 union all select null) t"
 QUERIES = [
@@ -80,6 +88,7 @@ QUERIES = [
     ("select ratio_to_report(x) over () from {} where x = 2", ["1.0"]),
     ("select listagg(x, '|') within group (order by x desc) from {}", ["2|1"]),
     ("select percentile_cont(0.5) within group (order by x) from {}", ["1.5"]),
+    ("select distinct percentile_cont(0.25) within group (order by x) over () from {}", ["1.25"]),
     ("select approximate count(distinct x) from {}", ["2"]),
     ("select lag(x) ignore nulls over (order by x desc) from {} order by x", ["2", None, None]),
     (
@@ -119,6 +128,8 @@ REFUSED = [
     "select to_char(1.5, '999D9')",
     "select regexp_substr('a', 'a', 1, 2)",
     "select convert_timezone('UTC+2', sysdate)",
+    "select convert_timezone('PST', sysdate)",
+    "select now() at time zone 'UTC+2'",
     "select dateadd(fortnight, 1, sysdate)",
     "select months_between(sysdate, sysdate)",
     "select sum(9223372036854775807) from generate_series(1, 2)",
@@ -129,6 +140,7 @@ REFUSED = [
     "select " + "substring('a', 1, " * 25 + "1" + ")" * 25,
     "select 'a",
     "-- nothing",
+    "else 1",
 ]
 
 
@@ -146,6 +158,33 @@ async def test_query(shared, query, expected):
 async def test_what_is_not_supported_is_an_error(shared, sql):
     with pytest.raises(StatementError):
         await shared.run(sql)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "select case when false then sum(1.5) else 0.125 end",
+        "select greatest(sum(x), sum(x * 1.25)) from (select 1.5 x) t where x > :least",
+        "select 1::decimal(38, 0) in (select 1.25)",
+        "select * from (values (1::decimal(38, 0)), (0.25)) v(x)",
+        "select sum(1.5) union all select 0.125",
+        "create table t as select coalesce(null::decimal(38, 0), 0.25)",
+    ],
+)
+async def test_combining_decimals_does_not_round_them(shared, sql):
+    with pytest.raises(StatementError, match=r"would be rounded .* cast that one to DECIMAL"):
+        await shared.run(sql, **({"least": "1"} if ":least" in sql else {}))
+
+
+async def test_a_column_rounds_what_is_assigned_to_it(shared):
+    rows = await shared.rows(
+        "create temp table t (x decimal(38, 1))",
+        "insert into t values (0.25)",
+        "insert into t select 1.25 union all select 2.125",
+        "update t set x = x * 1.01",
+        "select sum(x) from t",
+    )
+    assert rows == [("3.7",)]
 
 
 async def test_columns_have_redshifts_names_and_types(shared):

@@ -1,0 +1,90 @@
+"""Finds decimals that DuckDB would round without being asked to.
+
+Where values of several decimal types become one column, as in CASE, UNION or IN (SELECT), and 38
+digits cannot hold all of those types, DuckDB gives up decimal places. Every sum has 38 digits, and
+so has a replicated `numeric` without a precision. Only the bound plan shows these casts.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from duckdb import DuckDBPyConnection
+
+from warehouse.query.errors import StatementError
+from warehouse.replica.types import MAX_DIGITS
+
+_ASSIGNMENTS: Final = ("LOGICAL_INSERT", "LOGICAL_UPDATE", "LOGICAL_MERGE_INTO")
+_SET_OPERATIONS: Final = (
+    "LOGICAL_UNION",
+    "LOGICAL_EXCEPT",
+    "LOGICAL_INTERSECT",
+    "LOGICAL_RECURSIVE_CTE",
+)
+_QUOTED_OR_PARAMETER: Final = re.compile(r"""'[^']*'|"[^"]*"|\$(\w+)""")
+
+_Node = dict[str, Any]
+
+
+def check(cursor: DuckDBPyConnection, sql: str, values: Mapping[str, str]) -> None:
+    """Raises StatementError. A statement that cannot be bound passes: running it says why."""
+
+    def inlined(found: re.Match[str]) -> str:
+        value = values.get(found[1])
+        return found[0] if value is None else "'" + value.replace("'", "''") + "'"
+
+    [(plan,)] = cursor.execute(
+        "SELECT json_serialize_plan(?, optimize := false)", [_QUOTED_OR_PARAMETER.sub(inlined, sql)]
+    ).fetchall()
+    if f'"width":{MAX_DIGITS}' not in plan:
+        return
+    try:
+        casts = list(_implicit_casts(json.loads(plan), is_implicit=True))
+    except RecursionError:
+        raise StatementError("the statement is nested too deeply") from None
+    for cast in casts:
+        source, target = _digits(cast["arguments"][0]), _digits(cast["return_type"])
+        if not source or not target or target[0] != MAX_DIGITS:
+            continue
+        lost = source[1] - target[1]
+        if lost > 0 and not _ends_in_zeros(cast["children"][0], lost):
+            raise StatementError(
+                f"a value with {source[1]} decimal places would be rounded to {target[1]}, because "
+                f"CASE, COALESCE, UNION, IN or the like combines it with a DECIMAL({MAX_DIGITS}, "
+                f"{target[1]}); cast that one to DECIMAL({MAX_DIGITS}, {source[1]})"
+            )
+
+
+def _implicit_casts(node: object, *, is_implicit: bool) -> Iterator[_Node]:
+    """Not those that assign to a table's column, nor the user's, which `dialect` puts under a +."""
+    if isinstance(node, dict):
+        if node.get("type") == "OPERATOR_CAST" and is_implicit:
+            yield node
+        if "expression_class" in node:
+            is_plus = node.get("qname", {}).get("path", ())[-1:] == ["+"]
+            is_implicit = not (is_plus and len(node["children"]) == 1)
+        elif node.get("type") in _ASSIGNMENTS:
+            is_implicit = False
+        elif node.get("type") in _SET_OPERATIONS or "conditions" in node:  # a join has those
+            is_implicit = True
+        node = list(node.values())
+    if isinstance(node, list):
+        for child in node:
+            yield from _implicit_casts(child, is_implicit=is_implicit)
+
+
+def _digits(kind: _Node) -> tuple[int, int] | None:
+    """The precision and scale of a decimal type, or of an array's elements."""
+    info = kind.get("type_info") or {}
+    if kind["id"] == "LIST":
+        return _digits(info["child_type"])
+    return (info["width"], info["scale"]) if kind["id"] == "DECIMAL" else None
+
+
+def _ends_in_zeros(operand: _Node, zeros: int) -> bool:
+    """Whether it is a constant such as 0.00."""
+    unscaled = operand.get("value", {}).get("value")
+    return isinstance(unscaled, int) and unscaled % 10**zeros == 0
