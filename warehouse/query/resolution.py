@@ -1,11 +1,13 @@
 """Resolves the names of tables in a statement to DuckDB's. Pure.
 
 Afterwards a table is fully qualified or a generated name of a common table expression. So DuckDB's
-search path, with its views of the catalog, is never used, and no name can be taken for a file.
+search path, with its views of the catalog, is never used. DuckDB tries an unknown name as a file's
+path. That path starts with the database's alias, so without `..` it leads to no permitted file.
 """
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -19,6 +21,7 @@ from warehouse.replica.names import fold
 
 _SYSTEM_SCHEMAS: Final = ("information_schema", "pg_catalog")
 _TABLE_FUNCTIONS: Final = ("generate_series",)
+_PARENT_DIRECTORY: Final = re.compile(r"[/\\]\.\.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +137,8 @@ def _common_table(table: exp.Table) -> exp.CTE | None:
 
 
 def _replace(table: exp.Table, catalog: str | None, schema: str | None, name: str) -> None:
+    if _PARENT_DIRECTORY.search(f"{schema}.{name}"):
+        raise StatementError("a table's name cannot contain .. after a slash")
     if name != table.name and not table.alias:
         table.set("alias", exp.TableAlias(this=table.this))
     for part, text in (("catalog", catalog), ("db", schema), ("this", name)):

@@ -124,6 +124,13 @@ def test_duckdb_itself_refuses_to_write_to_a_replica(shared, writable):
                 cursor.execute(sql)
 
 
+async def test_a_tables_name_is_not_a_path(shared, monkeypatch):
+    monkeypatch.chdir(shared.namespaces.directory)
+    for name in (f'"/../{NAMESPACE}/*.json"', f'"a/."."/{NAMESPACE}/*.json"'):
+        with pytest.raises(StatementError, match="after a slash"):
+            await shared.run(f"select * from {name}")
+
+
 def test_duckdb_itself_refuses_other_files_and_settings(shared):
     outside = shared.namespaces.directory / "outside.txt"
     outside.write_text("text")
