@@ -100,10 +100,6 @@ class PostgresSnapshot:
         return text if len(text) > len(_FIRST_LINE) else None
 
     async def _finish(self) -> None:
-        # Renaming a schema takes no lock, so COPY may have found another table.
-        found = await describe(self.connection, self.table.id)
-        if [_name(each) for each in found] != [_name(self.description)]:
-            raise NotNow(f"{_name(self.description)} was renamed while it was copied")
         # The snapshot may have asynchronous commits, which a failover could lose until now.
         await self.connection.query(f"commit; {EMPTY_COMMIT}")
         self.is_finished = True

@@ -7,7 +7,8 @@
  *	SHOW boreal.copy_start		an LSN up to which all commits are visible to a later snapshot
  *
  * The latter is used after LOCK TABLE. For the rest of the transaction the session then ends
- * itself if another one waits for the table, and COPY sends many rows in each message.
+ * itself if another one waits for the table, it can query no other table, and COPY sends many rows
+ * in each message.
  */
 #include "table_description.h"
 
@@ -17,9 +18,11 @@
 #include "access/transam.h"
 #include "access/xact.h"
 #include "access/xlog.h"
+#include "catalog/pg_authid.h"
 #include "catalog/pg_inherits.h"
 #include "libpq/libpq.h"
 #include "miscadmin.h"
+#include "optimizer/planner.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
 #include "utils/builtins.h"
@@ -29,9 +32,18 @@
 #include "utils/timeout.h"
 #include "utils/timestamp.h"
 
+#define UNPRIVILEGED_ROLE ROLE_PG_USE_RESERVED_CONNECTIONS /* if partitions have several owners */
+
 enum { WATCH_INTERVAL_MS = 20, POLL_US = 500, MESSAGE_BYTES = 256 << 10 };
 
 static char *table_setting;
+
+static Oid copied_table; /* until the transaction ends */
+static Oid copied_owner;
+
+static planner_hook_type next_planner;
+static needs_fmgr_hook_type prev_needs_fmgr_hook;
+static bool is_planning;
 
 static TimeoutId watch_timer;
 static Oid *locked; /* sorted; in TopTransactionContext */
@@ -92,20 +104,25 @@ end_if_awaited(void)
 	}
 }
 
-/* COPY locks the table, its partitions and their indexes. */
+/* COPY locks the table, its partitions and their indexes. This also notes their owner. */
 static void
 watch_locks(Oid table)
 {
 	List *oids = NIL;
 	ListCell *cell;
 
+	copied_table = table;
+	copied_owner = UNPRIVILEGED_ROLE;
 	foreach(cell, find_all_inheritors(table, NoLock, NULL))
 	{
 		Relation relation;
+		Oid owner;
 
 		if (replicated_as(lfirst_oid(cell)) != table) /* it merely inherits */
 			continue;
 		relation = relation_open(lfirst_oid(cell), AccessShareLock);
+		owner = relation->rd_rel->relowner;
+		copied_owner = oids == NIL || owner == copied_owner ? owner : UNPRIVILEGED_ROLE;
 		oids = list_concat(lappend_oid(oids, lfirst_oid(cell)), RelationGetIndexList(relation));
 		relation_close(relation, NoLock);
 	}
@@ -122,6 +139,59 @@ static void
 on_transaction_end(XactEvent event pg_attribute_unused(), void *unused pg_attribute_unused())
 {
 	disable_timeout(watch_timer, false);
+	copied_table = InvalidOid;
+}
+
+/* --- users' functions ------------------------------------------------------------------------ */
+
+/* It keeps SQL functions from being inlined, which fails if they rely on the search path. */
+static bool
+needs_call_hook(Oid function)
+{
+	return is_planning || (prev_needs_fmgr_hook && prev_needs_fmgr_hook(function));
+}
+
+/* Renaming a schema takes no lock, so the name may be that of a view by now. */
+static void
+require_copied_table(const Query *query)
+{
+	ListCell *cell;
+
+	foreach(cell, query->rtable)
+		if (lfirst_node(RangeTblEntry, cell)->relid != copied_table)
+			ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE), errmsg("its schema was renamed")));
+}
+
+/*
+ * The planner calls functions in the table's indexes, statistics and partition keys.
+ * They must not get this role's privileges, so they run as the table's owner, as in ANALYZE.
+ */
+static PlannedStmt *
+plan_as_owner(Query *query, const char *text, int options, ParamListInfo parameters)
+{
+	PlannedStmt *volatile plan;
+	Oid user;
+	int context, settings;
+
+	if (!OidIsValid(copied_table) || is_planning)
+		return next_planner(query, text, options, parameters);
+	require_copied_table(query);
+	GetUserIdAndSecContext(&user, &context);
+	SetUserIdAndSecContext(copied_owner, context | SECURITY_RESTRICTED_OPERATION);
+	settings = NewGUCNestLevel();
+	is_planning = true;
+	PG_TRY();
+	{
+		plan = next_planner(query, text, options, parameters);
+	}
+	PG_FINALLY();
+	{
+		is_planning = false; /* an abort restores the rest */
+	}
+	PG_END_TRY();
+	AtEOXact_GUC(false, settings);
+	SetUserIdAndSecContext(user, context);
+	return plan;
 }
 
 /* --- batches of rows ------------------------------------------------------------------------- */
@@ -155,6 +225,10 @@ prepare_session(void)
 	MemoryContextSwitchTo(outer);
 	watch_timer = RegisterTimeout(USER_TIMEOUT, end_if_awaited);
 	RegisterXactCallback(on_transaction_end, NULL);
+	next_planner = planner_hook ? planner_hook : standard_planner;
+	planner_hook = plan_as_owner;
+	prev_needs_fmgr_hook = needs_fmgr_hook;
+	needs_fmgr_hook = needs_call_hook;
 	plain = PqCommMethods;
 	batching = *plain;
 	batching.putmessage = put_message;
@@ -201,6 +275,8 @@ show_copy_start(void)
 	require_integration_role();
 	if (RecoveryInProgress())
 		elog(ERROR, "tables are copied from the writer only");
+	if (is_planning)
+		elog(ERROR, "a function cannot start a copy");
 	if (!plain)
 		prepare_session();
 	watch_locks(atooid(table_setting));

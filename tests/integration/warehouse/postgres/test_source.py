@@ -92,6 +92,46 @@ async def test_privileges_limits_and_settings_do_not_keep_it_out(database, role)
         assert await anext(events)
 
 
+@pytest.mark.parametrize(
+    "use",
+    ["create index on p1 ((id + f()))", "create statistics s on (id + f()) from p1"],
+)
+async def test_a_copy_runs_no_function_of_a_user_as_the_role(database, use):
+    """The planner evaluates an immutable function of constants."""
+    model = await database.start(
+        "create table p (id int primary key) partition by list (id)",
+        "create table p1 partition of p default; insert into p values (1)",
+        f"""create function f() returns int immutable language plpgsql as $$ begin
+            assert current_user <> '{INTEGRATION}', 'it ran as the role';
+            perform set_config('search_path', 'public, pg_catalog', false);
+            return 0; end $$""",
+        use,
+    )
+    async with model.source.snapshot(model.named("p").id) as snapshot:
+        assert [batch.num_rows async for batch in snapshot.rows()] == [1]
+        assert await snapshot.connection.query("show search_path") == [["pg_catalog,pg_temp"]]
+
+
+async def test_a_copy_reads_no_view_that_has_taken_the_tables_name(database):
+    model = await database.start(
+        TABLE, "create schema s; create view s.t as select 1 as id, current_user::text as v"
+    )
+    async with model.source.snapshot(model.named("t").id) as snapshot:
+        database.run("alter schema public rename to former; alter schema s rename to public")
+        with pytest.raises(NotNow, match="renamed"):
+            await anext(snapshot.rows())
+
+
+async def test_an_index_may_use_a_function_that_needs_the_search_path(database):
+    model = await database.start(
+        TABLE,
+        "create function f(int) returns int immutable language sql as 'select $1'",
+        "create function g(int) returns int immutable language sql as 'select f($1)'",
+        "create index on t (g(id))",
+    )
+    assert model.rows("t") == {("1", None)}
+
+
 # --- whole databases ---
 
 
