@@ -108,7 +108,7 @@ def _facts(tab: Tab, integration: Integration) -> Node:
         choices = [choice_of(workgroup.name, x.name) for x in integration.databases if x.name]
         links = [node("a", x, href=replace(editor, warehouse=x).url("/sql")) for x in choices]
         target = [*links] or target
-    facts = {
+    facts: dict[str, Sequence[Child]] = {
         "Source": [integration.cluster],
         "Target": target,
         "Data filter": [node("code", integration.data_filter or "none")],
