@@ -18,6 +18,7 @@ _DATA_ERRORS: Final = (
     duckdb.OutOfRangeException,
 )
 _NO_ROOM: Final = ("No space left on device", "Disk quota exceeded", "File too large")
+_NO_MEMORY: Final = ("failed to pin block", "could not allocate block", "failed to allocate data")
 _MAX_MESSAGE_CHARACTERS: Final = 300
 
 
@@ -51,7 +52,9 @@ def _translate(error: duckdb.Error, table: TableId | None) -> BorealError:
     # A commit or a checkpoint wraps its cause in an error of another class.
     if any(words in str(error) for words in _NO_ROOM):
         return DiskFull(f"The warehouse's disk is full. Make room on it. ({cause})")
-    if isinstance(error, duckdb.OutOfMemoryException):
+    if isinstance(error, duckdb.OutOfMemoryException) or (
+        isinstance(error, duckdb.TransactionException) and any(x in cause for x in _NO_MEMORY)
+    ):
         return OutOfMemory(
             f"The warehouse is out of memory. Raise its limit, or run fewer queries. ({cause})"
         )

@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 import pyarrow as pa
 from duckdb import DuckDBPyConnection
 
+from warehouse.errors import TableFailed
 from warehouse.replica import rows
 from warehouse.replica.catalog import StoredTable
-from warehouse.replica.errors import translated
+from warehouse.replica.errors import OutOfMemory, translated
 
 _ROW_GROUP_ROWS: Final = 122_880
 _INSERT_BYTES: Final = 32 << 20
 _COMMIT_ROWS: Final = 4 * _ROW_GROUP_ROWS
+_VECTOR_ROWS: Final = 2048
+"""DuckDB compresses this many values at once, and has them all in memory."""
+_WIDE_ROW_BYTES: Final = 32 << 10
 
 
 class Load:
@@ -29,7 +35,24 @@ class Load:
         self._batches: list[pa.RecordBatch] = []
         self._buffered_bytes = 0
         self._uncommitted_rows = 0
+        self._widest_row_bytes = 0
+        """The largest average of a batch."""
         connection.begin()
+
+    @contextmanager
+    def failing_if_too_wide(self) -> Iterator[None]:
+        """Around the load. For wide rows, a lack of memory is TableFailed: it would recur."""
+        try:
+            yield
+        except OutOfMemory as error:
+            if self._widest_row_bytes < _WIDE_ROW_BYTES:
+                raise
+            raise TableFailed(
+                self.stored.table.id,
+                f"The warehouse has no memory for {_VECTOR_ROWS} rows of up to "
+                f"{self._widest_row_bytes >> 10} KiB at once. Raise its limit memory_mib, "
+                "and refresh the table.",
+            ) from error
 
     def add(self, batch: pa.RecordBatch) -> None:
         """A value that does not fit may fail a later call."""
@@ -39,6 +62,7 @@ class Load:
             self._batches.append(part)
             self._buffered_bytes += part.nbytes
             self._uncommitted_rows += part.num_rows
+            self._widest_row_bytes = max(self._widest_row_bytes, part.nbytes // part.num_rows)
             if self._uncommitted_rows == _COMMIT_ROWS:
                 self._commit()
             elif self._buffered_bytes >= _INSERT_BYTES:

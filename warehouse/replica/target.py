@@ -76,10 +76,11 @@ class DuckDbTarget:
         try:
             with self.connection() as connection:
                 load = Load(connection, stored)
-                yield load.add
-                load.flush()
-                catalog.write_tables(connection, {}, {table.id: load.stored})
-                self._commit(connection, {table.id: load.stored})
+                with load.failing_if_too_wide(), translated():
+                    yield load.add
+                    load.flush()
+                    catalog.write_tables(connection, {}, {table.id: load.stored})
+                    self._commit(connection, {table.id: load.stored})
         except BaseException:
             self._discard(stored)
             raise

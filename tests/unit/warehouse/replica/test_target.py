@@ -168,6 +168,16 @@ def test_lack_of_memory_is_not_the_fault_of_a_table():
         database.apply(TABLE, (None, ("1", "x")))
 
 
+def test_rows_too_wide_for_the_memory_fail_their_table_alone(tmp_path):
+    wide = table_of("wide")
+    with Database(tmp_path / "s.duckdb", memory_limit="32MB", threads="1") as database:
+        database.copy(TABLE)
+        with pytest.raises(TableFailed, match="memory_mib"):
+            database.load(wide, [(str(key), "x" * 100_000) for key in range(500)])
+        assert database.hidden_tables() == 1
+        database.apply(TABLE, (None, ("1", "x")))
+
+
 def test_the_wal_stays_small_although_a_query_is_always_running(tmp_path):
     with Database(tmp_path / "s.duckdb", checkpoint_threshold="100KB") as database:
         database.copy(TABLE)
