@@ -31,7 +31,7 @@ pytestmark = pytest.mark.zero_etl
 
 MORE_SEEDS = [int(each) for each in os.environ.get("BOREAL_ETL_SEEDS", "2,3,4").split(",")]
 ACCOUNTS, BALANCE = 200, 100
-TRANSACTIONS_A_STEP = 50
+TRANSACTIONS_A_STEP = 30
 _DEADLOCK, _READ_ONLY = 1213, (1290, 1836)
 
 
@@ -51,7 +51,7 @@ class Client:
         self.future = pool.submit(self._run)
 
     def _run(self):
-        while not self._stop.wait(0.01):
+        while not self._stop.wait(0.03):
             self.done += bool(self._step())
 
     def advance(self, steps):
@@ -97,11 +97,14 @@ def open_bank(source):
         source.query(f"insert into {table} values {rows}")
 
 
-def transfer(chance, is_mysql):
-    if chance.random() < 0.005:
-        table, kind = chance.choice(("checking", "savings")), chance.choice(("int", "bigint"))
-        change = f"modify balance {kind}" if is_mysql else f"alter balance type {kind}"
-        return [f"alter table {table} {change}"]
+def rewrite(source, engine, step):
+    """Have one table of the bank copied again, beside the other."""
+    table, kind = ("checking", "savings")[step % 2], ("bigint", "int")[step // 2]
+    change = f"modify balance {kind}" if engine == "mysql" else f"alter balance type {kind}"
+    source.query(f"alter table {table} {change}")
+
+
+def transfer(chance):
     amount = chance.randint(-50, 50)
     return [
         f"update checking set balance = balance - {amount} where id = {chance.randrange(ACCOUNTS)}",
@@ -205,16 +208,17 @@ def test_both_sides_end_equal_and_every_sum_is_conserved(fleet, account, create,
         changes = Writes(
             source, lambda query: random_sql.transaction(source_tables(query, warehouse.schema))
         )
-        transfers = Writes(source, lambda _: transfer(bank_chance, engine == "mysql"))
+        transfers = Writes(source, lambda _: transfer(bank_chance))
         with closing(changes), closing(transfers):
-            for fault in steps:
+            for step, fault in enumerate(steps):
                 with clients(changes, transfers, lambda: audit(warehouse)) as running:
                     writer, bank, auditor = running
+                    auditor.advance(3)
+                    rewrite(source, engine, step)
                     writer.advance(TRANSACTIONS_A_STEP)
-                    auditor.advance(5)
                     fault(lambda writer=writer: writer.advance(TRANSACTIONS_A_STEP))
                     writer.advance(TRANSACTIONS_A_STEP)
                     bank.advance(TRANSACTIONS_A_STEP)
-                    auditor.advance(5)
+                    auditor.advance(3)
                 # After each fault, since a later copy of a table would hide what it had lost.
                 assert_all_equal(source, warehouse)
