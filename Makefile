@@ -124,7 +124,7 @@ test-serverless: setup  ## capacity that follows load, reader auto scaling and m
 	@$(PYTEST) tests/e2e/serverless -m 'serverless and not long' $(ARGS)
 
 test-zero-etl: setup  ## integrations, the warehouse and Iceberg targets, on both engines
-	@$(PYTEST) tests/e2e/zero_etl -m 'zero_etl and not long' $(ARGS)
+	@$(PYTEST) tests/e2e/zero_etl tests/integration/warehouse tests/unit/warehouse -m 'zero_etl and not long' $(ARGS)
 
 test-packaging: setup  ## install a wheel and a git URL as an ordinary user, and start a cluster
 	@$(PYTEST) -m packaging $(ARGS)

@@ -30,7 +30,7 @@ from tests.unit.warehouse.iceberg.tables import (
 from warehouse.iceberg.target import IcebergTarget
 from warehouse.model import Change, Column, Kind
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.zero_etl
 
 CHDB = "chdb-core==26.9.0"
 """ClickHouse as a library. At 540 MB it is too large for the `dev` extra."""
