@@ -50,8 +50,8 @@ class Load:
             raise TableFailed(
                 self.stored.table.id,
                 f"The warehouse has no memory for {_VECTOR_ROWS} rows of up to "
-                f"{self._widest_row_bytes >> 10} KiB at once. Raise its limit memory_mib, "
-                "and refresh the table.",
+                f"{self._widest_row_bytes >> 10} KiB at once. Exclude the table in the data "
+                "filter; or, unless the target is Iceberg, raise memory_mib and refresh it.",
             ) from error
 
     def add(self, batch: pa.RecordBatch) -> None:
