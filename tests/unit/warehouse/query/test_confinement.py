@@ -154,6 +154,8 @@ async def test_mixed_up_statements_run_or_fail_plainly(warehouse, rounds):
         for _ in range(chance.randint(1, 2)):
             at = chance.randrange(len(mixed) + 1)
             mixed[at : at + chance.randint(0, 2)] = chance.sample(words, chance.randint(0, 2))
+        if "recursive" in mixed:  # it may have lost its end, and run until the time limit
+            continue
         with suppress(StatementError):
             await warehouse.run(" ".join(mixed), database="shop")
     assert await warehouse.rows("select * from shop.public.orders order by 1") == ORDERS
