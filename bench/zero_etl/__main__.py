@@ -52,31 +52,43 @@ def throughput(
 
 @main.command()
 @click.option(
-    "--millions",
+    "--rows",
     "sizes",
     multiple=True,
-    default=(10,),
+    default=(10_000_000,),
     type=click.IntRange(1),
-    help="Of rows; ten are 1.2 GB. With several sizes, the queries run on the smallest.",
+    help="With several sizes, the queries run on the smallest.",
 )
+@click.option("--repeats", default=1, type=click.IntRange(1), help="Of the 32 characters in a row.")
+@click.option("--memory-mib", type=click.IntRange(1), help="The warehouse's limit.")
 @click.option("--rounds", default=3, type=click.IntRange(1), help="For the smallest size.")
 @harness.dir_option
 @harness.results_option
-def copy(*, sizes: Sequence[int], rounds: int, directory: Path, results: Path) -> None:
+def copy(
+    *,
+    sizes: Sequence[int],
+    repeats: int,
+    memory_mib: int | None,
+    rounds: int,
+    directory: Path,
+    results: Path,
+) -> None:
     """The first copy beside COPY TO, and three queries beside the source. PostgreSQL only."""
     with (
         harness.command_errors(),
         harness.fresh_cluster(directory, _OPTIONS) as (engine, boreal, metadata),
         connected(boreal) as client,
     ):
+        if memory_mib:
+            boreal.command("warehouse", "limits", f"memory_mib={memory_mib}")
         have = 0
-        for millions in sorted(set(sizes)):
-            bulk.fill(boreal, have, millions)
+        for rows in sorted(set(sizes)):
+            bulk.fill(boreal, have, rows, repeats)
             times = 1 if have else rounds
             found = bulk.first_copy(engine, boreal, client, rounds=times, queries=not have)
-            have = millions
-            described = {"millions": millions, "summary": bulk.summary(found)}
-            _publish(results, "copy", {**metadata, **described, **found})
+            have = rows
+            plan = {"rows": rows, "repeats": repeats, "memory_mib": memory_mib}
+            _publish(results, "copy", {**metadata, **plan, **found, "summary": bulk.summary(found)})
 
 
 if __name__ == "__main__":

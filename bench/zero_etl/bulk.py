@@ -9,11 +9,12 @@ from collections.abc import Callable, Sequence
 from datetime import date
 from decimal import Decimal
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from statistics import median
 from typing import Any, TypeVar
 
-from bench import harness
+from bench import harness, postgres
 from bench.harness import log
 from bench.systems import Boreal
 from bench.workspace import require_space
@@ -25,19 +26,19 @@ from boreal.names import WAREHOUSE
 from lab.sessions import retrying
 
 _MILLION = 1_000_000
-_TIMEOUT_S = 3600.0
+_TIMEOUT_S = 3600
 _SCHEMA = """
     create table customers (id int primary key, region text not null);
     insert into customers select n, 'region ' || n % 25 from generate_series(0, 99999) n;
-    create table orders (id bigint primary key, customer int, quantity smallint,
+    create table orders (id bigint, customer int, quantity smallint,
         price numeric(10, 2), placed timestamp, status text, note text)"""
-_FILL = """
-    insert into orders
-    select n, mod(abs(hashint8(n)), 100000), 1 + mod(n * 7, 20), mod(n * 7919, 100000) / 100.0,
+_ROWS = """
+    copy (select n, mod(abs(hashint8(n)), 100000), 1 + mod(n * 7, 20), mod(n * 7919, 100000) / 100.0,
         timestamp '2020-01-01' + mod(n * 13, 200000000) * interval '1 second',
         (array['new', 'paid', 'shipped', 'returned'])[1 + mod(abs(hashint8(-n)), 4)],
-        'reference ' || md5(n::text)
-    from generate_series({0}::bigint, {1}) n"""
+        'reference ' || repeat(md5(n::text), %s)
+    from generate_series(%s::bigint, %s) n) to stdout"""
+_SIZES = "select pg_table_size('orders'), sum(octet_length(note)) from orders"
 QUERIES = {
     "aggregate": """
         select status, count(*), sum(quantity * price), max(price) from orders
@@ -52,16 +53,25 @@ QUERIES = {
 _T = TypeVar("_T")
 
 
-def fill(boreal: Boreal, have_millions: int, millions: int) -> None:
-    """Grow the table to so many million rows, and wait until storage is quiet."""
-    if not have_millions:
-        run_at_source(boreal, _SCHEMA)
-    for number in range(have_millions, millions):
-        require_space(boreal.directory, 2**30)
-        log(f"inserting million {number + 1} of {millions}")
-        run_at_source(boreal, _FILL.format(number * _MILLION, (number + 1) * _MILLION - 1))
-        if number % 10 == 9:  # or the WAL of the whole load could be on disk at once
-            boreal.settle()
+def fill(boreal: Boreal, have_rows: int, rows: int, repeats: int) -> None:
+    """Grow the table, and wait until storage is quiet. `repeats` make its rows wider."""
+    run_at_source(boreal, "alter table orders drop constraint key" if have_rows else _SCHEMA)
+    with (
+        postgres.connected(boreal.target, _TIMEOUT_S) as maker,
+        postgres.connected(boreal.target, _TIMEOUT_S) as loader,
+    ):
+        for first in range(have_rows, rows, _MILLION):
+            require_space(boreal.directory, 2**30)
+            log(f"loading from row {first:,} of {rows:,}")
+            values = (repeats, first, min(rows, first + _MILLION) - 1)
+            # By COPY, which writes one WAL record for a page of rows.
+            with (
+                maker.cursor().copy(_ROWS, values) as made,
+                loader.cursor().copy("copy orders from stdin") as loaded,
+            ):
+                while block := b"".join(islice(made, 1000)):
+                    loaded.write(block)
+    run_at_source(boreal, "alter table orders add constraint key primary key (id)")
     run_at_source(boreal, "vacuum analyze")
     harness.drain(boreal)
     boreal.settle()
@@ -84,14 +94,16 @@ def first_copy(
             log(", ".join(f"{name} {values[-1]:,.1f}" for name, values in found.items()))
             if queries and number == rounds - 1:
                 found["queries"] = {name: _compare(replica, name) for name in QUERIES}
-    sizes = retrying(boreal.dsn, lambda session: session.run("select pg_table_size('orders')"))
-    return {"table_bytes": sizes[0][0], **found}
+    ((table_bytes, note_bytes),) = retrying(boreal.dsn, lambda each: each.run(_SIZES), _TIMEOUT_S)
+    return {"table_bytes": table_bytes, "note_bytes": note_bytes, **found}
 
 
 def summary(found: dict[str, Any]) -> str:
     copy_s, first_s = median(found["copy_to_s"]), median(found["first_copy_s"])
+    table_gb, note_gb = found["table_bytes"] / 1e9, found["note_bytes"] / 1e9
     lines = [
-        f"First copy of {found['table_bytes'] / 1e9:.1f} GB: {first_s:.1f} s.",
+        f"A table of {table_gb:.1f} GB, with {note_gb:.1f} GB of text before compression.",
+        f"  First copy: {first_s:.1f} s.",
         f"  COPY TO: {copy_s:.1f} s, so {first_s / copy_s:.2f} x.",
         f"  Peak memory: {max(found['peak_memory_bytes']) / 2**20:.0f} MiB.",
     ]
