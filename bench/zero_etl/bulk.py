@@ -33,7 +33,8 @@ _SCHEMA = """
     create table orders (id bigint, customer int, quantity smallint,
         price numeric(10, 2), placed timestamp, status text, note text)"""
 _ROWS = """
-    copy (select n, mod(abs(hashint8(n)), 100000), 1 + mod(n * 7, 20), mod(n * 7919, 100000) / 100.0,
+    copy (select n,
+        mod(abs(hashint8(n)), 100000), 1 + mod(n * 7, 20), mod(n * 7919, 100000) / 100.0,
         timestamp '2020-01-01' + mod(n * 13, 200000000) * interval '1 second',
         (array['new', 'paid', 'shipped', 'returned'])[1 + mod(abs(hashint8(-n)), 4)],
         'reference ' || repeat(md5(n::text), %s)
