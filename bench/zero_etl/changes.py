@@ -18,6 +18,7 @@ from bench.zero_etl.replica import Replica, connected, integrated, run_at_source
 from boreal.engines import POSTGRES
 from boreal.errors import ProcessFailed
 from boreal.local.aws import NAME as AWS
+from boreal.local.processes import LocalProcesses
 from boreal.names import WAREHOUSE
 from lab.sessions import connect, engine_of
 
@@ -82,27 +83,30 @@ def _beat(replica: Replica, load: Future[object], acked_s: list[float]) -> None:
 
 
 def throughput(workload: alternating.Workload, replica: Replica, seconds: int) -> dict[str, Any]:
-    """The source's rate with the warehouse, and with it killed, which also ends the decoding.
+    """The source's rate with the warehouse, and with it stopped, which also ends the decoding.
 
     The warehouse catches up before its side is measured, and must keep up during it.
     """
-    boreal, lags_ms = replica.boreal, list[int]()
+    boreal, lags_ms, is_on = replica.boreal, list[int](), True
 
     def switch(on: bool) -> None:
-        runs = WAREHOUSE in boreal.pids()
-        if runs and not on:
+        nonlocal is_on
+        if is_on != (WAREHOUSE in boreal.pids()):
+            raise ProcessFailed("the warehouse has started or ended by itself")
+        if is_on and not on:
             ((lag_ms,),) = replica.rows("select current_lag from svv_integration")
             lags_ms.append(int(str(lag_ms)))
-            boreal.command("kill", WAREHOUSE)
-        elif on and not runs:
+            LocalProcesses(boreal.directory).stop(WAREHOUSE)  # a killed one would be restarted
+        elif on and not is_on:
             boreal.command("restart", WAREHOUSE)
             replica.catch_up()  # first what it missed, then what was written meanwhile
             replica.catch_up()
+        is_on = on
 
     def cpu_s() -> float:
         return sum(warehouse_process(boreal).cpu_times()[:2]) if WAREHOUSE in boreal.pids() else 0
 
-    log("alternating between a running and a killed warehouse")
+    log("alternating between a running and a stopped warehouse")
     api = psutil.Process(boreal.pids()[AWS])
     rounds = list(workload.rounds(switch, api, seconds, {WAREHOUSE: cpu_s}))
     if len(rounds) < 2:
