@@ -65,7 +65,7 @@ async def report(place: Place) -> Json:
     return {
         "min_acu": bounds.min_acu if bounds else None,
         "max_acu": bounds.max_acu if bounds else None,
-        "pause_after_s": spec.pause_after_s or None,
+        "pause_after_s": None if spec.integrations else spec.pause_after_s or None,
         "instances": [_instance(each, present.get(each.name, 0)) for each in spec.instances],
     }
 

@@ -80,7 +80,7 @@ def copy(
         connected(boreal) as client,
     ):
         if memory_mib:
-            boreal.command("warehouse", "limits", f"memory_mib={memory_mib}")
+            boreal.command("warehouse limits", f"memory_mib={memory_mib}")
         have = 0
         for rows in sorted(set(sizes)):
             bulk.fill(boreal, have, rows, repeats)
