@@ -36,6 +36,6 @@ def run(*command: str, also_good: int = 0) -> str:
 
 
 def boreal(data_dir: Path, verb: str, *arguments: str) -> str:
-    """Run a `boreal` verb, of one or two words, on the cluster in `data_dir`. Returns its output."""
+    """Run a `boreal` verb of one or two words on the cluster in `data_dir`; return its output."""
     program = (sys.executable, "-P", "-m", "boreal.command.main")
     return run(*program, *verb.split(), f"--data-dir={data_dir}", *arguments)
