@@ -280,9 +280,10 @@ def test_prometheus_configurations_name_every_process() -> None:
     targets = [target for group in job["static_configs"] for target in group["targets"]]
     nodes = [f"sn-{n}:{port}" for n in range(1, 7) for port in (9101, 9102)]
     instances = [f"db-{n}:9101" for n in range(1, 4)]
-    assert sorted(targets) == sorted(
-        ["control:9101", "endpoints:9101", "aws:9101", "replicator:9101", *nodes, *instances]
-    )
+    singles = [
+        f"{name}:9101" for name in ("control", "endpoints", "aws", "replicator", "warehouse")
+    ]
+    assert sorted(targets) == sorted([*singles, *nodes, *instances])
     zones = {
         t: g["labels"]["zone"] for g in job["static_configs"] for t in g["targets"] if "sn-" in t
     }
