@@ -3,6 +3,7 @@
     BorealError
     ├── Refused                  the request was wrong or came too late; nothing was done
     │   ├── StaleEpoch             its epoch is older than the one promised
+    │   ├── StaleMembership        its members have changed; the control plane has the new ones
     │   ├── LineageNotAdopted      the segment was fenced (or was away); send Adopt first
     │   ├── LogGap                 the append starts beyond the SCL
     │   ├── BelowLogStart          that part of the log is not kept here
@@ -76,6 +77,10 @@ class Refused(BorealError):
 
 class StaleEpoch(Refused):
     """Details: `promised_epoch`."""
+
+
+class StaleMembership(Refused):
+    """Details: `membership_epoch`."""
 
 
 class LineageNotAdopted(Refused):

@@ -30,17 +30,23 @@ class VolumeRef(_message.Message):
 
     VOLUME_ID_FIELD_NUMBER: _builtins.int
     EPOCH_FIELD_NUMBER: _builtins.int
+    MEMBERSHIP_EPOCH_FIELD_NUMBER: _builtins.int
     volume_id: _builtins.str
     epoch: _builtins.int
+    membership_epoch: _builtins.int
+    """Of the members that the caller counts. The log process refuses a call whose answer may be
+    counted (StaleMembership) if it has stored a newer one.
+    """
     def __init__(
         self,
         *,
         volume_id: _builtins.str = ...,
         epoch: _builtins.int = ...,
+        membership_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["epoch", b"epoch", "volume_id", b"volume_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["epoch", b"epoch", "membership_epoch", b"membership_epoch", "volume_id", b"volume_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -372,6 +372,7 @@ class ComputeStatus(_message.Message):
     CUT_OFF_FIELD_NUMBER: _builtins.int
     RPO_BLOCKED_FIELD_NUMBER: _builtins.int
     CAPACITY_ACU_FIELD_NUMBER: _builtins.int
+    MEMBERSHIP_EPOCH_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
     instance: _builtins.str
     incarnation: _builtins.str
@@ -404,6 +405,8 @@ class ComputeStatus(_message.Message):
     """rds.global_db_rpo makes this writer's commits wait."""
     capacity_acu: _builtins.float
     """the present capacity of a serverless instance; 0 for any other"""
+    membership_epoch: _builtins.int
+    """it counts no storage node that left at or before this epoch"""
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     @_builtins.property
@@ -438,11 +441,12 @@ class ComputeStatus(_message.Message):
         cut_off: _builtins.bool = ...,
         rpo_blocked: _builtins.bool = ...,
         capacity_acu: _builtins.float = ...,
+        membership_epoch: _builtins.int = ...,
         engine: Global___Engine | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["engine", b"engine", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle_end_lsn", b"bundle_end_lsn", "capacity_acu", b"capacity_acu", "cut_off", b"cut_off", "engine", b"engine", "flush_lsn", b"flush_lsn", "followers", b"followers", "handover", b"handover", "incarnation", b"incarnation", "instance", b"instance", "links", b"links", "postgres_pid", b"postgres_pid", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "rpo_blocked", b"rpo_blocked", "shipped_bytes", b"shipped_bytes", "state", b"state", "takes_clients", b"takes_clients", "tier", b"tier", "timeline", b"timeline", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle_end_lsn", b"bundle_end_lsn", "capacity_acu", b"capacity_acu", "cut_off", b"cut_off", "engine", b"engine", "flush_lsn", b"flush_lsn", "followers", b"followers", "handover", b"handover", "incarnation", b"incarnation", "instance", b"instance", "links", b"links", "membership_epoch", b"membership_epoch", "postgres_pid", b"postgres_pid", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "rpo_blocked", b"rpo_blocked", "shipped_bytes", b"shipped_bytes", "state", b"state", "takes_clients", b"takes_clients", "tier", b"tier", "timeline", b"timeline", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -735,6 +739,7 @@ class LinkStatus(_message.Message):
     ACK_LATENCY_US_FIELD_NUMBER: _builtins.int
     ACK_P50_US_FIELD_NUMBER: _builtins.int
     ACK_P99_US_FIELD_NUMBER: _builtins.int
+    EVICTED_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     state: _builtins.str
     """connecting, adopting, catching-up, streaming"""
@@ -744,6 +749,8 @@ class LinkStatus(_message.Message):
     ack_p50_us: _builtins.int
     """Percentiles of recent non-empty appends; 0 if there were none."""
     ack_p99_us: _builtins.int
+    evicted: _builtins.bool
+    """it is so far behind that no WAL is kept for it"""
     def __init__(
         self,
         *,
@@ -753,10 +760,11 @@ class LinkStatus(_message.Message):
         ack_latency_us: _builtins.int = ...,
         ack_p50_us: _builtins.int = ...,
         ack_p99_us: _builtins.int = ...,
+        evicted: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_latency_us", b"ack_latency_us", "ack_p50_us", b"ack_p50_us", "ack_p99_us", b"ack_p99_us", "node", b"node", "scl", b"scl", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_latency_us", b"ack_latency_us", "ack_p50_us", b"ack_p50_us", "ack_p99_us", b"ack_p99_us", "evicted", b"evicted", "node", b"node", "scl", b"scl", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -11,6 +11,7 @@ the first one.
 from boreal.rpc.generated import catalog_pb2 as _catalog_pb2
 from boreal.rpc.generated import common_pb2 as _common_pb2
 from boreal.rpc.generated import compute_pb2 as _compute_pb2
+from boreal.rpc.generated import fleet_pb2 as _fleet_pb2
 from boreal.rpc.generated import regions_pb2 as _regions_pb2
 from boreal.rpc.generated import replicator_pb2 as _replicator_pb2
 from collections import abc as _abc
@@ -68,10 +69,16 @@ class StorageNode(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     ZONE_FIELD_NUMBER: _builtins.int
     ADDRESSES_FIELD_NUMBER: _builtins.int
+    ID_FIELD_NUMBER: _builtins.int
+    SINCE_EPOCH_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """sn-1"""
     zone: _builtins.str
     """a, b, c"""
+    id: _builtins.str
+    """random, kept in its directory; empty from an earlier release"""
+    since_epoch: _builtins.int
+    """In a list of a volume's members: GroupMember.since_epoch. The highest is the list's epoch."""
     @_builtins.property
     def addresses(self) -> Global___StorageAddresses: ...
     def __init__(
@@ -80,10 +87,12 @@ class StorageNode(_message.Message):
         name: _builtins.str = ...,
         zone: _builtins.str = ...,
         addresses: Global___StorageAddresses | None = ...,
+        id: _builtins.str = ...,
+        since_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "name", b"name", "zone", b"zone"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "id", b"id", "name", b"name", "since_epoch", b"since_epoch", "zone", b"zone"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -104,6 +113,8 @@ class SegmentReport(_message.Message):
     HISTORY_LSN_FIELD_NUMBER: _builtins.int
     HISTORY_UNIX_MS_FIELD_NUMBER: _builtins.int
     MUST_ENCRYPT_FIELD_NUMBER: _builtins.int
+    MEMBERSHIP_EPOCH_FIELD_NUMBER: _builtins.int
+    COPY_FIELD_NUMBER: _builtins.int
     volume_id: _builtins.str
     promised_epoch: _builtins.int
     """0: this copy is lost or broken, and refuses all requests"""
@@ -120,6 +131,12 @@ class SegmentReport(_message.Message):
     history_unix_ms: _builtins.int
     must_encrypt: _builtins.bool
     """The volume or its parent was created so, or this node encrypts all. Copies in other regions must."""
+    membership_epoch: _builtins.int
+    """the one that it has stored"""
+    @_builtins.property
+    def copy(self) -> _fleet_pb2.CopyProgress:
+        """set while the copy is being made"""
+
     def __init__(
         self,
         *,
@@ -134,10 +151,12 @@ class SegmentReport(_message.Message):
         history_lsn: _builtins.int = ...,
         history_unix_ms: _builtins.int = ...,
         must_encrypt: _builtins.bool = ...,
+        membership_epoch: _builtins.int = ...,
+        copy: _fleet_pb2.CopyProgress | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_delay_us", b"ack_delay_us", "failure", b"failure", "history_lsn", b"history_lsn", "history_unix_ms", b"history_unix_ms", "indexed_lsn", b"indexed_lsn", "must_encrypt", b"must_encrypt", "promised_epoch", b"promised_epoch", "scl", b"scl", "start_lsn", b"start_lsn", "vdl", b"vdl", "volume_id", b"volume_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_delay_us", b"ack_delay_us", "copy", b"copy", "failure", b"failure", "history_lsn", b"history_lsn", "history_unix_ms", b"history_unix_ms", "indexed_lsn", b"indexed_lsn", "membership_epoch", b"membership_epoch", "must_encrypt", b"must_encrypt", "promised_epoch", b"promised_epoch", "scl", b"scl", "start_lsn", b"start_lsn", "vdl", b"vdl", "volume_id", b"volume_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -156,6 +175,9 @@ class StorageHeartbeatRequest(_message.Message):
     KNOWN_FIELD_NUMBER: _builtins.int
     COMING_FIELD_NUMBER: _builtins.int
     REST_AS_TOLD_FIELD_NUMBER: _builtins.int
+    GROUPS_VERSION_FIELD_NUMBER: _builtins.int
+    DISK_FIELD_NUMBER: _builtins.int
+    SCRUB_FIELD_NUMBER: _builtins.int
     incarnation: _builtins.str
     pid: _builtins.int
     wait_ms: _builtins.int
@@ -165,6 +187,8 @@ class StorageHeartbeatRequest(_message.Message):
     `segments` are unchanged since this incarnation's last report, and left out. After a
     MalformedRequest the node sends a full report.
     """
+    groups_version: _builtins.str
+    """as answered last"""
     @_builtins.property
     def node(self) -> Global___StorageNode: ...
     @_builtins.property
@@ -181,6 +205,14 @@ class StorageHeartbeatRequest(_message.Message):
     def coming(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """volumes it is about to have"""
 
+    @_builtins.property
+    def disk(self) -> _fleet_pb2.DiskSpace:
+        """unset: as before"""
+
+    @_builtins.property
+    def scrub(self) -> _fleet_pb2.ScrubReport:
+        """unset: as before"""
+
     def __init__(
         self,
         *,
@@ -193,10 +225,13 @@ class StorageHeartbeatRequest(_message.Message):
         known: Global___Branches | None = ...,
         coming: _abc.Iterable[_builtins.str] | None = ...,
         rest_as_told: _builtins.bool = ...,
+        groups_version: _builtins.str = ...,
+        disk: _fleet_pb2.DiskSpace | None = ...,
+        scrub: _fleet_pb2.ScrubReport | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["known", b"known", "node", b"node"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "known", b"known", "node", b"node", "scrub", b"scrub"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["coming", b"coming", "incarnation", b"incarnation", "known", b"known", "node", b"node", "pid", b"pid", "points", b"points", "rest_as_told", b"rest_as_told", "segments", b"segments", "wait_ms", b"wait_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["coming", b"coming", "disk", b"disk", "groups_version", b"groups_version", "incarnation", b"incarnation", "known", b"known", "node", b"node", "pid", b"pid", "points", b"points", "rest_as_told", b"rest_as_told", "scrub", b"scrub", "segments", b"segments", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -252,8 +287,14 @@ class StorageHeartbeatResponse(_message.Message):
     GIVEN_UP_FIELD_NUMBER: _builtins.int
     REMEMBERS_FIELD_NUMBER: _builtins.int
     BACKUP_LSN_FIELD_NUMBER: _builtins.int
+    GROUPS_FIELD_NUMBER: _builtins.int
+    GROUPS_VERSION_FIELD_NUMBER: _builtins.int
+    SCRUB_REQUEST_FIELD_NUMBER: _builtins.int
     remembers: _builtins.bool
     """the next report may leave out what is as before"""
+    groups_version: _builtins.str
+    scrub_request: _builtins.int
+    """scrub now, unless this request is completed"""
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___StorageNode]:
         """the whole fleet, this node included"""
@@ -276,6 +317,12 @@ class StorageHeartbeatResponse(_message.Message):
         that are kept now), unless the WAL since then exceeds the node's limit.
         """
 
+    @_builtins.property
+    def groups(self) -> _containers.RepeatedCompositeFieldContainer[_fleet_pb2.ProtectionGroup]:
+        """The groups of which the node is a member or the learner. Left out if `groups_version` is the
+        request's. A volume of no group is on all of `members`.
+        """
+
     def __init__(
         self,
         *,
@@ -285,10 +332,13 @@ class StorageHeartbeatResponse(_message.Message):
         given_up: _abc.Iterable[_builtins.str] | None = ...,
         remembers: _builtins.bool = ...,
         backup_lsn: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        groups: _abc.Iterable[_fleet_pb2.ProtectionGroup] | None = ...,
+        groups_version: _builtins.str = ...,
+        scrub_request: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup_lsn", b"backup_lsn", "branches", b"branches", "given_up", b"given_up", "members", b"members", "remembers", b"remembers", "volume_ids", b"volume_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup_lsn", b"backup_lsn", "branches", b"branches", "given_up", b"given_up", "groups", b"groups", "groups_version", b"groups_version", "members", b"members", "remembers", b"remembers", "scrub_request", b"scrub_request", "volume_ids", b"volume_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -297,6 +347,26 @@ Global___StorageHeartbeatResponse: _TypeAlias = StorageHeartbeatResponse  # noqa
 @_typing.final
 class ReplicatorHeartbeatRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class MembershipEpochsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     INCARNATION_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
@@ -310,6 +380,7 @@ class ReplicatorHeartbeatRequest(_message.Message):
     REGION_ADDRESS_FIELD_NUMBER: _builtins.int
     AUTHORITY_FIELD_NUMBER: _builtins.int
     HAS_MASTER_KEY_FIELD_NUMBER: _builtins.int
+    MEMBERSHIP_EPOCHS_FIELD_NUMBER: _builtins.int
     incarnation: _builtins.str
     address: _builtins.str
     """of its Replicator service"""
@@ -330,6 +401,10 @@ class ReplicatorHeartbeatRequest(_message.Message):
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[_replicator_pb2.ReplicaReport]: ...
     @_builtins.property
     def global_members(self) -> _containers.RepeatedCompositeFieldContainer[_replicator_pb2.MemberReport]: ...
+    @_builtins.property
+    def membership_epochs(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The membership epoch that it uses for each cluster, by uid; 0 is left out."""
+
     def __init__(
         self,
         *,
@@ -345,10 +420,11 @@ class ReplicatorHeartbeatRequest(_message.Message):
         region_address: _builtins.str = ...,
         authority: _builtins.bytes = ...,
         has_master_key: _builtins.bool = ...,
+        membership_epochs: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "archive_url", b"archive_url", "authority", b"authority", "backups", b"backups", "global_members", b"global_members", "has_master_key", b"has_master_key", "incarnation", b"incarnation", "known_version", b"known_version", "pid", b"pid", "region_address", b"region_address", "replicas", b"replicas", "wait_ms", b"wait_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "archive_url", b"archive_url", "authority", b"authority", "backups", b"backups", "global_members", b"global_members", "has_master_key", b"has_master_key", "incarnation", b"incarnation", "known_version", b"known_version", "membership_epochs", b"membership_epochs", "pid", b"pid", "region_address", b"region_address", "replicas", b"replicas", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -358,6 +434,27 @@ Global___ReplicatorHeartbeatRequest: _TypeAlias = ReplicatorHeartbeatRequest  # 
 class ReplicatorHeartbeatResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class ClusterMembersEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___Members: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___Members | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     VERSION_FIELD_NUMBER: _builtins.int
     FLEET_FIELD_NUMBER: _builtins.int
     MEMBERS_FIELD_NUMBER: _builtins.int
@@ -366,6 +463,7 @@ class ReplicatorHeartbeatResponse(_message.Message):
     REGION_FIELD_NUMBER: _builtins.int
     LINKS_FIELD_NUMBER: _builtins.int
     GLOBAL_MEMBERS_FIELD_NUMBER: _builtins.int
+    CLUSTER_MEMBERS_FIELD_NUMBER: _builtins.int
     version: _builtins.str
     """if it equals `known_version`, all else is left out"""
     fleet: _builtins.str
@@ -381,6 +479,10 @@ class ReplicatorHeartbeatResponse(_message.Message):
     def links(self) -> _containers.RepeatedCompositeFieldContainer[_regions_pb2.Link]: ...
     @_builtins.property
     def global_members(self) -> _containers.RepeatedCompositeFieldContainer[_replicator_pb2.MemberTask]: ...
+    @_builtins.property
+    def cluster_members(self) -> _containers.MessageMap[_builtins.str, Global___Members]:
+        """The six nodes of each cluster and snapshot, by its uid. One that is left out is on `members`."""
+
     def __init__(
         self,
         *,
@@ -392,14 +494,35 @@ class ReplicatorHeartbeatResponse(_message.Message):
         region: _builtins.str = ...,
         links: _abc.Iterable[_regions_pb2.Link] | None = ...,
         global_members: _abc.Iterable[_replicator_pb2.MemberTask] | None = ...,
+        cluster_members: _abc.Mapping[_builtins.str, Global___Members] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "fleet", b"fleet", "global_members", b"global_members", "links", b"links", "members", b"members", "region", b"region", "replicas", b"replicas", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "cluster_members", b"cluster_members", "fleet", b"fleet", "global_members", b"global_members", "links", b"links", "members", b"members", "region", b"region", "replicas", b"replicas", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReplicatorHeartbeatResponse: _TypeAlias = ReplicatorHeartbeatResponse  # noqa: Y015
+
+@_typing.final
+class Members(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def nodes(self) -> _containers.RepeatedCompositeFieldContainer[Global___StorageNode]: ...
+    def __init__(
+        self,
+        *,
+        nodes: _abc.Iterable[Global___StorageNode] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["nodes", b"nodes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Members: _TypeAlias = Members  # noqa: Y015
 
 @_typing.final
 class Branch(_message.Message):
@@ -621,7 +744,9 @@ class ComputeHeartbeatResponse(_message.Message):
     @_builtins.property
     def order(self) -> Global___Order: ...
     @_builtins.property
-    def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___StorageNode]: ...
+    def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___StorageNode]:
+        """the six of the cluster's protection group"""
+
     @_builtins.property
     def instances(self) -> _containers.RepeatedCompositeFieldContainer[Global___InstanceStatus]:
         """all of the cluster, as last reported"""
@@ -1558,6 +1683,13 @@ class Event(_message.Message):
         UPGRADE_COMPLETED: Event._Kind.ValueType  # 31
         UPGRADE_FAILED: Event._Kind.ValueType  # 32
         """it was refused by the check, or has been rolled back"""
+        STORAGE_REPAIRED: Event._Kind.ValueType  # 33
+        """`instance` names the storage node, as in the next ones"""
+        STORAGE_DAMAGED: Event._Kind.ValueType  # 34
+        """damage that could not be repaired"""
+        STORAGE_EVICTED: Event._Kind.ValueType  # 35
+        STORAGE_REPLACEMENT_STARTED: Event._Kind.ValueType  # 36
+        STORAGE_REPLACEMENT_COMPLETED: Event._Kind.ValueType  # 37
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     KIND_UNSPECIFIED: Event.Kind.ValueType  # 0
@@ -1599,6 +1731,13 @@ class Event(_message.Message):
     UPGRADE_COMPLETED: Event.Kind.ValueType  # 31
     UPGRADE_FAILED: Event.Kind.ValueType  # 32
     """it was refused by the check, or has been rolled back"""
+    STORAGE_REPAIRED: Event.Kind.ValueType  # 33
+    """`instance` names the storage node, as in the next ones"""
+    STORAGE_DAMAGED: Event.Kind.ValueType  # 34
+    """damage that could not be repaired"""
+    STORAGE_EVICTED: Event.Kind.ValueType  # 35
+    STORAGE_REPLACEMENT_STARTED: Event.Kind.ValueType  # 36
+    STORAGE_REPLACEMENT_COMPLETED: Event.Kind.ValueType  # 37
 
     ID_FIELD_NUMBER: _builtins.int
     UNIX_MS_FIELD_NUMBER: _builtins.int
