@@ -315,9 +315,9 @@ def open_channel(
 # --- types -------------------------------------------------------------------------------------
 
 
-def volume_ref(volume: VolumeId, epoch: int) -> common_pb2.VolumeRef:
-    """Name a volume and the epoch the caller acts under."""
-    return common_pb2.VolumeRef(volume_id=volume, epoch=epoch)
+def volume_ref(volume: VolumeId, epoch: int, membership_epoch: int = 0) -> common_pb2.VolumeRef:
+    """Name a volume, the epoch the caller acts under, and that of the members which it counts."""
+    return common_pb2.VolumeRef(volume_id=volume, epoch=epoch, membership_epoch=membership_epoch)
 
 
 def lineage_to_wire(lineage: Lineage) -> list[common_pb2.EpochStart]:
