@@ -15,6 +15,7 @@ from boreal.client.backups import BackupsClient
 from boreal.client.catalog import CatalogClient
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.client.regions import RegionsClient
+from boreal.client.storage import StorageFleetClient
 from boreal.errors import BadUsage, NotWriter, UnknownOutcome, Unreachable
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import CONTROL, FIRST
@@ -71,6 +72,7 @@ class ControlClient:
         self.catalog = CatalogClient(channel)
         self.backups = BackupsClient(channel, self.catalog)
         self.regions = RegionsClient(channel)
+        self.storage = StorageFleetClient(channel)
 
     def of(self, cluster: str) -> ControlClient:
         """The same control plane, asked about another cluster."""

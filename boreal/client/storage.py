@@ -1,0 +1,51 @@
+"""The client of the StorageFleet service: lists, drains and scrubs storage nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from grpc import aio
+
+from boreal.load_aware_timeout import stretched_s
+from boreal.names import CONTROL
+from boreal.rpc.edge import calling
+from boreal.rpc.generated import fleet_pb2, fleet_pb2_grpc
+
+_DEADLINE_S = 10.0
+
+
+class StorageFleetClient:
+    """StorageFleet of fleet.proto."""
+
+    def __init__(self, channel: aio.Channel) -> None:
+        self._stub: fleet_pb2_grpc.StorageFleetAsyncStub = fleet_pb2_grpc.StorageFleetStub(channel)
+
+    async def nodes(self) -> fleet_pb2.ListNodesResponse:
+        """Every storage node, and the membership changes that are under way."""
+        request = fleet_pb2.ListNodesRequest()
+        with calling(CONTROL, "ListNodes"):
+            return await self._stub.ListNodes(request, timeout=stretched_s(_DEADLINE_S))
+
+    async def drain(self, name: str, *, target: str = "", gone: bool = False) -> None:
+        """Begin to move a node's copies to `target`, or to the nodes with most free space.
+
+        The node is listed as REMOVED when they have moved. `gone`: it is destroyed. BadUsage.
+        """
+        await self._drain(fleet_pb2.DrainNodeRequest(name=name, target=target, gone=gone))
+
+    async def cancel_drain(self, name: str) -> None:
+        """Keep a node that is being drained. Copies that have moved stay where they are."""
+        await self._drain(fleet_pb2.DrainNodeRequest(name=name, cancel=True))
+
+    async def scrub(self, nodes: Sequence[str] = ()) -> int:
+        """Have these nodes, or all, scrub their copies now. BadUsage.
+
+        A node is done once its `ScrubReport.completed_request` has reached the result.
+        """
+        request = fleet_pb2.ScrubRequest(nodes=nodes)
+        with calling(CONTROL, "Scrub"):
+            return (await self._stub.Scrub(request, timeout=stretched_s(_DEADLINE_S))).request
+
+    async def _drain(self, request: fleet_pb2.DrainNodeRequest) -> None:
+        with calling(CONTROL, "DrainNode"):
+            await self._stub.DrainNode(request, timeout=stretched_s(_DEADLINE_S))
