@@ -37,8 +37,11 @@ COMMAND: Final = "boreal"
 ZONES: Final = {"sn-1": "a", "sn-2": "a", "sn-3": "b", "sn-4": "b", "sn-5": "c", "sn-6": "c"}
 """The availability zone of each storage node."""
 
-MAX_CLUSTERS: Final = 100
-"""Each volume costs every storage node open files and address space."""
+CLUSTER_QUOTA: Final = 100
+SNAPSHOT_QUOTA: Final = 300
+"""The default quotas. Daily snapshots count apart, so that they never keep a cluster out."""
+MAX_QUOTA: Final = 1000
+"""The control plane keeps a store open for each cluster and snapshot (docs/limits.md)."""
 MAX_INSTANCES: Final = 16
 """A writer and fifteen readers, as on Aurora."""
 INSTANCE_NAMES: Final = tuple(InstanceName(f"db-{n}") for n in range(1, MAX_INSTANCES + 1))

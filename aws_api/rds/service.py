@@ -29,6 +29,7 @@ from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, ParameterGroups
 from aws_api.rds.refusals import OF_ANY_REGION, require_own_region
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError, NotNow, UnknownOutcome, Unreachable
+from boreal.quotas import CLUSTERS, SNAPSHOTS
 
 HANDLERS: Final[Mapping[str, Handler]] = {
     "CreateDBCluster": clusters.create,
@@ -91,6 +92,7 @@ HANDLERS: Final[Mapping[str, Handler]] = {
 """With those of `events.calls`. Any other operation is refused."""
 
 _MARKER_DIGITS: Final = 9
+_OVER_QUOTA: Final = {CLUSTERS: "DBClusterQuotaExceededFault", SNAPSHOTS: "SnapshotQuotaExceeded"}
 
 
 async def handle(
@@ -118,7 +120,8 @@ async def handle(
     except NotNow as error:
         raise AwsError("InvalidDBClusterStateFault", error.message) from error
     except BorealError as error:
-        raise AwsError("InvalidParameterValue", error.message) from error
+        codes = (code for kind, code in _OVER_QUOTA.items() if kind in error.details)
+        raise AwsError(next(codes, "InvalidParameterValue"), error.message) from error
 
 
 def _page(answer: dict[str, Any], parameters: Mapping[str, Any]) -> dict[str, Any]:

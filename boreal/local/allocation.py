@@ -27,9 +27,9 @@ from boreal.local.ports import HIGHEST_PORT, PORTS_VARIABLE, free_ports, is_free
 from boreal.local.regions import recorded_fleet
 from boreal.loopback import OWN_NETWORKS, Hosts
 from boreal.names import (
+    CLUSTER_QUOTA,
     DEFAULT_TIER,
     INSTANCE_NAMES,
-    MAX_CLUSTERS,
     MAX_INSTANCES,
     ZONES,
 )
@@ -87,7 +87,7 @@ def port_for_region(avoid: Collection[int]) -> int:
 
     If the user has named a range of ports, it is one of those.
     """
-    usual = range(POSTGRES_PORT, HIGHEST_PORT, 2 * MAX_CLUSTERS)
+    usual = range(POSTGRES_PORT, HIGHEST_PORT, 2 * CLUSTER_QUOTA)
     for port in () if os.environ.get(PORTS_VARIABLE) else usual:
         if all(each not in avoid and is_free(each) for each in (port, port + 1)):
             return port

@@ -15,20 +15,18 @@ from boreal.maintenance import Window
 from boreal.names import (
     CUSTOM_ENDPOINTS,
     LAST_TIER,
-    MAX_CLUSTERS,
     MAX_INSTANCES,
     MAX_RETENTION_DAYS,
     check_engine,
     check_name,
 )
+from boreal.quotas import check_quotas, check_room
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 from control_plane.catalog.capacity import complete_capacity
 from control_plane.catalog.upgrades.choice import keep_records
 from control_plane.cluster.replica import check_promoted
 from control_plane.cluster.view import Replica, ReplicaKind
 
-MAX_SNAPSHOTS: Final = 300
-"""Counted apart, so that daily snapshots never prevent the creation of a cluster."""
 MAX_SPEC_BYTES: Final = 256 * 1024
 """A store must fit into one etcd value."""
 _MAX_OWNER: Final = 200
@@ -48,9 +46,7 @@ def check_new(spec: ClusterSpec, existing: Sequence[ClusterSpec]) -> None:
         raise BadUsage(
             f"there is a cluster {spec.name} already; `boreal drop {spec.name}` deletes it"
         )
-    kind, most = ("snapshots", MAX_SNAPSHOTS) if spec.snapshot else ("clusters", MAX_CLUSTERS)
-    if sum(each.snapshot == spec.snapshot for each in taken) >= most:
-        raise BadUsage(f"there are {most} {kind}, and that is the most; drop some")
+    check_room(spec, existing)
     if spec.origin.lsn and spec.origin.unix_us:
         raise BadUsage("an origin has a time or an LSN, not both")
     if spec.snapshot and not spec.HasField("origin"):
@@ -185,6 +181,7 @@ def completed(
     complete_capacity(spec)
     _complete_endpoints(spec, custom_hosts)
     Window.parse(spec.maintenance_window)
+    check_quotas(spec)
     keep_records(spec, before)
     return spec
 

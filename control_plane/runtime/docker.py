@@ -20,7 +20,7 @@ from typing import Final
 from boreal.errors import BadUsage
 from boreal.instance_size import Size, write_size
 from boreal.loopback import Hosts
-from boreal.names import ENDPOINTS, FIRST, INSTANCE_NAMES, MAX_CLUSTERS
+from boreal.names import ENDPOINTS, FIRST, INSTANCE_NAMES, MAX_QUOTA
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
 from control_plane.runtime import Runtime, docker_api
 from control_plane.runtime.docker_api import Json, PortTaken
@@ -178,7 +178,7 @@ class DockerRuntime(Runtime):
         if existing:
             await self._remove(existing)
         lowest = self._ports[FIRST] + _PORT_OFFSET
-        for port in range(lowest, min(lowest + 2 * MAX_CLUSTERS, _LAST_PORT + 1)):
+        for port in range(lowest, min(lowest + 2 * MAX_QUOTA, _LAST_PORT + 1)):
             if port not in self._ports.values():
                 with suppress(PortTaken):
                     await self._start_endpoints(spec, port, None)

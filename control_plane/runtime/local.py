@@ -27,7 +27,7 @@ from boreal.local.master_key import ensure_master_key
 from boreal.local.ports import is_free
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.local.tls_files import certify
-from boreal.names import ENDPOINTS, FIRST, MAX_CLUSTERS, REPLICATOR, WAREHOUSE
+from boreal.names import CLUSTER_QUOTA, ENDPOINTS, FIRST, REPLICATOR, WAREHOUSE
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec, Placement
 from boreal.rpc.via import detoured
@@ -57,7 +57,7 @@ class LocalRuntime(Runtime):
         self._supervisor = Supervisor()
         self._supervisor.watch(fleet, _SERVICES)
         # A stop can block for half a minute, and must not delay other clusters.
-        self._threads = ThreadPoolExecutor(MAX_CLUSTERS, thread_name_prefix="runtime")
+        self._threads = ThreadPoolExecutor(CLUSTER_QUOTA, thread_name_prefix="runtime")
         self._fork_server_awaited = False
 
     def check(self, spec: ClusterSpec, before: ClusterSpec | None) -> None:

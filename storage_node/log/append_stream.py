@@ -11,7 +11,7 @@ from typing import Final, cast
 
 from boreal.errors import BorealError
 from boreal.frames import frame
-from boreal.names import MAX_CLUSTERS, MAX_INSTANCES
+from boreal.names import MAX_INSTANCES, MAX_QUOTA
 from boreal.rpc.edge import error_to_wire
 from boreal.rpc.generated import storage_pb2
 from storage_node.framed import MAX_CONNECTIONS, FramedConnection, FramedServer, StreamSpec
@@ -24,7 +24,7 @@ _STREAM: Final = StreamSpec(
     name="Append",
     decode=storage_pb2.AppendRequest.FromString,
     # Every reader keeps a connection for its quorum probe, and must not take a writer's place.
-    max_connections=MAX_CONNECTIONS + MAX_CLUSTERS * MAX_INSTANCES,
+    max_connections=MAX_CONNECTIONS + MAX_QUOTA * MAX_INSTANCES,
 )
 _ATTACH_AFTER: Final = 4
 """The append thread is attached after this many fast-path appends."""

@@ -366,6 +366,7 @@ class ClusterSpec(_message.Message):
     FAILED_BUILDS_FIELD_NUMBER: _builtins.int
     FLEET_INSTALLATION_FIELD_NUMBER: _builtins.int
     INTEGRATIONS_FIELD_NUMBER: _builtins.int
+    QUOTAS_FIELD_NUMBER: _builtins.int
     uid: _builtins.str
     """Set by the control plane.
     differs between two entries of the same name
@@ -448,6 +449,10 @@ class ClusterSpec(_message.Message):
     def integrations(self) -> _containers.MessageMap[_builtins.str, Global___IntegrationSpec]:
         """Zero-ETL, by id (a UUID). A cluster that has one cannot be deleted. Clones have none."""
 
+    @_builtins.property
+    def quotas(self) -> Global___Quotas:
+        """of the first cluster only; they hold for the whole fleet"""
+
     def __init__(
         self,
         *,
@@ -481,14 +486,39 @@ class ClusterSpec(_message.Message):
         failed_builds: _abc.Iterable[Global___EngineBuild] | None = ...,
         fleet_installation: _builtins.str = ...,
         integrations: _abc.Mapping[_builtins.str, Global___IntegrationSpec] | None = ...,
+        quotas: Global___Quotas | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "origin", b"origin", "upgrade", b"upgrade"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "origin", b"origin", "quotas", b"quotas", "upgrade", b"upgrade"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backup_retention_days", b"backup_retention_days", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet_installation", b"fleet_installation", "generation", b"generation", "instances", b"instances", "integrations", b"integrations", "maintenance_window", b"maintenance_window", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backup_retention_days", b"backup_retention_days", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet_installation", b"fleet_installation", "generation", b"generation", "instances", b"instances", "integrations", b"integrations", "maintenance_window", b"maintenance_window", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClusterSpec: _TypeAlias = ClusterSpec  # noqa: Y015
+
+@_typing.final
+class Quotas(_message.Message):
+    """0: the default."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CLUSTERS_FIELD_NUMBER: _builtins.int
+    SNAPSHOTS_FIELD_NUMBER: _builtins.int
+    clusters: _builtins.int
+    snapshots: _builtins.int
+    def __init__(
+        self,
+        *,
+        clusters: _builtins.int = ...,
+        snapshots: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["clusters", b"clusters", "snapshots", b"snapshots"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Quotas: _TypeAlias = Quotas  # noqa: Y015
 
 @_typing.final
 class IntegrationSpec(_message.Message):

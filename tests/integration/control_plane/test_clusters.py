@@ -189,20 +189,6 @@ async def test_what_cannot_be_made_leaves_nothing(fleet: Fleet) -> None:
     assert set(await fleet.clusters()) == {"main"}
 
 
-async def test_snapshots_and_clusters_are_counted_apart(
-    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("control_plane.catalog.validation.MAX_CLUSTERS", 2)
-    monkeypatch.setattr("control_plane.catalog.validation.MAX_SNAPSHOTS", 3)
-    for name in ("monday", "tuesday", "wednesday"):
-        await fleet.create(name, snapshot=True)
-    await fleet.create("dev")
-    with pytest.raises(BadUsage, match="2 clusters"):
-        await fleet.create("test")
-    with pytest.raises(BadUsage, match="3 snapshots"):
-        await fleet.create("thursday", snapshot=True)
-
-
 async def test_a_cluster_in_use_is_not_dropped(fleet: Fleet) -> None:
     async def keep_reporting() -> None:
         while True:

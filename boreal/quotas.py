@@ -1,0 +1,51 @@
+"""The fleet's quotas of clusters and snapshots. They are kept in the first cluster's spec. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from boreal.errors import BadUsage
+from boreal.names import CLUSTER_QUOTA, FIRST, MAX_QUOTA, SNAPSHOT_QUOTA
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+
+CLUSTERS: Final = "clusters"
+SNAPSHOTS: Final = "snapshots"
+
+
+class Usage(NamedTuple):
+    """How much of one quota is used."""
+
+    used: int
+    quota: int
+
+
+def usage(specs: Iterable[ClusterSpec]) -> dict[str, Usage]:
+    """Of both quotas, given the whole catalog. A final snapshot counts before it is taken."""
+    entries = {spec.name: spec for spec in specs}
+    chosen = entries.get(FIRST, ClusterSpec()).quotas
+    clusters = sum(not spec.snapshot for spec in entries.values())
+    coming = {spec.final_snapshot.name for spec in entries.values()} - {"", *entries}
+    return {
+        CLUSTERS: Usage(clusters, chosen.clusters or CLUSTER_QUOTA),
+        SNAPSHOTS: Usage(len(entries) - clusters + len(coming), chosen.snapshots or SNAPSHOT_QUOTA),
+    }
+
+
+def check_room(spec: ClusterSpec, existing: Iterable[ClusterSpec]) -> None:
+    """Raise BadUsage, with the quota in its details, unless one more like `spec` is allowed."""
+    kind = SNAPSHOTS if spec.snapshot else CLUSTERS
+    used, quota = usage(existing)[kind]
+    if used >= quota:
+        remedy = f", or raise it: boreal quota --{kind} N" if used < MAX_QUOTA else ""
+        raise BadUsage(
+            f"there are {used} {kind}, and the quota is {quota}. Drop some{remedy}", **{kind: quota}
+        )
+
+
+def check_quotas(spec: ClusterSpec) -> None:
+    """Raise BadUsage if the spec cannot have the quotas that it names."""
+    if spec.HasField("quotas") and spec.name != FIRST:
+        raise BadUsage(f"quotas hold for the whole fleet, and are set on the cluster {FIRST}")
+    if max(spec.quotas.clusters, spec.quotas.snapshots) > MAX_QUOTA:
+        raise BadUsage(f"a quota is at most {MAX_QUOTA}")

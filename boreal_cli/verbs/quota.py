@@ -1,0 +1,47 @@
+"""The verb about the fleet's quotas."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from boreal.names import CLUSTER_QUOTA, FIRST, MAX_QUOTA, SNAPSHOT_QUOTA
+from boreal_cli.common import data_dir_option, place_of
+
+_QUOTA = click.IntRange(1, MAX_QUOTA)
+
+
+@click.command()
+@data_dir_option
+@click.option("--clusters", type=_QUOTA, help=f"Clones count too. At first {CLUSTER_QUOTA}.")
+@click.option("--snapshots", type=_QUOTA, help=f"Daily ones count too. At first {SNAPSHOT_QUOTA}.")
+@click.option("--json", "as_json", is_flag=True, help="For programs.")
+def quota(data_dir: Path, clusters: int | None, snapshots: int | None, as_json: bool) -> None:
+    """Show or change how many clusters and snapshots the fleet may have.
+
+    A lower quota deletes nothing. docs/limits.md says what each cluster costs.
+    """
+    import asyncio
+    import json
+
+    from boreal import quotas
+    from boreal.client.control import connect, of_control_plane
+    from boreal.rpc.generated.catalog_pb2 import Quotas
+
+    place, chosen = place_of(data_dir), Quotas(clusters=clusters, snapshots=snapshots)
+
+    async def run() -> dict[str, quotas.Usage]:
+        async with connect(place) as control:
+            if clusters or snapshots:
+                change = control.catalog.update(FIRST, lambda spec: spec.quotas.MergeFrom(chosen))
+                await of_control_plane(change, place)
+            listing = await of_control_plane(control.catalog.listing(), place)
+        return quotas.usage(entry.spec for entry in listing.entries)
+
+    found = asyncio.run(run())
+    if as_json:
+        click.echo(json.dumps({kind: each._asdict() for kind, each in found.items()}, indent=2))
+    else:
+        for kind, each in found.items():
+            click.echo(f"{kind:<10} {each.used} of {each.quota}")

@@ -1,0 +1,51 @@
+"""Goal: clusters and snapshots have separate quotas, which can be changed and outlast a restart.
+
+Method: a control plane in this process, with simulated storage nodes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from boreal.client.catalog import CatalogClient
+from boreal.errors import BadUsage
+from boreal.names import FIRST, MAX_QUOTA
+from boreal.quotas import usage
+from boreal.rpc.generated import control_pb2_grpc
+from boreal.rpc.generated.catalog_pb2 import Quotas
+from tests.support.control_plane.fleet import Fleet, served
+
+
+async def test_quotas_are_enforced_changed_and_kept(tmp_path):
+    async def choose(name=FIRST, **chosen):
+        await catalog.update(name, lambda spec: spec.quotas.MergeFrom(Quotas(**chosen)))
+
+    async def used():
+        return usage(entry.spec for entry in (await catalog.listing()).entries)
+
+    async with served(tmp_path) as (channel, _, _):
+        fleet, catalog = Fleet(control_pb2_grpc.ControlStub(channel)), CatalogClient(channel)
+        reporting = asyncio.create_task(fleet.storage.run())
+        await fleet.begin()
+        assert await used() == {"clusters": (1, 100), "snapshots": (0, 300)}
+        await choose(clusters=2, snapshots=1)
+        await fleet.create("monday", snapshot=True)
+        await fleet.create("dev")
+        with pytest.raises(BadUsage, match=r"2 clusters.*boreal quota --clusters") as refusal:
+            await fleet.create("test")
+        assert refusal.value.details == {"clusters": 2}
+        with pytest.raises(BadUsage, match="boreal quota --snapshots"):
+            await fleet.create("tuesday", snapshot=True)
+        with pytest.raises(BadUsage, match="whole fleet"):
+            await choose("dev", clusters=9)
+        with pytest.raises(BadUsage, match=f"at most {MAX_QUOTA}"):
+            await choose(clusters=MAX_QUOTA + 1)
+        await choose(clusters=3)
+        await fleet.create("test")
+        await choose(clusters=1)
+        reporting.cancel()
+    async with served(tmp_path) as (channel, _, _):
+        catalog = CatalogClient(channel)
+        assert await used() == {"clusters": (3, 1), "snapshots": (1, 1)}
