@@ -39,8 +39,9 @@ epoch that the source can never reach (`terms`).
 
 from boreal.quorum.durability import DurabilityTracker
 from boreal.quorum.lineage import EpochStart, Lineage
+from boreal.quorum.membership import Members, barrier_quorum, departed, epoch_of
 from boreal.quorum.recovery import RecoveryPlan, choose_source, plan_recovery
-from boreal.quorum.rejoin import RejoinBarrier
+from boreal.quorum.rejoin import RejoinBarrier, may_discard
 from boreal.quorum.rule import SIX_WAY, QuorumRule
 from boreal.quorum.segment import Accepted, SegmentState
 
@@ -50,10 +51,15 @@ __all__ = [
     "DurabilityTracker",
     "EpochStart",
     "Lineage",
+    "Members",
     "QuorumRule",
     "RecoveryPlan",
     "RejoinBarrier",
     "SegmentState",
+    "barrier_quorum",
     "choose_source",
+    "departed",
+    "epoch_of",
+    "may_discard",
     "plan_recovery",
 ]

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from boreal.errors import Internal
+from boreal.quorum.membership import Members, departed, epoch_of
 from boreal.quorum.rule import QuorumRule
 from boreal.types import Lsn, NodeName, format_lsn
+
+MIN_PAGE_COPIES = 2
+"""Eviction leaves at least this many members that materialize pages."""
 
 
 class DurabilityTracker:
@@ -25,10 +29,20 @@ class DurabilityTracker:
     VDL: no commit was acknowledged for them.
     """
 
-    def __init__(self, rule: QuorumRule, durable: Lsn) -> None:
+    def __init__(self, rule: QuorumRule, durable: Lsn, *, kept_from: Lsn | None = None) -> None:
+        """`kept_from` is where a member that never reports is taken to stand, for eviction.
+
+        Pass the GC horizon of the previous writer. With the default, `durable`, writers that each
+        write less than the limit never evict it.
+        """
         self._rule = rule
         self._scls: dict[NodeName, Lsn] = {}
         self._vdl = durable
+        self._members: Members = {}
+        self._kept_from = durable if kept_from is None else kept_from
+        self._copying_from: dict[NodeName, Lsn] = {}
+        """The VDL when a member joined or lost its copy; until it reports."""
+        self._evicted: frozenset[NodeName] = frozenset()
 
     @property
     def vdl(self) -> Lsn:
@@ -42,17 +56,64 @@ class DurabilityTracker:
 
     @property
     def held_everywhere(self) -> Lsn | None:
-        """The LSN below which all segments hold the log; None until each has reported.
+        """The LSN below which all members but the evicted hold the log; None until each reported.
 
         An absent segment counts with its last report, because it will need the rest.
         """
-        if len(self._scls) < self._rule.copies:
-            return None
-        return min(self._scls.values())
+        scls = [scl for node, scl in self._scls.items() if node not in self._evicted]
+        return min(scls) if len(scls) == self._rule.copies - len(self._evicted) else None
+
+    @property
+    def evicted(self) -> frozenset[NodeName]:
+        """The members for which no log is kept, as of the last `evict`. Their acks still count."""
+        return self._evicted
+
+    def set_members(self, members: Members) -> set[NodeName]:
+        """Count `members` from now on; return those whose reports were discarded.
+
+        Call it before any request carries their epoch, and report no later answer to a request that
+        was sent to a departed member. A list older than the present one is ignored.
+        """
+        if epoch_of(members) < epoch_of(self._members):
+            return set()
+        gone = departed(self._members, members) | (self._scls.keys() - members.keys())
+        for node in gone:
+            self._scls.pop(node, None)
+            self._copying_from.pop(node, None)
+        if len(self._members) == self._rule.copies:
+            self._copying_from |= dict.fromkeys(departed(members, self._members), self._vdl)
+        self._members = dict(members)
+        if gone:
+            self._evicted = frozenset()  # the remaining members with pages may be too few now
+        return gone
+
+    def evict(self, limit_bytes: int, with_pages: Collection[NodeName]) -> frozenset[NodeName]:
+        """Decide anew which members lack too much log to hold back `held_everywhere`.
+
+        Those furthest behind go first. A write quorum remains, and MIN_PAGE_COPIES of the members
+        that are known to be `with_pages`. It needs `set_members`.
+        """
+        evicted: set[NodeName] = set()
+        for node in sorted(self._members, key=lambda name: (self._stands_at(name), name)):
+            remaining = self._members.keys() - evicted - {node}
+            if (
+                self._vdl - self._stands_at(node) > limit_bytes
+                and len(remaining) >= self._rule.write
+                and len(remaining.intersection(with_pages)) >= MIN_PAGE_COPIES
+            ):
+                evicted.add(node)
+        self._evicted = frozenset(evicted)
+        return self._evicted
+
+    def _stands_at(self, node: NodeName) -> Lsn:
+        return self._scls.get(node, self._copying_from.get(node, self._kept_from))
 
     def adopted(self, node: NodeName, scl: Lsn) -> Lsn:
         """A segment adopted this writer's lineage and stands at `scl`; return the VDL."""
+        if self._members and node not in self._members:
+            raise Internal(f"{node} was counted, but it is not a member")
         self._scls[node] = scl
+        self._copying_from.pop(node, None)
         return self._advance()
 
     def acked(self, node: NodeName, scl: Lsn) -> Lsn:
@@ -67,6 +128,7 @@ class DurabilityTracker:
     def lost(self, node: NodeName) -> None:
         """A segment no longer holds what it reported; it counts again once it has adopted."""
         self._scls.pop(node, None)
+        self._copying_from.setdefault(node, self._vdl)
 
     def _advance(self) -> Lsn:
         if len(self._scls) > self._rule.copies:

@@ -15,6 +15,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 
 from boreal.errors import QuorumUnavailable
+from boreal.quorum.membership import barrier_quorum
 from boreal.quorum.rule import QuorumRule
 from boreal.quorum.segment import SegmentState
 from boreal.types import Epoch, Lsn
@@ -27,23 +28,53 @@ class RejoinBarrier:
     promised: Epoch
     position: tuple[Epoch, Lsn]
     """SegmentState.position: compared as a pair, as recovery does."""
+    membership_epoch: int = 0
+    since_epoch: int = 0
+    """Of the member that took it. It is void once the node has another, or is no member."""
 
     @classmethod
-    def of(cls, rule: QuorumRule, others: Collection[SegmentState]) -> RejoinBarrier:
-        """Where the other segments stand; QuorumUnavailable if too few of them answered."""
-        if len(others) < rule.read:
+    def of(
+        cls,
+        rule: QuorumRule,
+        others: Collection[SegmentState],
+        *,
+        since_epoch: int = 0,
+        replacing: bool = False,
+    ) -> RejoinBarrier:
+        """Where the other members stand; QuorumUnavailable if too few of them answered.
+
+        `since_epoch` and `replacing` describe this member. Only segments that enforce `since_epoch`
+        count: the others may still accept calls from those who count its predecessor.
+        """
+        counted = [state for state in others if state.membership_epoch >= since_epoch]
+        needed = barrier_quorum(rule, replacing=replacing)
+        if len(counted) < needed:
+            enforcing = f" and enforce membership epoch {since_epoch}" if since_epoch else ""
             raise QuorumUnavailable(
-                f"{len(others)} other storage nodes tell what they hold of the volume; it takes "
-                f"{rule.read}",
-                needed=rule.read,
+                f"{len(counted)} other storage nodes tell what they hold of the volume{enforcing}; "
+                f"it takes {needed}",
+                answered=len(counted),
+                needed=needed,
             )
         return cls(
-            promised=max(state.promised for state in others),
-            position=max(state.position for state in others),
+            promised=max(state.promised for state in counted),
+            position=max(state.position for state in counted),
+            membership_epoch=max(state.membership_epoch for state in counted),
+            since_epoch=since_epoch,
         )
 
     def clear(self, state: SegmentState) -> SegmentState | None:
         """The state in which the segment counts again; None while it lacks log."""
         if state.position < self.position:
             return None
-        return replace(state, promised=max(state.promised, self.promised))
+        promised = max(state.promised, self.promised)
+        return replace(state, promised=promised).enforce(self.membership_epoch)
+
+
+def may_discard(rule: QuorumRule, own: SegmentState, others: Collection[SegmentState]) -> bool:
+    """Whether a stranded segment may discard its copy, to rebuild it from the other members.
+
+    It takes a read quorum that is ahead of it, which is what its barrier will need. A write quorum
+    would leave two stranded segments waiting for ever once a third has failed.
+    """
+    return sum(state.position > own.position for state in others) >= rule.read

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from boreal.errors import Internal, LineageNotAdopted, LogGap, StaleEpoch
+from boreal.errors import Internal, LineageNotAdopted, LogGap, StaleEpoch, StaleMembership
 from boreal.quorum.lineage import EpochStart, Lineage
 from boreal.types import Epoch, Lsn, format_lsn
 
@@ -31,6 +31,7 @@ class SegmentState:
     record's end at or below `vdl`, which is a durable point reported by some writer. `promised`
     never decreases and is never below the lineage's last epoch. While it is above, the segment is
     *fenced*: it has promised a new writer not to change, and accepts no appends.
+    `membership_epoch` never decreases.
     """
 
     promised: Epoch
@@ -39,6 +40,8 @@ class SegmentState:
     """The log is kept from here on. Segments of one volume may differ in it."""
     scl: Lsn
     vdl: Lsn
+    membership_epoch: int = 0
+    """Callers that count the members of an older one are refused (see `membership`)."""
 
     def __post_init__(self) -> None:
         if self.promised < self.lineage.last.epoch:
@@ -47,7 +50,7 @@ class SegmentState:
             raise Internal(f"SCL {format_lsn(self.scl)} is below the log's start")
 
     @classmethod
-    def created(cls, epoch: Epoch, start: Lsn) -> SegmentState:
+    def created(cls, epoch: Epoch, start: Lsn, membership_epoch: int = 0) -> SegmentState:
         """An empty segment of the volume that `epoch` created with its log beginning at `start`.
 
         Always the volume's first epoch, also when this segment is made long after: it holds
@@ -59,17 +62,26 @@ class SegmentState:
             start=start,
             scl=start,
             vdl=start,
+            membership_epoch=membership_epoch,
         )
 
     @classmethod
-    def branched(cls, lineage: Lineage, start: Lsn) -> SegmentState:
+    def branched(cls, lineage: Lineage, start: Lsn, membership_epoch: int = 0) -> SegmentState:
         """The segment of a volume that begins as another one was at the start of the last epoch.
 
         It holds the log from `start` up to there. Every segment of the branch begins at this very
-        position, whenever it is made: that epoch wrote nothing else.
+        position, whenever it is made: that epoch wrote nothing else. It inherits the parent
+        segment's `membership_epoch`.
         """
         end = lineage.last.start
-        return cls(promised=lineage.last.epoch, lineage=lineage, start=start, scl=end, vdl=end)
+        return cls(
+            promised=lineage.last.epoch,
+            lineage=lineage,
+            start=start,
+            scl=end,
+            vdl=end,
+            membership_epoch=membership_epoch,
+        )
 
     @property
     def position(self) -> tuple[Epoch, Lsn]:
@@ -89,6 +101,29 @@ class SegmentState:
                 "A newer writer owns the volume; stop writing",
                 promised_epoch=self.promised,
             )
+
+    def check_membership(self, membership_epoch: int) -> None:
+        """Raise StaleMembership if a caller that counts this answer has an outdated member list.
+
+        A newer epoch is accepted but not stored: only the control plane knows when to enforce it.
+        """
+        if membership_epoch < self.membership_epoch:
+            raise StaleMembership(
+                f"membership epoch {membership_epoch} is stale: this segment enforces "
+                f"{self.membership_epoch}. A storage node was replaced; get the new members from "
+                "the control plane",
+                membership_epoch=self.membership_epoch,
+            )
+
+    def enforce(self, membership_epoch: int) -> SegmentState:
+        """Refuse older membership epochs from now on. A lower one than before changes nothing.
+
+        Make the result durable before reporting it. The position reported with it must include
+        every append and fence that was accepted under an older one.
+        """
+        if membership_epoch <= self.membership_epoch:
+            return self
+        return replace(self, membership_epoch=membership_epoch)
 
     def check_follows(self, epoch: Epoch) -> None:
         """Raise StaleEpoch or LineageNotAdopted unless the bytes here are of `epoch`'s lineage.
@@ -159,6 +194,7 @@ class SegmentState:
             start=self.start,
             scl=scl,
             vdl=max(self.vdl, min(vdl, scl)),
+            membership_epoch=self.membership_epoch,
         )
         return Accepted(at=self.scl, skip=skip, state=after)
 
