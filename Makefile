@@ -46,7 +46,7 @@ ENGINE_OF = for _ in $$(seq 120); do $(REMOTE) clusters --json 2>/dev/null && br
 DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connection_string(*sys.argv[1:]))' \
       "$$($(call ENGINE_OF,$(1)))" 127.0.0.1 $(2) "$$(cat $(SECRETS)/master-password)"
 
-.PHONY: test test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-zero-etl test-packaging test-kubernetes
+.PHONY: test test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-zero-etl test-fleet test-packaging test-kubernetes
 .PHONY: setup constraints up down global-up global-down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
 .PHONY: compose-global-up compose-global-down
@@ -125,6 +125,9 @@ test-serverless: setup  ## capacity that follows load, reader auto scaling and m
 
 test-zero-etl: setup  ## integrations, the warehouse and Iceberg targets, on both engines
 	@$(PYTEST) tests/e2e/zero_etl tests/integration/warehouse tests/unit/warehouse -m 'zero_etl and not long' $(ARGS)
+
+test-fleet: setup  ## scrubbing, eviction and membership changes of storage nodes
+	@$(PYTEST) -m 'fleet and not long' $(ARGS)
 
 test-packaging: setup  ## install a wheel and a git URL as an ordinary user, and start a cluster
 	@$(PYTEST) -m packaging $(ARGS)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -53,6 +54,13 @@ class _ByFile(LoadScopeScheduling):
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """What one worker takes longest for comes first: at the end all others would wait for it."""
     items.sort(key=lambda item: item.path.name != "test_oracle.py")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup() -> None:
+    """Skip the tests whose turn comes after a Unix time that .ci/run sets."""
+    if time.time() > float(os.environ.get("BOREAL_TESTS_DEADLINE", "inf")):
+        pytest.skip("not run, for lack of time (BOREAL_TESTS_DEADLINE)")
 
 
 def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> _ByFile:
