@@ -28,6 +28,7 @@ _MAGIC_WORD, _PROMISED, _START, _SCL, _VDL, _PGMRPL = range(6)
 _GENERATION, _DROPPED, _LINEAGE_EPOCH, _GC_HORIZON, _JOINING = range(7, 12)
 # Written by the page process:
 _INDEXED, _FAILURE_SEQUENCE, _FAILURE_BYTES, _GC_CUTOFF = range(16, 20)
+_PAGE_SUSPECTS = 24
 
 
 def mapped_address(file: mmap.mmap) -> int:
@@ -194,6 +195,15 @@ class SharedState:
     @gc_cutoff.setter
     def gc_cutoff(self, lsn: Lsn) -> None:
         self._words[_GC_CUTOFF] = lsn
+
+    @property
+    def page_suspects(self) -> int:
+        """How many pages and layers are known to be damaged and wait for repair."""
+        return self._words[_PAGE_SUSPECTS]
+
+    @page_suspects.setter
+    def page_suspects(self, count: int) -> None:
+        self._words[_PAGE_SUSPECTS] = count
 
     @property
     def failure(self) -> str:

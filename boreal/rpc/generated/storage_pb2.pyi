@@ -12,6 +12,7 @@ behind a 4-byte big-endian length.
 """
 
 from boreal.rpc.generated import common_pb2 as _common_pb2
+from boreal.rpc.generated import fleet_pb2 as _fleet_pb2
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -958,6 +959,127 @@ class KeepPointResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___KeepPointResponse: _TypeAlias = KeepPointResponse  # noqa: Y015
+
+@_typing.final
+class ScrubPagesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VOLUME_FIELD_NUMBER: _builtins.int
+    PEERS_FIELD_NUMBER: _builtins.int
+    POSITION_FIELD_NUMBER: _builtins.int
+    SUSPECTS_ONLY_FIELD_NUMBER: _builtins.int
+    position: _builtins.bytes
+    """as answered last, also by an earlier process; empty: the start"""
+    suspects_only: _builtins.bool
+    """Only repair what is known to be damaged (`page_suspects` in the shared state)."""
+    @_builtins.property
+    def volume(self) -> _common_pb2.VolumeRef: ...
+    @_builtins.property
+    def peers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """HOST:PORT of StoragePages on the other members that have pages"""
+
+    def __init__(
+        self,
+        *,
+        volume: _common_pb2.VolumeRef | None = ...,
+        peers: _abc.Iterable[_builtins.str] | None = ...,
+        position: _builtins.bytes = ...,
+        suspects_only: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["peers", b"peers", "position", b"position", "suspects_only", b"suspects_only", "volume", b"volume"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScrubPagesRequest: _TypeAlias = ScrubPagesRequest  # noqa: Y015
+
+@_typing.final
+class ScrubPagesResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    POSITION_FIELD_NUMBER: _builtins.int
+    CHECKED_BYTES_FIELD_NUMBER: _builtins.int
+    DAMAGES_FIELD_NUMBER: _builtins.int
+    NEEDS_REBUILD_FIELD_NUMBER: _builtins.int
+    BUSY_US_FIELD_NUMBER: _builtins.int
+    position: _builtins.bytes
+    """where to go on; empty: the pass is complete"""
+    checked_bytes: _builtins.int
+    """by this call"""
+    needs_rebuild: _builtins.bool
+    """some damage can only be repaired by making the copy again"""
+    busy_us: _builtins.int
+    """how long this call worked, or had peers work"""
+    @_builtins.property
+    def damages(self) -> _containers.RepeatedCompositeFieldContainer[_fleet_pb2.Damage]:
+        """without `number` and `unix_ms`"""
+
+    def __init__(
+        self,
+        *,
+        position: _builtins.bytes = ...,
+        checked_bytes: _builtins.int = ...,
+        damages: _abc.Iterable[_fleet_pb2.Damage] | None = ...,
+        needs_rebuild: _builtins.bool = ...,
+        busy_us: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["busy_us", b"busy_us", "checked_bytes", b"checked_bytes", "damages", b"damages", "needs_rebuild", b"needs_rebuild", "position", b"position"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScrubPagesResponse: _TypeAlias = ScrubPagesResponse  # noqa: Y015
+
+@_typing.final
+class GetPageRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VOLUME_FIELD_NUMBER: _builtins.int
+    FORK_FIELD_NUMBER: _builtins.int
+    BLOCK_FIELD_NUMBER: _builtins.int
+    LSN_FIELD_NUMBER: _builtins.int
+    block: _builtins.int
+    lsn: _builtins.int
+    @_builtins.property
+    def volume(self) -> _common_pb2.VolumeRef: ...
+    @_builtins.property
+    def fork(self) -> _common_pb2.RelationFork: ...
+    def __init__(
+        self,
+        *,
+        volume: _common_pb2.VolumeRef | None = ...,
+        fork: _common_pb2.RelationFork | None = ...,
+        block: _builtins.int = ...,
+        lsn: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["fork", b"fork", "volume", b"volume"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["block", b"block", "fork", b"fork", "lsn", b"lsn", "volume", b"volume"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetPageRequest: _TypeAlias = GetPageRequest  # noqa: Y015
+
+@_typing.final
+class Page(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONTENT_FIELD_NUMBER: _builtins.int
+    content: _builtins.bytes
+    def __init__(
+        self,
+        *,
+        content: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Page: _TypeAlias = Page  # noqa: Y015
 
 @_typing.final
 class GrantLineRequest(_message.Message):

@@ -478,6 +478,16 @@ class StoragePagesStub:
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetIndexStateRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.IndexState.FromString,
                 _registered_method=True)
+        self.ScrubPages = channel.unary_unary(
+                '/boreal.StoragePages/ScrubPages',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ScrubPagesRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ScrubPagesResponse.FromString,
+                _registered_method=True)
+        self.GetPage = channel.unary_unary(
+                '/boreal.StoragePages/GetPage',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetPageRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.Page.FromString,
+                _registered_method=True)
 
 
 class StoragePagesServicer:
@@ -557,6 +567,21 @@ class StoragePagesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ScrubPages(self, request, context):
+        """One bounded step of a scrub pass, for this node's log process, which sets the pace. It checks,
+        compares with the peers, and repairs. No epoch check.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetPage(self, request, context):
+        """One page as GetPages would answer it, for a peer's repair.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_StoragePagesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -604,6 +629,16 @@ def add_StoragePagesServicer_to_server(servicer, server):
                     servicer.GetIndexState,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetIndexStateRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.IndexState.SerializeToString,
+            ),
+            'ScrubPages': grpc.unary_unary_rpc_method_handler(
+                    servicer.ScrubPages,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ScrubPagesRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ScrubPagesResponse.SerializeToString,
+            ),
+            'GetPage': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetPage,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetPageRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.Page.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -852,6 +887,60 @@ class StoragePages:
             '/boreal.StoragePages/GetIndexState',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.GetIndexStateRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.IndexState.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ScrubPages(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.StoragePages/ScrubPages',
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.ScrubPagesRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.ScrubPagesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetPage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.StoragePages/GetPage',
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.GetPageRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.Page.FromString,
             options,
             channel_credentials,
             insecure,

@@ -231,6 +231,12 @@ class StoragePagesStub:
     """
     GetIndexState: _grpc.UnaryUnaryMultiCallable[_storage_pb2.GetIndexStateRequest, _storage_pb2.IndexState]
     """The progress of the page index."""
+    ScrubPages: _grpc.UnaryUnaryMultiCallable[_storage_pb2.ScrubPagesRequest, _storage_pb2.ScrubPagesResponse]
+    """One bounded step of a scrub pass, for this node's log process, which sets the pace. It checks,
+    compares with the peers, and repairs. No epoch check.
+    """
+    GetPage: _grpc.UnaryUnaryMultiCallable[_storage_pb2.GetPageRequest, _storage_pb2.Page]
+    """One page as GetPages would answer it, for a peer's repair."""
 
 @_typing.type_check_only
 class StoragePagesAsyncStub(StoragePagesStub):
@@ -273,6 +279,12 @@ class StoragePagesAsyncStub(StoragePagesStub):
     """
     GetIndexState: _aio.UnaryUnaryMultiCallable[_storage_pb2.GetIndexStateRequest, _storage_pb2.IndexState]  # type: ignore[assignment]
     """The progress of the page index."""
+    ScrubPages: _aio.UnaryUnaryMultiCallable[_storage_pb2.ScrubPagesRequest, _storage_pb2.ScrubPagesResponse]  # type: ignore[assignment]
+    """One bounded step of a scrub pass, for this node's log process, which sets the pace. It checks,
+    compares with the peers, and repairs. No epoch check.
+    """
+    GetPage: _aio.UnaryUnaryMultiCallable[_storage_pb2.GetPageRequest, _storage_pb2.Page]  # type: ignore[assignment]
+    """One page as GetPages would answer it, for a peer's repair."""
 
 class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
     """---------------------------------------------------------------------------------------------
@@ -366,6 +378,24 @@ class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_storage_pb2.IndexState, _abc.Awaitable[_storage_pb2.IndexState]]:
         """The progress of the page index."""
+
+    @_abc_1.abstractmethod
+    def ScrubPages(
+        self,
+        request: _storage_pb2.ScrubPagesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_storage_pb2.ScrubPagesResponse, _abc.Awaitable[_storage_pb2.ScrubPagesResponse]]:
+        """One bounded step of a scrub pass, for this node's log process, which sets the pace. It checks,
+        compares with the peers, and repairs. No epoch check.
+        """
+
+    @_abc_1.abstractmethod
+    def GetPage(
+        self,
+        request: _storage_pb2.GetPageRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_storage_pb2.Page, _abc.Awaitable[_storage_pb2.Page]]:
+        """One page as GetPages would answer it, for a peer's repair."""
 
 def add_StoragePagesServicer_to_server(servicer: StoragePagesServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
