@@ -30,7 +30,7 @@ from boreal.rpc.direct import (
 )
 from boreal.types import Epoch, Fork, Lsn, RelationFork
 from storage_node.pages.reads import MAX_BLOCKS, PAGES_PER_SLICE
-from storage_node.pages.volume import PageVolumes
+from storage_node.pages.volumes import PageVolumes
 
 MAX_CONNECTIONS: Final = 128
 """The limit for connections, for unused tickets, and for TCP connections that have shown no ticket.

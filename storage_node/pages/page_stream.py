@@ -24,7 +24,8 @@ from storage_node.pages.reads import (
     split_runs,
     wait_budget_s,
 )
-from storage_node.pages.volume import PageVolumes, Runs
+from storage_node.pages.volume import Runs
+from storage_node.pages.volumes import PageVolumes
 
 MAX_CALLS: Final = 256
 """The most calls in flight on one connection."""

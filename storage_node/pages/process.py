@@ -40,7 +40,7 @@ from storage_node.pages.direct import DirectServer, Tickets
 from storage_node.pages.metrics import disk_metrics, page_metrics
 from storage_node.pages.page_stream import page_server
 from storage_node.pages.service import PageService
-from storage_node.pages.volume import PageVolumes
+from storage_node.pages.volumes import PageVolumes
 
 _STOP_S = 5.0
 _GRACE_S = 0.5

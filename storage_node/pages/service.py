@@ -23,7 +23,7 @@ from storage_node.pages.reads import (
     split_runs,
     wait_budget_s,
 )
-from storage_node.pages.volume import PageVolumes
+from storage_node.pages.volumes import PageVolumes
 
 _RELATIONS_PER_MESSAGE = 2000
 

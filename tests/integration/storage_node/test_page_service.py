@@ -29,7 +29,7 @@ from storage_node.log.segment import Segment
 from storage_node.pages.direct import Tickets
 from storage_node.pages.page_stream import page_server
 from storage_node.pages.service import PageService
-from storage_node.pages.volume import PageVolumes
+from storage_node.pages.volumes import PageVolumes
 from tests.support.storage_node.page_stream_kit import page_stream_client
 from tests.support.storage_node.page_volume_kit import (
     EPOCH,

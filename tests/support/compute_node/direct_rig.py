@@ -30,7 +30,7 @@ from storage_node.index.stored_run import StoredRun
 from storage_node.pages import service as node_service
 from storage_node.pages.direct import DirectServer, Tickets
 from storage_node.pages.page_stream import page_server
-from storage_node.pages.volume import PageVolumes
+from storage_node.pages.volumes import PageVolumes
 from tests.support.compute_node.shim_driver import Driver
 from tests.support.ports import free_ports
 

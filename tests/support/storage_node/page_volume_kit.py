@@ -27,7 +27,7 @@ from storage_node.pages.compaction import Compaction
 from storage_node.pages.garbage_collection import GarbageCollector
 from storage_node.pages.idle_materialization import QUIET_S
 from storage_node.pages.materialize import Materializer
-from storage_node.pages.volume import PageVolumes
+from storage_node.pages.volumes import PageVolumes
 from tests.support.storage_node.recorded_run import RecordedRun
 
 VOLUME = VolumeId("volume-1")

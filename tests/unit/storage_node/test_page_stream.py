@@ -25,7 +25,8 @@ from storage_node.framed import MAX_CONNECTIONS, FramedServer
 from storage_node.index.stored_run import StoredRun
 from storage_node.pages.page_stream import MAX_CALLS, MAX_REQUEST_BYTES, page_server
 from storage_node.pages.reads import MAX_MESSAGE_BYTES, MAX_PAGES_PER_CALL
-from storage_node.pages.volume import PageVolume, PageVolumes, Runs
+from storage_node.pages.volume import PageVolume, Runs
+from storage_node.pages.volumes import PageVolumes
 from tests.support.storage_node.page_stream_kit import PageStreamClient, page_stream_client
 from tests.support.waiting import until_async
 

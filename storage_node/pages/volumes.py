@@ -1,0 +1,121 @@
+"""The set of the page process's volumes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import suppress
+
+from boreal.errors import BorealError, UnknownVolume
+from boreal.observability import logs
+from boreal.types import Epoch, Lsn, VolumeId
+from storage_node.config import StorageConfig, VolumeLayout
+from storage_node.pages.volume import PageVolume
+from storage_node.shared_state import SharedState
+
+_log = logs.Log()
+
+
+def _report_failure(layout: VolumeLayout, failure: str) -> None:
+    """Publish a failure for the log process to report, if the shared state opens."""
+    with suppress(BorealError, OSError):
+        shared = SharedState(layout.shared)
+        shared.failure = failure
+        shared.close()
+
+
+class PageVolumes:
+    """The owner of all `PageVolume`s, which it opens and closes as volumes come and go."""
+
+    def __init__(self, config: StorageConfig, tasks: asyncio.TaskGroup) -> None:
+        self._config = config
+        self._tasks = tasks
+        self._open: dict[VolumeId, PageVolume] = {}
+        self._failed: set[VolumeId] = set()
+        """Volumes that failed to open. They are retried only on use."""
+
+    def __iter__(self) -> Iterator[PageVolume]:
+        """Those that are open at this moment."""
+        return iter(list(self._open.values()))
+
+    async def get(self, volume: str, epoch: Epoch) -> PageVolume:
+        """The volume, opened if it is new here. UnknownVolume, StaleEpoch, CorruptData."""
+        layout = self._config.volume(VolumeId(volume))
+        known = self._open.get(VolumeId(volume))
+        if known is not None and known.gone:
+            del self._open[known.volume]
+            await known.close()
+            known = self._open.get(VolumeId(volume))  # another call may have reopened it
+        if known is None:
+            known = self._open_volume(VolumeId(volume), layout)
+        known.check_epoch(epoch)
+        return known
+
+    def ready(self, volume: str, epoch: Epoch, lsn: Lsn) -> PageVolume | None:
+        """The volume, if pages at `lsn` are readable without waiting. StaleEpoch."""
+        known = self._open.get(VolumeId(volume))
+        if known is None or known.gone or not known.has_reached(lsn):
+            return None
+        known.check_epoch(epoch)
+        known.waits.observe(0.0)
+        return known
+
+    async def wake(self) -> None:
+        """Handle a wake-up from the log process: new WAL, or a change in the set of volumes."""
+        present = {VolumeId(path.name) for path in self._config.volumes_dir.glob("[!.]*")}
+        for volume in list(self._open.values()):
+            if volume.shared.dropped:
+                del self._open[volume.volume]
+                await volume.close()
+            else:
+                await volume.unpin_unused_points(
+                    lambda name: name in present or self._is_here(name)
+                )
+                volume.wake()
+        self._failed &= present
+        for volume_id in present - self._open.keys() - self._failed:
+            self._discover(volume_id)
+
+    def _discover(self, volume_id: VolumeId) -> None:
+        """Open a volume before its first read, so that its WAL is indexed."""
+        if volume_id in self._open:
+            return  # already opened as a branch's parent
+        try:
+            self._open_volume(volume_id, self._config.volume(volume_id))
+        except UnknownVolume:
+            return  # being created or dropped
+        except (BorealError, OSError) as error:
+            self._failed.add(volume_id)
+            _log.error("volume does not open", volume=volume_id, error=str(error))
+            _report_failure(self._config.volume(volume_id), f"its pages do not open: {error}")
+
+    async def close(self) -> None:
+        """Close all."""
+        for volume in self._open.values():
+            await volume.close()
+        self._open.clear()
+
+    def _is_here(self, volume: VolumeId) -> bool:
+        # Scratch first: a volume being created is renamed from there, so one check always sees it.
+        layout = self._config.volume(volume)
+        return layout.scratch.root.exists() or layout.root.exists()
+
+    def opened(self, volume: VolumeId) -> PageVolume:
+        """The volume, without an epoch check: for its local branches."""
+        return self._open.get(volume) or self._open_volume(volume, self._config.volume(volume))
+
+    def _open_volume(self, volume_id: VolumeId, layout: VolumeLayout) -> PageVolume:
+        try:
+            volume = PageVolume(
+                volume_id,
+                layout,
+                self._tasks,
+                self.opened,
+                retain_log_bytes=self._config.retain_log_bytes,
+                chain_records=self._config.chain_records,
+            )
+        except FileNotFoundError as error:
+            raise UnknownVolume(f"there is no volume {volume_id} on this node") from error
+        self._open[volume_id] = volume
+        volume.wake()
+        return volume
