@@ -1,0 +1,95 @@
+"""The commands. Each prints a summary and writes a JSON file."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import click
+
+from bench import alternating, harness
+from bench.fleet import absence, many, replacement
+from boreal.engines import MYSQL
+
+_OPTIONS = ("--readers=0",)
+
+
+def _publish(results: Path, part: str, found: Mapping[str, Any]) -> None:
+    path = harness.write_result(results, f"fleet-{part}", found)
+    print(found["summary"], f"Written to {path}", sep="\n", flush=True)
+    if violations := found.get("violations"):
+        raise click.ClickException("\n".join(violations))
+
+
+@click.group(context_settings={"show_default": True})
+def main() -> None:
+    """Measure the storage nodes of a temporary fleet."""
+
+
+@main.command()
+@click.option("--mb", default=100, type=click.IntRange(1), help="The database's size.")
+@click.option("--clients", default=4, type=click.IntRange(1, 40), help="Each commits 100 a second.")
+@harness.engine_option
+@harness.dir_option
+@harness.results_option
+def replace(*, mb: int, clients: int, engine: str, directory: Path, results: Path) -> None:
+    """Replace all six nodes under load: the longest stall, and the data afterwards."""
+    fresh = harness.fresh_mysql if engine == MYSQL else harness.fresh_cluster
+    with harness.command_errors(), fresh(directory, ("--readers=1",)) as (_, boreal, metadata):
+        found = replacement.all_six(boreal, mb, clients)
+        _publish(results, f"replace-{engine}", {**metadata, "mb": mb, "clients": clients, **found})
+
+
+@main.command()
+@click.option("--mb", default=1000, type=click.IntRange(1), help="The database's size.")
+@click.option("--rounds", default=3, type=click.IntRange(1, 6))
+@harness.dir_option
+@harness.results_option
+def copy(*, mb: int, rounds: int, directory: Path, results: Path) -> None:
+    """How fast a new node copies a volume, on an idle fleet."""
+    with harness.command_errors(), harness.fresh_cluster(directory, _OPTIONS) as (_, boreal, about):
+        _publish(results, "copy", {**about, **replacement.copy_rate(boreal, mb, rounds)})
+
+
+@main.command(context_settings={"ignore_unknown_options": True})
+@click.option("--minutes", default=30, type=click.IntRange(2))
+@click.option("--rate", default=0, type=click.IntRange(0), help="Transactions a second; 0: all.")
+@click.argument("up_options", nargs=-1, type=click.UNPROCESSED)
+@harness.engine_option
+@harness.dir_option
+@harness.results_option
+def absent(
+    *,
+    minutes: int,
+    rate: int,
+    up_options: tuple[str, ...],
+    engine: str,
+    directory: Path,
+    results: Path,
+) -> None:
+    """The disks of five nodes while the sixth is dead. UP_OPTIONS go to `boreal up`."""
+    options = (*_OPTIONS, *up_options)
+    load = alternating.workload(
+        engine, directory, options, clients=8, seconds=60 * minutes, rate=rate
+    )
+    with harness.command_errors(), load as workload:
+        found = absence.absent_node(workload)
+        _publish(results, "absent", {**workload.metadata, "options": options, **found})
+
+
+@main.command()
+@click.option("--nodes", default=12, type=click.IntRange(9))
+@click.option("--databases", default=30, type=click.IntRange(1), help="Each is placed by itself.")
+@click.option("--clones", default=9, type=click.IntRange(0), help="Of each database.")
+@harness.dir_option
+@harness.results_option
+def clusters(*, nodes: int, databases: int, clones: int, directory: Path, results: Path) -> None:
+    """Placement and idle costs of many paused clusters, and the repair after a node's loss."""
+    options = (*_OPTIONS, f"--storage-nodes={nodes}", "--replace-after=30s")
+    with harness.command_errors(), harness.fresh_cluster(directory, options) as (_, boreal, about):
+        _publish(results, "clusters", {**about, **many.many_clusters(boreal, databases, clones)})
+
+
+if __name__ == "__main__":
+    main()

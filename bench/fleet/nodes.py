@@ -1,0 +1,45 @@
+"""What the benchmarks observe of the storage nodes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TypeVar
+
+from bench.systems import Boreal
+from bench.workspace import stored_bytes
+from boreal.client.control import connect
+from boreal.errors import ProcessFailed
+from boreal.local import cluster
+from boreal.rpc.generated.fleet_pb2 import ListNodesResponse
+from boreal.waiting import wait_until
+
+MB = 1_000_000
+_LONGEST_S = 3600.0
+_T = TypeVar("_T")
+
+
+def listing(boreal: Boreal) -> ListNodesResponse:
+    """As `boreal storage list`, in this process: the command would disturb a measurement."""
+
+    async def ask() -> ListNodesResponse:
+        async with connect(cluster.load(boreal.directory)) as control:
+            return await control.storage.nodes()
+
+    return asyncio.run(ask())
+
+
+def disk_mb(boreal: Boreal) -> dict[str, float]:
+    """The size of each node's directory."""
+    nodes = cluster.load(boreal.directory).storage
+    return {node.name: stored_bytes(boreal.directory / node.name) / MB for node in nodes}
+
+
+def wait_for(condition: Callable[[], _T | None], what: str, poll_s: float = 0.2) -> None:
+    """Poll until `condition` holds. ProcessFailed after an hour."""
+    wait_until(
+        condition,
+        timeout_s=_LONGEST_S,
+        otherwise=lambda: ProcessFailed(f"timed out waiting for {what}"),
+        poll_s=poll_s,
+    )

@@ -1,0 +1,136 @@
+"""Replaces storage nodes: all six under load, or one on a quiet fleet to time its copy."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from typing import Any
+
+from bench.fleet.nodes import MB, disk_mb, listing, wait_for
+from bench.harness import drain, log
+from bench.systems import Boreal
+from boreal.engines import MYSQL
+from boreal.local import cluster
+from boreal.rpc.generated.fleet_pb2 import MembershipChange
+from lab.sessions import connect, engine_of
+from lab.workloads.ledger_run import LedgerRun
+
+_TIMEOUT_S = 1800.0
+_RATE = 100
+_ROWS_PER_MB = 1000
+_DIGESTS = 31
+"""Of 32 hexadecimal digits each: rows of 1 kB, which compress by half."""
+
+
+def fill(dsn: str, size_mb: int) -> None:
+    """Create the table `filler`."""
+    pad = ", ".join(f"md5(concat(n, '-{part}'))" for part in range(_DIGESTS))
+    digits = " union all ".join(f"select {digit} as d" for digit in range(10))
+    thousand = f"({digits}) a, ({digits}) b, ({digits}) c"
+    with closing(connect(dsn, _TIMEOUT_S)) as session:
+        session.run(f"create table {_table(dsn)} (id int primary key, pad varchar(1000))")
+        for first in range(0, size_mb * _ROWS_PER_MB, _ROWS_PER_MB):
+            numbers = f"select {first} + 100 * a.d + 10 * b.d + c.d as n from {thousand}"  # noqa: S608
+            session.run(
+                f"insert into {_table(dsn)} select n, concat({pad}) from ({numbers}) t order by n"  # noqa: S608
+            )
+
+
+def _table(dsn: str) -> str:
+    return "lab.filler" if engine_of(dsn) == MYSQL else "filler"
+
+
+def _checksum(dsn: str) -> list[int]:
+    row = "crc32(pad)" if engine_of(dsn) == MYSQL else "hashtext(pad)"
+    with closing(connect(dsn, _TIMEOUT_S)) as session:
+        found = session.run(f"select count(*), sum({row}) from {_table(dsn)}")  # noqa: S608
+    return [int(each) for each in found[0]]
+
+
+def _change(dsn: str, remainder: int) -> None:
+    """Change a twentieth of the table, so that no two branches are alike."""
+    with closing(connect(dsn, _TIMEOUT_S)) as session:
+        ((rows,),) = session.run(f"select count(*) from {_table(dsn)}")  # noqa: S608
+        first, count = remainder * rows // 20, rows // 20
+        session.run(
+            f"update {_table(dsn)} set pad = reverse(pad) "  # noqa: S608
+            f"where id >= {first} and id < {first + count}"
+        )
+
+
+def _dsn(boreal: Boreal, name: str) -> str:
+    return cluster.load(cluster.directory_of(boreal.directory, name)).dsn
+
+
+def _replace(boreal: Boreal, name: str) -> dict[str, Any]:
+    """Replace one node, and time the copying from its first progress report on."""
+    began = time.monotonic()
+    boreal.command("storage replace", name, "--no-wait")
+    copying: list[tuple[float, int]] = []
+
+    def has_left() -> bool:
+        found = listing(boreal)
+        for change in found.changes:
+            if change.step == MembershipChange.COPYING:
+                copying.append((time.monotonic(), change.progress.total_bytes))
+        return not any(node.groups for node in found.nodes if node.name == name)
+
+    wait_for(has_left, f"{name} to be replaced", poll_s=0.1)
+    took_s = time.monotonic() - began
+    boreal.command("storage drain", name)  # stops the process and deletes its files
+    log(f"{name} replaced in {took_s:.1f} s")
+    return {
+        "node": name,
+        "took_s": took_s,
+        "copying_s": copying[-1][0] - copying[0][0] if copying else 0.0,
+        "copied_mb": max((size for _, size in copying), default=0) / MB,
+    }
+
+
+def all_six(boreal: Boreal, size_mb: int, clients: int) -> dict[str, Any]:
+    """Replace every node under the ledger's load, beside a paused clone and a snapshot."""
+    with LedgerRun(boreal.dsn, "first") as ledger:  # on MySQL it also creates the schema
+        ledger.progress()
+    fill(boreal.dsn, size_mb)
+    boreal.command("snapshot", "kept")
+    expected = {"restored": _checksum(boreal.dsn)}
+    boreal.command("clone", "copy", "--pause-after=5")
+    _change(_dsn(boreal, "copy"), 0)
+    _change(boreal.dsn, 1)
+    expected["copy"] = _checksum(_dsn(boreal, "copy"))
+    drain(boreal)
+    before = disk_mb(boreal)
+    with LedgerRun(boreal.dsn, clients=clients, rate=_RATE) as ledger:
+        ledger.progress(_RATE)
+        steps = [_replace(boreal, name) for name in before]
+        ledger.progress(_RATE)
+    violations, after = ledger.violations(), disk_mb(boreal)
+    boreal.command("restore", "restored", "--snapshot=kept")
+    for name, sums in expected.items():
+        if (found := _checksum(_dsn(boreal, name))) != sums:
+            violations.append(f"{name} has the checksum {found}, not {sums}")
+        boreal.command("verify", f"--cluster={name}")
+    boreal.command("verify")
+    stall_s = ledger.longest_stall_s()
+    return {
+        "steps": steps,
+        "stall_s": stall_s,
+        "acknowledged": len(ledger.commits),
+        "errors": len(ledger.errors),
+        "disk_mb": {"before": before, "after": after},
+        "violations": violations,
+        "summary": f"six nodes replaced in {sum(each['took_s'] for each in steps):.0f} s: longest "
+        f"stall {stall_s:.2f} s, {len(ledger.commits):,} commits, {len(ledger.errors)} errors, "
+        f"verify clean; a node took {max(before.values()):,.0f} MB before and "
+        f"{max(after.values()):,.0f} MB after",
+    }
+
+
+def copy_rate(boreal: Boreal, size_mb: int, rounds: int) -> dict[str, Any]:
+    """Replace nodes of an idle fleet."""
+    fill(boreal.dsn, size_mb)
+    drain(boreal)
+    boreal.settle()
+    steps = [_replace(boreal, name) for name in list(disk_mb(boreal))[:rounds]]
+    rates = ", ".join(f"{each['copied_mb'] / each['copying_s']:.0f}" for each in steps)
+    return {"steps": steps, "summary": f"{steps[0]['copied_mb']:,.0f} MB copied at {rates} MB/s"}
