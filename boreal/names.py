@@ -35,7 +35,10 @@ IMPORT_INTERRUPTED: Final = "the base backup was interrupted"
 """The start of RestoreState.error of a failed physical import that may succeed if started over."""
 COMMAND: Final = "boreal"
 ZONES: Final = {"sn-1": "a", "sn-2": "a", "sn-3": "b", "sn-4": "b", "sn-5": "c", "sn-6": "c"}
-"""The availability zone of each storage node."""
+"""The storage nodes that a fleet starts with, and their availability zones."""
+ZONE_NAMES: Final = ("a", "b", "c")
+MAX_LOCAL_STORAGE_NODES: Final = 60
+"""Of a fleet on one machine: each takes two processes and six ports."""
 
 CLUSTER_QUOTA: Final = 100
 SNAPSHOT_QUOTA: Final = 300
@@ -62,6 +65,7 @@ ALLOW_UNENCRYPTED_TAG: Final = "boreal:allow-unencrypted"
 CACHE_RECORD: Final = "cache-record"
 """A file in an instance's directory. Without it the instance starts with an empty page cache."""
 
+_STORAGE_NODE: Final = re.compile(r"sn-[1-9][0-9]{0,8}")
 _CLUSTER_NAME: Final = re.compile(r"[a-z][a-z0-9-]{0,30}")
 
 
@@ -69,6 +73,16 @@ def connection_string(engine: str, host: str, port: int, password: str = "") -> 
     """The URL by which the master user connects. `password` must need no escaping."""
     user = f"{MASTER_USER}:{password}" if password else MASTER_USER
     return f"{_SCHEMES[engine]}://{user}@{host}:{port}/{DATABASES[engine]}"
+
+
+def is_storage_node(name: str) -> bool:
+    """Whether a process of a local fleet with this name is a storage node."""
+    return bool(_STORAGE_NODE.fullmatch(name))
+
+
+def by_number(name: str) -> tuple[int, str]:
+    """A sort key that puts sn-9 before sn-10."""
+    return len(name), name
 
 
 def check_engine(engine: str) -> None:

@@ -174,7 +174,7 @@ class Cluster:
         return asyncio.run(instances.fail_over(self._config(), target)).writer
 
     def kill(self, process: str) -> None:
-        """Kill a process as a crash would. An instance comes back; `sn-1` to `sn-6` do not."""
+        """Kill a process as a crash would. An instance comes back; a storage node does not."""
         LocalProcesses(self.data_dir).kill(check_name(self._config(), process))
 
     def restart(self, process: str) -> None:

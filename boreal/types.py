@@ -13,7 +13,7 @@ Epoch = NewType("Epoch", int)
 
 VolumeId = NewType("VolumeId", str)
 NodeName = NewType("NodeName", str)
-"""A storage node: `sn-1` ... `sn-6`."""
+"""A storage node: `sn-1`, `sn-2`, ...."""
 InstanceName = NewType("InstanceName", str)
 """A compute node: `db-1` ..."""
 

@@ -90,6 +90,25 @@ class Verbs(click.Group):
             formatter.write_dl(rows)
 
 
+class ListByDefault(Verbs):
+    """Runs `list` if no subcommand is named. Options may come before the subcommand, too."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Move the subcommand to the front."""
+        valued = {
+            name
+            for command in self.commands.values()
+            for option in command.params
+            if isinstance(option, click.Option) and not option.is_flag
+            for name in option.opts
+        }
+        for at, word in enumerate(args):
+            if not word.startswith("-") and (at == 0 or args[at - 1] not in valued):
+                return super().parse_args(ctx, [word, *args[:at], *args[at + 1 :]])
+        wants_help = not set(ctx.help_option_names).isdisjoint(args)
+        return super().parse_args(ctx, ["--help"] if wants_help else ["list", *args])
+
+
 def was_named(context: click.Context, option: str) -> bool:
     """Whether that option was given, on the command line or by the environment."""
     given = (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT)

@@ -19,12 +19,19 @@ from boreal.local.command_lines import (
     is_command_line,
     is_instance,
     listed,
-    storage_names,
 )
 from boreal.local.data_dir import delete_files, has_cluster, prepared, remove_partial
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
-from boreal.names import CACHE_RECORD, CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE
+from boreal.names import (
+    CACHE_RECORD,
+    CONTROL,
+    ENDPOINTS,
+    REPLICATOR,
+    WAREHOUSE,
+    by_number,
+    is_storage_node,
+)
 from boreal_cli.aws import serve, serve_if_used
 from boreal_cli.backups.fleet import apply_retention, check_archive, renew_replicator
 from boreal_cli.capacity import set_capacity
@@ -155,8 +162,9 @@ def _stop_in_order(
     The storage nodes stop last, because the writer stores a last bundle and the replicator
     uploads the last WAL.
     """
-    instances = sorted(filter(is_instance, present), key=lambda name: (len(name), name))
-    for group in (_FIRST_TO_STOP, (WAREHOUSE,), instances, (REPLICATOR,), storage_names()):
+    instances = sorted(filter(is_instance, present), key=by_number)
+    nodes = sorted(filter(is_storage_node, present), key=by_number)
+    for group in (_FIRST_TO_STOP, (WAREHOUSE,), instances, (REPLICATOR,), nodes):
         names = [name for name in group if name in present]
         if not names:
             continue

@@ -26,6 +26,7 @@ from boreal_cli.verbs import (
     regions,
     settings,
     sql,
+    storage,
     upgrades,
     zero_etl,
 )
@@ -49,6 +50,7 @@ _ELSEWHERE = (
     "clusters",
     "drop",
     "quota",
+    "storage",
     "import",
     "global",
     "integration",
@@ -121,6 +123,7 @@ for _verb in (
     clusters.clusters,
     clusters.drop,
     quota.quota,
+    storage.storage,
     imports.import_,
     regions.global_,
     zero_etl.integration,

@@ -14,13 +14,14 @@ from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.mysql import installation as mysql_installation
 from boreal.engines.postgres import installation as postgres_installation
 from boreal.errors import BadUsage
-from boreal.local import allocation, cluster, ports, replicator
+from boreal.local import allocation, cluster, ports, replicator, storage
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import ports_of
 from boreal.local.master_key import ensure_master_key
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
 from boreal.names import (
+    CONTROL,
     DEFAULT_RETENTION_DAYS,
     ENDPOINTS,
     ENGINE_TITLES,
@@ -42,6 +43,8 @@ _AS_ASKED = (
     "archive_url",
     "archive_timeout_s",
     "backup_wal_bytes",
+    "replace_after_s",
+    "scrub_interval_s",
 )
 """Options that the configuration has by the same names."""
 _DUMP_TOOLS = {POSTGRES: "pg_dump", MYSQL: "mysqldump"}
@@ -72,7 +75,13 @@ class UpOptions:
     insecure: bool | None = None
     """Whether to run without TLS."""
     page_copies: int | None = None
-    """How many of the six storage nodes materialize pages: all, or three."""
+    """How many of a volume's six storage nodes materialize pages: all, or three."""
+    storage_nodes: int | None = None
+    """The minimum number of storage nodes."""
+    replace_after_s: int | None = None
+    """How long a storage node is silent before it is replaced; 0 for never."""
+    scrub_interval_s: int | None = None
+    """How often a storage node scrubs its copies; 0 for only on request."""
     encrypt: bool = False
     """Whether a new cluster is encrypted at rest."""
     master_key: Path | None = None
@@ -125,6 +134,7 @@ def prepare_config(
     config = _with_ports(before, options, processes) if before else _new(options)
     _check_region(config, options)
     config = allocation.with_readers(config, options.readers or 0)
+    config = _with_storage(config, options, processes, reporter)
     config = replace(config, retain_log_mib=options.retain_log_mib or config.retain_log_mib)
     asked = {name: getattr(options, name) for name in _AS_ASKED}
     config = replace(config, **{name: value for name, value in asked.items() if value is not None})
@@ -133,7 +143,7 @@ def prepare_config(
     config = replace(config, engine=engine, postgres=postgres, mysql=mysql)
     if options.cache_bytes and engine == MYSQL:
         reporter.notice("--cache-size bounds only PostgreSQL instances; MySQL's keep all pages")
-    copies = sum(entry.keeps_pages for entry in config.storage)
+    copies = config.page_copies
     config = replace(config, master_key=_master_key(options, before))
     if options.page_copies not in {None, copies}:
         raise BadUsage(
@@ -173,6 +183,23 @@ def _check_region(config: ClusterConfig, options: UpOptions) -> None:
         )
     if options.insecure and config.links:
         raise BadUsage("linked regions know each other by their certificates; leave out --insecure")
+
+
+def _with_storage(
+    config: ClusterConfig, options: UpOptions, processes: LocalProcesses, reporter: Reporter
+) -> ClusterConfig:
+    if {options.storage_nodes, options.replace_after_s, options.scrub_interval_s} != {None}:
+        storage.check_control_plane(config.fleet)
+    where = cluster.where_option(config.fleet)
+    changes = options.replace_after_s not in {None, config.replace_after_s}
+    if changes and processes.status(CONTROL).alive:
+        reporter.notice(f"--replace-after takes effect with `boreal restart{where} {CONTROL}`")
+    if options.storage_nodes and options.storage_nodes < len(config.storage):
+        reporter.notice(
+            f"the fleet keeps its {len(config.storage)} storage nodes; `boreal storage drain"
+            f"{where} NODE` removes one"
+        )
+    return allocation.with_storage_nodes(config, options.storage_nodes or 0)
 
 
 def _with_capacity(config: ClusterConfig, wanted: CapacityRange | None) -> ClusterConfig:

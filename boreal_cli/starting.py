@@ -10,15 +10,23 @@ from typing import TypeVar
 
 from boreal.client.control import ControlClient, connect, if_reachable
 from boreal.client.upgrades import UNDER_WAY
-from boreal.errors import BadUsage, ProcessFailed
+from boreal.errors import BadUsage, ProcessFailed, UnknownCall
 from boreal.load_aware_timeout import LoadAwareTimeout
-from boreal.local import fork_server, warehouse
+from boreal.local import fork_server, storage, warehouse
 from boreal.local.cluster import ClusterConfig, load, where_option
-from boreal.local.command_lines import command_line, is_instance, listed, ports_of, storage_names
+from boreal.local.command_lines import command_line, is_instance, listed, ports_of
 from boreal.local.ports import accepts
 from boreal.local.process_record import look, read
 from boreal.local.processes import LocalProcesses, ProcessState
-from boreal.names import CONTROL, ENDPOINTS, ENGINE_TITLES, FIRST, REPLICATOR, WAREHOUSE
+from boreal.names import (
+    CONTROL,
+    ENDPOINTS,
+    ENGINE_TITLES,
+    FIRST,
+    REPLICATOR,
+    WAREHOUSE,
+    is_storage_node,
+)
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
@@ -44,6 +52,14 @@ _TOLERATED_DEATHS = 3
 _TOLERATED_INCARNATIONS = 6
 """The same for its database server."""
 _SILENT = "does not report to the control plane"
+
+
+async def _reporting(remote: ControlClient) -> set[str]:
+    """The fleet's storage nodes that the control plane hears."""
+    try:
+        return {each.name for each in (await remote.storage.nodes()).nodes if each.alive}
+    except UnknownCall:  # a control plane from before protection groups
+        return {each.node.name for each in (await remote.cluster_status()).storage if each.alive}
 
 
 class Start:
@@ -80,7 +96,10 @@ class Start:
         if self._config.links:  # through it, the control plane asks whether it is still the primary
             own.sort(key=lambda name: name != REPLICATOR)
         for name in own:
-            self._processes.start(name, command_line(self._config, name))
+            if is_storage_node(name):  # the control plane may have removed it meanwhile
+                storage.start(self._config.fleet, name)
+            else:
+                self._processes.start(name, command_line(self._config, name))
             if name == CONTROL and len(own) > 1:
                 fork_server.await_ready(self._config.fleet)
         if own or not missing:
@@ -152,7 +171,7 @@ class Start:
                 await self._control_answers(remote)
             elif name in {ENDPOINTS, REPLICATOR, WAREHOUSE}:
                 await self._listens(name)
-            elif name in storage_names():
+            elif is_storage_node(name):
                 await self._node_reports(remote, name, pid)
             else:
                 await self._takes_clients(remote, name)
@@ -229,20 +248,23 @@ class Start:
 
     async def _storage_alive(self, remote: ControlClient) -> list[str]:
         """Wait for all storage nodes; return those that ended, if the volume can serve without."""
-        everyone = storage_names()
+        everyone = self._config.storage_names
         silent = set(everyone)
 
         async def gathered() -> list[str] | None:
             self._check_alive(CONTROL)
             status = await if_reachable(remote.cluster_status())
-            if status is None:
+            alive = await if_reachable(_reporting(remote))
+            if status is None or alive is None:
                 return None
             dead = [name for name in everyone if not self._processes.status(name).alive]
-            alive = {each.node.name for each in status.storage if each.alive} - set(dead)
-            if dead and (not status.volume_ready or SIX_WAY.copies - len(dead) < SIX_WAY.write):
-                raise self._failure(dead[0], "ended")
+            present = load(self._config.fleet).storage_names  # drained nodes are removed
+            dead = [name for name in dead if name in present]
+            lost = [each.node.name for each in status.storage if each.node.name in dead]
+            if dead and (not status.volume_ready or SIX_WAY.copies - len(lost) < SIX_WAY.write):
+                raise self._failure((lost or dead)[0], "ended")
             silent.clear()
-            silent.update(set(everyone) - alive - set(dead))
+            silent.update({*everyone} & {*present} - alive - {*dead})
             return None if silent else dead
 
         return await self._until(
@@ -255,11 +277,11 @@ class Start:
             status = await if_reachable(remote.cluster_status())
             if status and status.volume_ready:
                 return True
-            for name in storage_names():  # a new volume needs all of them
+            for name in self._config.storage_names:  # a new volume needs all its members
                 self._check_alive(name)
             return None
 
-        involved = [leader, *storage_names()]
+        involved = [leader, *self._config.storage_names]
         return await self._until(ready, "has not made the volume", involved, VOLUME_BOUND_S)
 
     async def _writer(self, remote: ControlClient, leader: str) -> compute_pb2.ComputeStatus:
@@ -330,8 +352,10 @@ class Start:
         async def reported() -> bool | None:
             self._check_alive(name)
             status = await if_reachable(remote.cluster_status())
-            storage = status.storage if status else ()
-            return any(each.node.name == name and each.pid == pid for each in storage) or None
+            for each in status.storage if status else ():
+                if each.node.name == name:
+                    return each.pid == pid or None
+            return name in (await if_reachable(_reporting(remote)) or ()) or None
 
         return await self._until(reported, _SILENT, [name], STORAGE_BOUND_S)
 

@@ -65,7 +65,7 @@ def _of_writer(config: ClusterConfig, where: str) -> tuple[tuple[str, str], ...]
         *_backups(config, where),
         ("status", f"boreal status{where} --watch"),
         ("logs", f"{config.data_dir / 'logs'}   (boreal logs{where} {name} -f)"),
-        ("try", f"boreal kill{where} sn-1   and see no client notice"),
+        ("try", f"boreal kill{where} {config.storage_names[0]}   and see no client notice"),
         *(_with_readers(where) if readers else _alone(where, name)),
         ("stop", f"boreal down{where}"),
     )

@@ -17,7 +17,8 @@ from boreal.client.control import connect
 from boreal.engines import MYSQL
 from boreal.errors import Internal
 from boreal.local.cluster import ClusterConfig, load
-from boreal.local.command_lines import key_option, storage_names
+from boreal.local.command_lines import key_option
+from boreal.names import is_storage_node
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Fork, format_lsn
 
@@ -135,7 +136,7 @@ def verify_offline(data_dir: Path, place: str, master_key: Path | None = None) -
     key: tuple[str, ...] = (f"--master-key={master_key}",) if master_key else ()
     if not key and (data_dir / "cluster.json").exists():
         key = key_option(load(data_dir))
-    directory = data_dir / place if place in storage_names() else Path(place)
+    directory = data_dir / place if is_storage_node(place) else Path(place)
     # A separate process, because only the storage node's code knows its file formats.
     checking = (sys.executable, "-P", "-m", "storage_node.check", str(directory), *key)
     return subprocess.run(checking, check=False).returncode

@@ -49,3 +49,19 @@ class StorageFleetClient:
     async def _drain(self, request: fleet_pb2.DrainNodeRequest) -> None:
         with calling(CONTROL, "DrainNode"):
             await self._stub.DrainNode(request, timeout=stretched_s(_DEADLINE_S))
+
+
+def latest_damages(report: fleet_pb2.ScrubReport) -> list[fleet_pb2.Damage]:
+    """The last word on each damaged object: a later repair supersedes a failed one."""
+    in_order = sorted(report.damages, key=lambda each: each.number)
+    return list({(each.volume_id, each.kind, each.what): each for each in in_order}.values())
+
+
+def state_name(node: fleet_pb2.NodeSummary) -> str:
+    """active, draining or removed."""
+    return fleet_pb2.NodeSummary.State.Name(node.state).lower()
+
+
+def step_name(change: fleet_pb2.MembershipChange) -> str:
+    """copying, announced or joining."""
+    return fleet_pb2.MembershipChange.Step.Name(change.step).lower()

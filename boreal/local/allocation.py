@@ -1,11 +1,12 @@
-"""Chooses the ports and the loopback network of new local clusters and instances."""
+"""Chooses the ports and the loopback network of new local clusters, nodes and instances."""
 
 from __future__ import annotations
 
 import os
 import secrets
 import zlib
-from collections.abc import Collection
+from collections import Counter
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
@@ -31,7 +32,10 @@ from boreal.names import (
     DEFAULT_TIER,
     INSTANCE_NAMES,
     MAX_INSTANCES,
+    MAX_LOCAL_STORAGE_NODES,
+    ZONE_NAMES,
     ZONES,
+    is_storage_node,
 )
 from boreal.types import NodeName
 
@@ -55,16 +59,8 @@ def create(
     reader_port = reader_port or reader_port_for(postgres_port, avoid)
     ports = iter(free_ports(3 + 6 * len(ZONES), avoid=(postgres_port, reader_port, *avoid)))
     storage = tuple(
-        StorageEntry(
-            name=NodeName(name),
-            zone=zone,
-            log_port=next(ports),
-            frames_port=next(ports),
-            pages_port=next(ports),
-            page_frames_port=next(ports),
-            metrics_port=next(ports),
-            pages_metrics_port=next(ports),
-            keeps_pages=page_copies == len(ZONES) or name in _FIRST_OF_ZONE,
+        _storage_entry(
+            name, zone, ports, keeps_pages=page_copies == len(ZONES) or name in _FIRST_OF_ZONE
         )
         for name, zone in ZONES.items()
     )
@@ -80,6 +76,61 @@ def create(
         master_password=secrets.token_hex(16),
     )
     return with_instance(config, avoid=avoid)
+
+
+def _storage_entry(
+    name: str, zone: str, ports: Iterator[int], *, keeps_pages: bool
+) -> StorageEntry:
+    return StorageEntry(
+        name=NodeName(name),
+        zone=zone,
+        log_port=next(ports),
+        frames_port=next(ports),
+        pages_port=next(ports),
+        page_frames_port=next(ports),
+        metrics_port=next(ports),
+        pages_metrics_port=next(ports),
+        keeps_pages=keeps_pages,
+    )
+
+
+def with_storage_node(
+    config: ClusterConfig, zone: str = "", *, replaces: str = "", taken: Collection[str] = ()
+) -> ClusterConfig:
+    """Append a storage node with free ports, under a name that none has had. BadUsage.
+
+    It gets the zone and the kind of the node that it `replaces`. Otherwise the zone is by default
+    the one with the fewest nodes, and with three page copies the kind is the zone's rarer one.
+    """
+    if replaces:
+        former = config.storage_node(replaces)
+        zone, keeps_pages = former.zone, former.keeps_pages
+    else:
+        if len(config.storage) >= MAX_LOCAL_STORAGE_NODES:
+            raise BadUsage(f"a local fleet has at most {MAX_LOCAL_STORAGE_NODES} storage nodes")
+        if zone not in {"", *ZONE_NAMES}:
+            raise BadUsage(f"there is no zone {zone[:80]!r}; the zones are {', '.join(ZONE_NAMES)}")
+        sizes = Counter(entry.zone for entry in config.storage)
+        zone = zone or min(ZONE_NAMES, key=lambda each: sizes[each])
+        kinds = Counter(entry.keeps_pages for entry in config.storage if entry.zone == zone)
+        keeps_pages = config.page_copies == len(ZONES) or kinds[True] <= kinds[False]
+    name = f"sn-{last_storage_number(config, taken) + 1}"
+    ports = iter(free_ports(6, avoid=ports_here(config)))
+    entry = replace(_storage_entry(name, zone, ports, keeps_pages=keeps_pages), replaces=replaces)
+    return replace(config, storage=(*config.storage, entry))
+
+
+def with_storage_nodes(config: ClusterConfig, count: int) -> ClusterConfig:
+    """Add storage nodes until there are `count`; takes none away."""
+    while len(config.storage) < count:
+        config = with_storage_node(config)
+    return config
+
+
+def last_storage_number(config: ClusterConfig, taken: Collection[str] = ()) -> int:
+    """The highest number in the name of a present or former storage node, or in `taken`."""
+    names = filter(is_storage_node, (*config.storage_names, *taken))
+    return max(config.last_storage_number, *(int(name.removeprefix("sn-")) for name in names))
 
 
 def port_for_region(avoid: Collection[int]) -> int:

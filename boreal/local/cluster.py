@@ -25,10 +25,10 @@ from boreal.names import (
     HOST,
     REPLICATOR,
     WAREHOUSE,
-    ZONES,
     check_engine,
     check_name,
     connection_string,
+    is_storage_node,
 )
 from boreal.regions import DEFAULT_REGION
 from boreal.types import InstanceName, NodeName
@@ -57,9 +57,16 @@ _OWN = (
     "foreign_password",
 )
 """The fields in another cluster's file. It inherits the rest from the first cluster."""
-_OF_THE_WAREHOUSE = ("warehouse_port", "warehouse_metrics_port", "warehouse_limits")
+_OPTIONAL = (
+    "warehouse_port",
+    "warehouse_metrics_port",
+    "warehouse_limits",
+    "last_storage_number",
+    "replace_after_s",
+    "scrub_interval_s",
+)
 """Fields that are written only if set, so that a release without them can still read the file."""
-_OF_THE_FLEET = frozenset({CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE, *ZONES})
+_OF_THE_FLEET = frozenset({CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE})
 _NOT_IN_PATHS = re.compile(r"""[\s:,'"\\]""")
 """LD_PRELOAD ends a path at a space or a colon; libpq's strings have more of the kind."""
 
@@ -78,6 +85,8 @@ class StorageEntry:
     pages_metrics_port: int
     keeps_pages: bool = True
     """False: it stores only WAL."""
+    replaces: str = ""
+    """The node that `boreal storage replace` added it for, until that one is removed."""
 
     @property
     def ports(self) -> tuple[int, ...]:
@@ -131,6 +140,12 @@ class ClusterConfig:
     storage: tuple[StorageEntry, ...]
     compute: tuple[InstanceEntry, ...]
     master_password: str
+    last_storage_number: int = 0
+    """The highest number that a storage node had when one was last removed. No name is reused."""
+    replace_after_s: int | None = None
+    """How long a storage node is silent before it is replaced; 0: never; None: the default."""
+    scrub_interval_s: int | None = None
+    """How often a storage node scrubs its copies; 0: only on request; None: the default."""
     retain_log_mib: int | None = None
     """WAL that each storage node keeps below the GC horizon; None: the nodes' default."""
     history_bytes: int | None = None
@@ -232,7 +247,7 @@ class ClusterConfig:
 
     def home_of(self, process: str) -> Path:
         """The directory that a process runs in."""
-        return self.fleet if process in _OF_THE_FLEET else self.data_dir
+        return self.fleet if process in _OF_THE_FLEET or is_storage_node(process) else self.data_dir
 
     @property
     def local_archive(self) -> Path:
@@ -252,8 +267,24 @@ class ClusterConfig:
     @property
     def services(self) -> tuple[str, ...]:
         """The processes that all clusters of the fleet share, in display order."""
-        storage = (entry.name for entry in self.storage)
-        return (CONTROL, ENDPOINTS, *storage, *self.replicators, *self.warehouses)
+        return (CONTROL, ENDPOINTS, *self.storage_names, *self.replicators, *self.warehouses)
+
+    @property
+    def storage_names(self) -> tuple[NodeName, ...]:
+        """Every storage node of the fleet."""
+        return tuple(entry.name for entry in self.storage)
+
+    def storage_node(self, name: str) -> StorageEntry:
+        """The storage node of that name; BadUsage, with the names there are, if there is none."""
+        for entry in self.storage:
+            if entry.name == name:
+                return entry
+        raise BadUsage(f"{name} is no storage node; they are {', '.join(self.storage_names)}")
+
+    @property
+    def page_copies(self) -> int:
+        """How many of a volume's six storage nodes materialize pages."""
+        return 6 if all(entry.keeps_pages for entry in self.storage) else 3
 
     @property
     def tls_dir(self) -> Path:
@@ -349,9 +380,12 @@ class ClusterConfig:
         """Write cluster.json and the password file, atomically and readable by the owner only."""
         content = asdict(self)
         del content["data_dir"], content["fleet_dir"]  # it is where the file is
-        for name in _OF_THE_WAREHOUSE:
-            if not content[name]:
-                del content[name]
+        for each in fields(self):
+            if each.name in _OPTIONAL and content[each.name] in (each.default, {}):
+                del content[each.name]
+        for entry in content["storage"]:
+            if not entry["replaces"]:
+                del entry["replaces"]
         if self.fleet_dir:
             content = {name: content[name] for name in _OWN}
         write_atomic(self.password_file, self.master_password + "\n")

@@ -11,7 +11,7 @@ from boreal.local.aws import find as find_aws
 from boreal.local.aws import keys_file
 from boreal.local.cluster import ClusterConfig, InstanceEntry, StorageEntry
 from boreal.local.process_record import look
-from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE, ZONES
+from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE, is_storage_node
 from boreal.regions import DEFAULT_REGION
 
 _AS_MODULE = ("-P", "-m")
@@ -34,14 +34,9 @@ def is_command_line(words: Sequence[str]) -> bool:
     return tuple(words[1:3]) == _AS_MODULE and words[3] in _PROGRAMS
 
 
-def storage_names() -> tuple[str, ...]:
-    """The storage nodes."""
-    return tuple(ZONES)
-
-
 def is_instance(name: str) -> bool:
     """Whether a process of that name is an instance, one that `cluster.json` forgot included."""
-    return name not in (CONTROL, ENDPOINTS, AWS, REPLICATOR, WAREHOUSE, *ZONES)
+    return not (name in {CONTROL, ENDPOINTS, AWS, REPLICATOR, WAREHOUSE} or is_storage_node(name))
 
 
 def control_plane_runs(config: ClusterConfig) -> bool:
@@ -95,8 +90,9 @@ def command_line(config: ClusterConfig, name: str) -> tuple[str, ...]:
         return (*python, "compute_node.replicator", identity, *_replicator_options(config))
     if name == WAREHOUSE:
         return (*python, "warehouse", identity, *_warehouse_options(config))
-    if name in storage_names():
-        return (*python, "storage_node", identity, *_storage_options(config, _node(config, name)))
+    if is_storage_node(name):
+        options = _storage_options(config, config.storage_node(name))
+        return (*python, "storage_node", identity, *options)
     return (*python, "compute_node", identity, *_compute_options(config, config.instance(name)))
 
 
@@ -110,13 +106,13 @@ def ports_of(config: ClusterConfig, name: str) -> tuple[int, ...]:
         return (config.replicator_port, config.replicator_metrics_port)
     if name == WAREHOUSE:
         return (config.warehouse_port, config.warehouse_metrics_port)
-    if name in storage_names():
-        return _node(config, name).ports
+    if is_storage_node(name):
+        return config.storage_node(name).ports
     return config.instance(name).ports
 
 
-def _node(config: ClusterConfig, name: str) -> StorageEntry:
-    return next(entry for entry in config.storage if entry.name == name)
+def _option(name: str, value: int | None) -> tuple[str, ...]:
+    return () if value is None else (f"--{name}={value}",)
 
 
 def _control_options(config: ClusterConfig) -> tuple[str, ...]:
@@ -129,6 +125,7 @@ def _control_options(config: ClusterConfig) -> tuple[str, ...]:
         f"--engine={config.engine}",
         *((f"--region={config.region}",) if config.region != DEFAULT_REGION else ()),
         *((f"--secondary-of={config.secondary_of}",) if config.secondary_of else ()),
+        *_option("replace-after", config.replace_after_s),
     )
 
 
@@ -197,6 +194,7 @@ def _storage_options(config: ClusterConfig, entry: StorageEntry) -> tuple[str, .
         *_history_option(config.history_bytes),
         *((f"--history-seconds={config.history_s}",) if config.history_s else ()),
         *_backup_option(config.backup_wal_bytes),
+        *_option("scrub-interval", config.scrub_interval_s),
         f"--master-key={config.master_key_file}",
         *(() if config.encrypted else ("--encrypt-on-request",)),
     )

@@ -11,7 +11,7 @@ from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ENGINE, MASTER_KEY
-from boreal.names import CONTROL, INSTANCE_NAMES, REPLICATOR, WAREHOUSE, ZONES
+from boreal.names import CONTROL, INSTANCE_NAMES, REPLICATOR, WAREHOUSE, is_storage_node
 
 _CLUSTER_FILE = "cluster.json"
 _CUSTOM_ENDPOINTS = "custom-endpoints.json"
@@ -30,7 +30,6 @@ _DATA = frozenset(
         WAREHOUSE,
         _CUSTOM_ENDPOINTS,
         cluster.CLUSTERS,
-        *ZONES,
         *INSTANCE_NAMES,
     }
 )
@@ -52,6 +51,11 @@ def _others(data_dir: Path, ours: frozenset[str]) -> list[str]:
     """The names of the entries that are not in `ours`."""
     names = sorted(path.name for path in data_dir.iterdir())
     return [name for name in names if not _is_of(name, ours | _OF_FILE_SYSTEMS)]
+
+
+def _data(data_dir: Path) -> frozenset[str]:
+    """The names under which a cluster keeps data in this directory."""
+    return _DATA.union(path.name for path in data_dir.iterdir() if is_storage_node(path.name))
 
 
 def _is_of(name: str, known: frozenset[str]) -> bool:
@@ -80,7 +84,7 @@ def prepared(data_dir: Path) -> Iterator[None]:
 def _check_vacant(data_dir: Path) -> None:
     if has_cluster(data_dir) or not (others := _others(data_dir, _EARLY_FILES)):
         return
-    if _DATA.intersection(others):
+    if _data(data_dir).intersection(others):
         raise BadUsage(
             f"{data_dir} has data of a cluster, but its {_CLUSTER_FILE} is missing: put that back, "
             "or choose another --data-dir for a new cluster"
@@ -104,7 +108,7 @@ def delete_files(data_dir: Path) -> list[str]:
 
     cluster.json is deleted last, so an interrupted deletion can be repeated.
     """
-    _remove(data_dir, _DATA | _EARLY_FILES - {_LOCKS})
+    _remove(data_dir, _data(data_dir) | _EARLY_FILES - {_LOCKS})
     _remove(data_dir, frozenset({_CLUSTER_FILE}))
     _remove(data_dir, frozenset({_LOCKS}))
     left = [path.name for path in data_dir.iterdir()]

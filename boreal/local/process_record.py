@@ -11,8 +11,9 @@ from enum import Enum
 from functools import cache
 from pathlib import Path
 
-FORMAT = 1
+FORMAT = 2
 """Of a record. It tells which release started the process: that of 1 knows the warehouse."""
+KNOWS_PROTECTION_GROUPS = 2
 _ENDED = frozenset("ZX")
 
 

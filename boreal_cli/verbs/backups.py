@@ -8,7 +8,14 @@ import click
 
 from boreal.errors import BadUsage
 from boreal_cli.backup_options import ArchiveUrl, RetentionDays, master_key_option
-from boreal_cli.common import Verbs, agrees, cluster_option, data_dir_option, place_if_any, place_of
+from boreal_cli.common import (
+    ListByDefault,
+    agrees,
+    cluster_option,
+    data_dir_option,
+    place_if_any,
+    place_of,
+)
 
 _ARCHIVE = click.option(
     "--archive",
@@ -19,26 +26,7 @@ _ARCHIVE = click.option(
 )
 
 
-class _ListByDefault(Verbs):
-    """Runs `list` if no subcommand is named. Options may come before the subcommand, too."""
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Move the subcommand to the front."""
-        valued = {
-            name
-            for command in self.commands.values()
-            for option in command.params
-            if isinstance(option, click.Option) and not option.is_flag
-            for name in option.opts
-        }
-        for at, word in enumerate(args):
-            if not word.startswith("-") and (at == 0 or args[at - 1] not in valued):
-                return super().parse_args(ctx, [word, *args[:at], *args[at + 1 :]])
-        wants_help = not set(ctx.help_option_names).isdisjoint(args)
-        return super().parse_args(ctx, ["--help"] if wants_help else ["list", *args])
-
-
-@click.group(cls=_ListByDefault)
+@click.group(cls=ListByDefault)
 def backups() -> None:
     """List what can be restored from the archive; verify or delete backups, set their retention.
 

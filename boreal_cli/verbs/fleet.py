@@ -12,7 +12,13 @@ from boreal.engines.mysql.installation import MYSQL_HELP, MYSQL_VARIABLE
 from boreal.engines.postgres.installation import POSTGRES_HELP, SYSTEM
 from boreal.errors import BadUsage
 from boreal.local import cluster
-from boreal.names import DEFAULT_RETENTION_DAYS, ENGINE_TITLES, MAX_INSTANCES
+from boreal.names import (
+    DEFAULT_RETENTION_DAYS,
+    ENGINE_TITLES,
+    MAX_INSTANCES,
+    MAX_LOCAL_STORAGE_NODES,
+    ZONES,
+)
 from boreal.regions import DEFAULT_REGION
 from boreal_cli.backup_options import ArchiveUrl, RetentionDays
 from boreal_cli.capacity_options import capacity_option
@@ -104,6 +110,26 @@ _LONGEST_ARCHIVE_TIMEOUT_S = 3600
     "[default: 6]",
 )
 @click.option(
+    "--storage-nodes",
+    type=click.IntRange(len(ZONES), MAX_LOCAL_STORAGE_NODES),
+    help="Have at least so many storage nodes, spread over the three zones; none is taken away. "
+    "Each volume is on six of them.  [default: 6, or as before]",
+)
+@click.option(
+    "--replace-after",
+    type=Duration(),
+    metavar="TIME",
+    help="How long a storage node may be silent before its copies move to spare nodes of its "
+    "zone: 30min, 1h, never.  [default: 10min, or as before]",
+)
+@click.option(
+    "--scrub-interval",
+    type=Duration(),
+    metavar="TIME",
+    help="How often a storage node checks all that it stores: 1d, 4w, never. For nodes started "
+    "from now on.  [default: 1w, or as before]",
+)
+@click.option(
     "--setting",
     "settings",
     multiple=True,
@@ -182,6 +208,9 @@ def up(
     window: int | None,
     cache_size: int | None,
     page_copies: str | None,
+    storage_nodes: int | None,
+    replace_after: int | None,
+    scrub_interval: int | None,
     settings: tuple[str, ...],
     insecure: bool | None,
     encrypt: bool,
@@ -206,6 +235,8 @@ def up(
             "the archive is the whole fleet's: leave out --cluster. One cluster's retention period "
             f"is set by `boreal backups retention DAYS --cluster {name}`"
         )
+    if name and {storage_nodes, replace_after, scrub_interval} != {None}:
+        raise BadUsage("the storage nodes are the whole fleet's: leave out --cluster")
     if name and (region or secondary_of):
         raise BadUsage(
             "a region is a whole fleet: leave out --cluster. `boreal global add` adds a secondary "
@@ -231,6 +262,9 @@ def up(
         history_s=window,
         cache_bytes=cache_size,
         page_copies=int(page_copies) if page_copies else None,
+        storage_nodes=storage_nodes,
+        replace_after_s=replace_after,
+        scrub_interval_s=scrub_interval,
         settings=lookup(engine).settings.parse(settings) if settings else {},
         insecure=insecure,
         encrypt=encrypt,

@@ -141,7 +141,6 @@ def verify(
 
     from rich.console import Console
 
-    from boreal.local.command_lines import storage_names
     from boreal_cli.pausing import resumed
     from boreal_cli.regions import current
     from boreal_cli.verify import verify as run
@@ -157,8 +156,7 @@ def verify(
             f"{fleet} check --from {name}`, then `boreal verify{fleet} --cluster check`"
         )
     for node in nodes:
-        if node not in storage_names():
-            raise BadUsage(f"{node} is no storage node; they are {', '.join(storage_names())}")
+        config.storage_node(node)
 
     async def differs() -> bool:
         async with resumed(config):

@@ -64,7 +64,7 @@ def _follow(path: Path, position: int) -> None:
 def kill(data_dir: Path, name: str | None, everything: bool) -> None:
     """Kill -9 a process and its children, as a crash would.
 
-    NAME is sn-1 to sn-6, db-1 and so on, endpoints, replicator, warehouse, or control.
+    NAME is sn-1 and so on, db-1 and so on, endpoints, replicator, warehouse, or control.
     """
     from boreal.local.command_lines import check_name
     from boreal.local.processes import LocalProcesses

@@ -83,6 +83,12 @@ class Runtime:
         other calls it may be concurrent, and it need not wait until the replicator reports.
         """
 
+    async def remove_storage_nodes(self, names: Collection[str]) -> None:
+        """Stop and delete storage nodes that are in no group any more, if they are this runtime's.
+
+        Unlike the other calls it may be concurrent.
+        """
+
     async def ensure_master_key(self) -> bool:
         """Make the fleet's master key, if it is made only on demand; False if it is not."""
         return False

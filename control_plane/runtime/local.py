@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -19,7 +20,7 @@ from boreal.capacity import CapacityRange
 from boreal.client.capacity import add_instance, range_of, set_range
 from boreal.errors import BadUsage, BorealError
 from boreal.instance_size import Size, read_size, write_size
-from boreal.local import allocation, cluster, data_dir, fork_server, prometheus, replicator
+from boreal.local import allocation, cluster, data_dir, fork_server, prometheus, replicator, storage
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import command_line
@@ -134,6 +135,11 @@ class LocalRuntime(Runtime):
         """Start the replicator unless it was started. Does not wait for its first heartbeat."""
         if LocalProcesses(self._fleet).status(REPLICATOR).state is ProcessState.STOPPED:
             await self._in_thread(lambda: replicator.ensure(self._fleet))
+
+    async def remove_storage_nodes(self, names: Collection[str]) -> None:
+        """Stop them, and delete their directories and their entries in cluster.json."""
+        for name in names:
+            await self._in_thread(partial(storage.remove, self._fleet, name))
 
     async def ensure_master_key(self) -> bool:
         """Make the key file unless it exists. A snapshot needs it without ever being applied."""

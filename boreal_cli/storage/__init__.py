@@ -1,0 +1,1 @@
+"""`boreal storage`: lists, adds, drains, replaces and scrubs storage nodes."""

@@ -1,0 +1,68 @@
+"""Asks the control plane for its storage nodes, once or until a change has ended."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import AsyncIterator
+from typing import Final
+
+from boreal.client.control import ControlClient, Place, if_reachable, of_control_plane
+from boreal.errors import BadUsage, NotNow, UnknownCall
+from boreal.load_aware_timeout import stretched_s
+from boreal.names import by_number
+from boreal.rpc.generated.fleet_pb2 import ListNodesResponse, NodeSummary
+
+_POLL_S: Final = 0.25
+_CONTROL_AWAY_S: Final = 60.0
+"""Long enough for the control plane to be restarted, or for another one to take over."""
+
+
+async def fetch(remote: ControlClient, place: Place) -> ListNodesResponse:
+    """The nodes now. BadUsage if the control plane does not answer, or is too old."""
+    try:
+        return await of_control_plane(remote.storage.nodes(), place)
+    except UnknownCall:
+        raise BadUsage(
+            "the control plane is of an earlier release of Boreal, which has no `boreal storage`; "
+            "restart the fleet with this release"
+        ) from None
+
+
+async def follow(
+    remote: ControlClient, goes_on: str, timeout_s: float = math.inf
+) -> AsyncIterator[ListNodesResponse]:
+    """Yield the nodes again and again.
+
+    NotNow, ending in `goes_on`, after `timeout_s` or if the control plane stays away.
+    """
+    began = answered = time.monotonic()
+    while True:
+        if (found := await if_reachable(remote.storage.nodes())) is not None:
+            answered = time.monotonic()
+            yield found
+        elif time.monotonic() - answered > stretched_s(_CONTROL_AWAY_S):
+            raise NotNow(f"the control plane no longer answers. Once it does, {goes_on}")
+        if time.monotonic() - began > timeout_s:
+            raise NotNow(f"not done after {timeout_s:g} s; {goes_on}")
+        await asyncio.sleep(_POLL_S)
+
+
+def find(found: ListNodesResponse, name: str) -> NodeSummary | None:
+    """The node of that name, even if it is removed."""
+    return next((node for node in found.nodes if node.name == name), None)
+
+
+def named(found: ListNodesResponse, name: str) -> NodeSummary:
+    """As `find`; BadUsage, with the names there are, if there is none."""
+    if (node := find(found, name)) is None:
+        names = ", ".join(each.name for each in present(found))
+        raise BadUsage(f"there is no storage node {name[:80]!r}; they are {names}")
+    return node
+
+
+def present(found: ListNodesResponse) -> list[NodeSummary]:
+    """The nodes that are not removed, in display order."""
+    nodes = (node for node in found.nodes if node.state != NodeSummary.REMOVED)
+    return sorted(nodes, key=lambda node: by_number(node.name))

@@ -1,0 +1,83 @@
+"""`boreal storage scrub`: has nodes check their copies now, and collects what they found."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from boreal.client.control import Place, connect, of_control_plane
+from boreal.client.storage import latest_damages
+from boreal.errors import BadUsage
+from boreal.rpc.generated.fleet_pb2 import Damage, NodeSummary
+from boreal_cli.backups.progress import progress_bar
+from boreal_cli.storage import listing
+
+_GIVE_UP_MS: Final = 15_000
+"""A node that has been silent for so long is not waited for."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Outcome:
+    """The result of one node's pass."""
+
+    name: str
+    complete: bool
+    """False: the node is silent."""
+    checked_bytes: int
+    damages: tuple[Damage, ...]
+    """What this pass repaired, and all that remains."""
+
+    @property
+    def is_sound(self) -> bool:
+        """Whether the node was checked, and no damage remains."""
+        return self.complete and all(each.repaired for each in self.damages)
+
+
+async def run(
+    place: Place, names: Sequence[str], *, wait: bool = True, timeout_s: float = math.inf
+) -> list[Outcome]:
+    """Scrub these nodes, or all; without `wait` the result is empty. BadUsage, NotNow."""
+    async with connect(place) as remote:
+        found = await listing.fetch(remote, place)
+        for name in names:
+            if listing.named(found, name).state == NodeSummary.REMOVED:
+                raise BadUsage(f"{name} is removed from the fleet, and has nothing to scrub")
+        before = {
+            each.name: each for each in listing.present(found) if each.name in names or not names
+        }
+        request = await of_control_plane(remote.storage.scrub(names), place)
+        if not wait:
+            return []
+        nodes: list[NodeSummary] = []
+        with progress_bar(in_bytes=True) as show:
+            async for found in listing.follow(remote, "the scrub goes on", timeout_s):
+                nodes = [each for each in listing.present(found) if each.name in before]
+                if not (busy := [each for each in nodes if _is_awaited(each, request)]):
+                    break
+                show(
+                    f"scrubbing, {len(busy)} of {len(nodes)} nodes left",
+                    sum(each.scrub.checked_bytes for each in nodes),
+                    sum(each.scrub.total_bytes for each in nodes),
+                )
+    return [outcome(before[each.name], each, request) for each in nodes]
+
+
+def _is_awaited(node: NodeSummary, request: int) -> bool:
+    return node.scrub.completed_request < request and (node.alive or node.silent_ms < _GIVE_UP_MS)
+
+
+def outcome(before: NodeSummary, after: NodeSummary, request: int) -> Outcome:
+    """Compare a node's reports from before and after the pass of `request`."""
+    complete = after.scrub.completed_request >= request
+    return Outcome(
+        name=after.name,
+        complete=complete,
+        checked_bytes=after.scrub.checked_bytes if complete else 0,
+        damages=tuple(
+            each
+            for each in latest_damages(after.scrub)
+            if not each.repaired or each not in before.scrub.damages
+        ),
+    )

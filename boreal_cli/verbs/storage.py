@@ -1,0 +1,219 @@
+"""`boreal storage` and its subcommands."""
+
+from __future__ import annotations
+
+import math
+import sys
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from boreal.client.durations import Timeout
+from boreal.errors import BadUsage
+from boreal.names import ZONE_NAMES
+from boreal_cli.common import ListByDefault, data_dir_option, not_empty, place_of
+from boreal_cli.interrupt import on_interrupt
+
+if TYPE_CHECKING:
+    from boreal.client.control import Place
+
+_JSON = click.option("--json", "as_json", is_flag=True, help="For programs; see below.")
+_GONE = click.option(
+    "--gone",
+    is_flag=True,
+    help="Your word that the node is destroyed and never comes back. Three sound copies are then "
+    "enough to go on. If it does come back, commits can be lost.",
+)
+
+
+def _waiting_options(verb: Callable[..., Any]) -> Callable[..., Any]:
+    wait = click.option("--wait/--no-wait", default=True, help="Until it is done.  [default: wait]")
+    timeout = click.option(
+        "--timeout",
+        "timeout_s",
+        type=Timeout(),
+        default=math.inf,
+        metavar="TIME",
+        help="Fail if it is not done by then; the work goes on.  [default: none]",
+    )
+    return wait(timeout(verb))
+
+
+def _fleet(data_dir: Path) -> Place:
+    from boreal.local.cluster import fleet_of
+
+    return place_of(fleet_of(data_dir))
+
+
+@click.group(cls=ListByDefault)
+def storage() -> None:
+    """List, add, drain, replace and scrub storage nodes. Clients notice none of it.
+
+    `boreal storage [--json]` is short for `boreal storage list`.
+    """
+
+
+@storage.command("list")
+@data_dir_option
+@_JSON
+def list_(data_dir: Path, as_json: bool) -> None:
+    """List the storage nodes, and the copies that are under way.
+
+    \b
+    --json prints one object:
+      nodes    for each: name, id, zone, state (active, draining, removed), alive,
+               silent_ms, keeps_pages, groups, volumes, unhealthy_volumes,
+               used_bytes, free_bytes, total_bytes, blocked, and scrub (running,
+               checked_bytes, total_bytes, finished_at, damages)
+      changes  for each: clusters, leaving, joining, step (copying, announced,
+               joining), copied_bytes, total_bytes, waiting_for
+    """
+    import asyncio
+    import json
+
+    from boreal.client.control import connect
+    from boreal_cli.storage import listing, view
+    from boreal_cli.table import room, show
+
+    async def ask(place: Place) -> dict[str, Any]:
+        async with connect(place) as remote:
+            return view.to_json(await listing.fetch(remote, place))
+
+    report = asyncio.run(ask(_fleet(data_dir)))
+    if as_json:
+        click.echo(json.dumps(report, indent=2))
+    else:
+        show(view.to_lines(report, room()))
+
+
+@storage.command()
+@data_dir_option
+@click.option("--zone", type=click.Choice(ZONE_NAMES), help="[default: the one with fewest nodes]")
+def add(data_dir: Path, zone: str | None) -> None:
+    """Start another storage node on this machine, and print its name.
+
+    It takes new clusters, and the copies of nodes in its zone that are drained or lost. Existing
+    clusters do not move.
+    """
+    import asyncio
+
+    from boreal_cli.storage import changes
+    from boreal_cli.summary import Terminal
+
+    place = _fleet(data_dir)
+    with on_interrupt(
+        lambda: f"interrupted. `boreal status{changes.where(place)}` shows the nodes"
+    ):
+        click.echo(asyncio.run(changes.add(place, zone or "", Terminal(err=True))).name)
+
+
+@storage.command()
+@data_dir_option
+@click.argument("node")
+@click.option(
+    "--to",
+    "target",
+    default="",
+    metavar="NODE",
+    callback=not_empty,
+    help="The node that takes the copies.  [default: those with most free space]",
+)
+@_GONE
+@click.option("--cancel", is_flag=True, help="Keep the node. Copies that have moved stay moved.")
+@_waiting_options
+def drain(
+    data_dir: Path, node: str, target: str, gone: bool, cancel: bool, wait: bool, timeout_s: float
+) -> None:
+    """Move a node's copies to other nodes of its zone, and remove it from the fleet.
+
+    On this machine it is then stopped, and its directory is deleted.
+    """
+    import asyncio
+
+    from boreal_cli.storage import changes
+
+    if cancel and (target or gone):
+        raise BadUsage("--cancel goes with neither --to nor --gone")
+    place = _fleet(data_dir)
+    if cancel:
+        was = asyncio.run(changes.cancel(place, node))
+        click.echo(f"{node} stays in the fleet" if was else f"{node} was not being drained")
+        return
+    _drain(place, node, changes.drain(place, node, target=target, gone=gone), wait, timeout_s)
+
+
+@storage.command()
+@data_dir_option
+@click.argument("node")
+@_GONE
+@_waiting_options
+def replace(data_dir: Path, node: str, gone: bool, wait: bool, timeout_s: float) -> None:
+    """Start a new node on this machine, and drain NODE to it.
+
+    If it is interrupted, run it again: it adds no second node.
+    """
+    from boreal_cli.storage import changes
+    from boreal_cli.summary import Terminal
+
+    place = _fleet(data_dir)
+    _drain(place, node, changes.replace(place, node, Terminal(), gone=gone), wait, timeout_s)
+
+
+def _drain(
+    place: Place, node: str, begin: Coroutine[Any, Any, None], wait: bool, timeout_s: float
+) -> None:
+    import asyncio
+
+    from boreal_cli.storage import changes
+    from boreal_cli.summary import Terminal
+
+    with on_interrupt(lambda: "interrupted. Run the command again to continue"):
+        asyncio.run(begin)
+    if not wait:
+        click.echo(changes.goes_on(place, node))
+        return
+    with on_interrupt(lambda: f"interrupted, but {changes.goes_on(place, node)}"):
+        asyncio.run(changes.await_removed(place, node, Terminal(), timeout_s))
+
+
+@storage.command()
+@data_dir_option
+@click.argument("nodes", metavar="[NODE]...", nargs=-1)
+@_waiting_options
+@_JSON
+def scrub(
+    data_dir: Path, nodes: tuple[str, ...], wait: bool, timeout_s: float, as_json: bool
+) -> None:
+    """Have these nodes, or all, check their copies now and repair them from their peers.
+
+    Fails if damage remains, or if a node is silent and was not checked.
+
+    \b
+    --json prints one object:
+      sound  whether every node was checked, and no damage remains
+      nodes  for each: name, complete, checked_bytes, and damages (volume, kind,
+             what, repaired, why_not, found_at)
+    """
+    import asyncio
+    import json
+
+    from boreal_cli.storage import changes, view
+    from boreal_cli.storage.scrub import run
+    from boreal_cli.table import room, show
+
+    if as_json and not wait:
+        raise BadUsage("--json prints the result, so it does not go with --no-wait")
+    place = _fleet(data_dir)
+    goes_on = f"the scrub goes on; `boreal storage list{changes.where(place)}` shows it"
+    with on_interrupt(lambda: f"interrupted, but {goes_on}"):
+        report = view.scrub_json(asyncio.run(run(place, nodes, wait=wait, timeout_s=timeout_s)))
+    if not wait:
+        click.echo(goes_on)
+    elif as_json:
+        click.echo(json.dumps(report, indent=2))
+    else:
+        show(view.scrub_lines(report, room()))
+    if not report["sound"]:
+        sys.exit(1)
