@@ -17,7 +17,9 @@ from boreal.capacity import (
     parse_scale_down,
 )
 from boreal.errors import BadUsage, BorealError, Moved, NotWriter, ProcessFailed
+from boreal.eviction import eviction_limit_mib
 from boreal.observability import logs
+from boreal.quorum import epoch_of
 from boreal.regions import RPO_SETTING, parse_rpo
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
@@ -41,6 +43,7 @@ from compute_node.scaling.resources import Resources
 from compute_node.scaling.scaler import Scaler
 from compute_node.status import base_status
 from compute_node.storage.bundle_choice import BundleChoice
+from compute_node.storage.group_client import members_of
 from compute_node.storage.volume_client import VolumeClient
 from compute_node.usage import UsageMeter
 
@@ -73,6 +76,8 @@ class Agent:
         self._incarnation = Incarnation(self._heartbeats.report_now)
         self._orders = Orders()
         self._view = ClusterView()
+        self._creating_under: ClusterView | None = None
+        """While a volume is created: the view whose members get it."""
         self._bundle_choice = (VolumeId(""), BundleChoice())
         """For the volume that was served last."""
         self._starts = 0
@@ -133,7 +138,15 @@ class Agent:
         status = instance.status() if instance else base_status(self._config, self._incarnation)
         status.engine.CopyFrom(self.engine.info)
         status.capacity_acu = self.scaler.acu
+        status.membership_epoch = self._membership_epoch
         return status
+
+    @property
+    def _membership_epoch(self) -> int:
+        """That of the oldest list of members that anything in this process counts."""
+        if self.storage is not None:
+            return self.storage.membership_epoch
+        return epoch_of(members_of((self._creating_under or self._view).members))
 
     def metrics(self) -> Iterator[Metric]:
         """All metrics that are computed on the event loop."""
@@ -176,12 +189,16 @@ class Agent:
     ) -> None:
         """Apply a heartbeat response: membership, settings, and the current order."""
         settings = {**dict(self._config.settings), **response.settings}
+        # Heartbeats overlap, so an older list may come after a newer one.
+        members = max(response.members, self._view.members, key=lambda m: epoch_of(members_of(m)))
+        membership_epoch = self._membership_epoch
         self._view = ClusterView(
-            members=response.members,
+            members=members,
             instances=response.instances,
             global_view=response.global_view if response.HasField("global_view") else None,
             rpo_s=_rpo_s(settings),
             scale_down_delay_s=_scale_down_delay_s(settings),
+            eviction_limit_mib=eviction_limit_mib(settings),
             capacity=_capacity(response),
         )
         self.scaler.update(self._view)
@@ -189,6 +206,8 @@ class Agent:
         await self.engine.apply_settings(dict(response.settings))
         if self.instance:
             await self.instance.update(self._view)
+        if self._membership_epoch != membership_epoch:
+            self._heartbeats.report_now()  # a membership change waits for it
         # An order for an incarnation that has ended is void.
         if request.status.incarnation == self._incarnation.identity:
             identity = response.identity
@@ -246,10 +265,15 @@ class Agent:
     async def _bootstrap(self, order: Order) -> None:
         why = f"ordered to create volume {order.volume}"
         self._incarnation.become(IncarnationState.CREATING, why)
+        self._creating_under = self._view
+        try:
+            system_identifier = await self.engine.bootstrap(order, self._creating_under)
+        finally:
+            self._creating_under = None
         request = control_pb2.VolumeCreatedRequest(
             volume=volume_ref(order.volume, order.epoch),
             instance=self._config.name,
-            system_identifier=await self.engine.bootstrap(order, self._view),
+            system_identifier=system_identifier,
             cluster=self._config.cluster,
         )
         async with open_channel(self._config.control) as channel:

@@ -179,6 +179,11 @@ def writer_metrics(shipper: Shipper, lease: Lease, pgmrpl: Lsn) -> Iterator[Metr
         "The GC horizon (PGMRPL): nothing is read below this LSN; 0: not known yet.",
         pgmrpl,
     )
+    yield gauge(
+        "boreal_writer_throttled",
+        "1 while the WAL is throttled, so that a slow storage node catches up before its eviction.",
+        shipper.throttled,
+    )
     yield histogram(
         "boreal_append_bytes",
         "WAL per append to a storage node.",
@@ -237,6 +242,12 @@ def _link_metrics(shipper: Shipper) -> Iterator[Metric]:
         "Durable WAL that a storage node lacks.",
         ("node",),
         (((link.node,), max(0, vdl - link.scl)) for link in links),
+    )
+    yield gauges(
+        "boreal_link_evicted",
+        "1 while a storage node lacks so much WAL that the others keep none for it.",
+        ("node",),
+        (((link.node,), link.evicted) for link in links),
     )
     yield counters(
         "boreal_link_shipped_bytes_total",

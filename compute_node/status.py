@@ -31,4 +31,5 @@ def links_to_wire(links: Iterable[LinkReport]) -> Iterable[compute_pb2.LinkStatu
             ack_latency_us=link.ack_latency_us,
             ack_p50_us=link.ack_p50_us,
             ack_p99_us=link.ack_p99_us,
+            evicted=link.evicted,
         )

@@ -28,6 +28,7 @@ from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.installation import BUNDLED
 from boreal.engines.postgres.trial_start import Setting
 from boreal.errors import BadUsage, Failed
+from boreal.eviction import EVICTION_SETTING, MAX_EVICTION_MIB
 from boreal.names import DATABASE, MASTER_USER
 from boreal.regions import MAX_RPO_S, RPO_SETTING
 
@@ -77,7 +78,19 @@ _SCALE_DOWN: Final = Setting(
     allowed=f"1-{MAX_SCALE_DOWN_S}",
     description="(s) A serverless instance shrinks after its load has been low for this long.",
 )
-_OF_BOREAL: Final = {**_OF_THE_EXTENSION, RPO_SETTING: _RPO, SCALE_DOWN_SETTING: _SCALE_DOWN}
+_EVICTION: Final = Setting(
+    name=EVICTION_SETTING,
+    value="0",
+    context="sighup",
+    kind="integer",
+    default="0",
+    allowed=f"0-{MAX_EVICTION_MIB}",
+    description="(MB) WAL that is kept for a storage node that lags; 0: 1 GiB or more.",
+)
+_OF_BOREAL: Final = {
+    **_OF_THE_EXTENSION,
+    **{each.name: each for each in (_RPO, _SCALE_DOWN, _EVICTION)},
+}
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,7 +39,8 @@ class DurabilityTracker:
         self._scls: dict[NodeName, Lsn] = {}
         self._vdl = durable
         self._members: Members = {}
-        self._kept_from = durable if kept_from is None else kept_from
+        self.kept_from = durable if kept_from is None else kept_from
+        """The owner may set it later, once the members have told where their logs start."""
         self._copying_from: dict[NodeName, Lsn] = {}
         """The VDL when a member joined or lost its copy; until it reports."""
         self._evicted: frozenset[NodeName] = frozenset()
@@ -106,7 +107,7 @@ class DurabilityTracker:
         return self._evicted
 
     def _stands_at(self, node: NodeName) -> Lsn:
-        return self._scls.get(node, self._copying_from.get(node, self._kept_from))
+        return self._scls.get(node, self._copying_from.get(node, self.kept_from))
 
     def adopted(self, node: NodeName, scl: Lsn) -> Lsn:
         """A segment adopted this writer's lineage and stands at `scl`; return the VDL."""

@@ -12,7 +12,6 @@ from typing import Final, NoReturn
 from boreal.archive.listing import backup_of
 from boreal.archive.maintenance import end_backup
 from boreal.archive.writer import BackupWriter
-from boreal.engines import POSTGRES
 from boreal.errors import (
     ArchiveUnavailable,
     BadUsage,
@@ -280,7 +279,7 @@ class BackupJob:
             return (await (await self._source(stack, task.volumes[-1].volume_id)).poll()).encrypted
 
     async def _source(self, stack: AsyncExitStack, volume: str) -> VolumeSource:
-        client = self._context.volume(volume, 0, self.task.spec.engine or POSTGRES)
+        client = self._context.volume(self.task.spec, volume)
         until_us = partial(self._context.written_until_us, volume)
         return VolumeSource(await stack.enter_async_context(client), written_until_us=until_us)
 

@@ -5,15 +5,19 @@ from __future__ import annotations
 import time
 import uuid
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from boreal.rpc.generated import control_pb2, control_pb2_grpc
+from boreal.quorum import epoch_of
+from boreal.rpc.generated import control_pb2_grpc
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.types import Epoch, VolumeId
 from compute_node.replicator.access import Access
 from compute_node.replicator.config import ReplicatorConfig
 from compute_node.replicator.links import Links
+from compute_node.replicator.replica_volume import ReplicaVolume
+from compute_node.storage.group_client import Nodes, members_of
 from compute_node.storage.volume_client import VolumeClient
 
 
@@ -39,35 +43,56 @@ class Context:
         self.incarnation = uuid.uuid4().hex
         self.fleet = ""
         """The fleet's id; empty until the control plane has answered."""
-        self.members: Sequence[control_pb2.StorageNode] = ()
-        """The storage nodes, as the control plane last reported them."""
+        self._members: Nodes = ()
+        """The storage nodes of every cluster that is not in `_cluster_members`."""
+        self._cluster_members: Mapping[str, Nodes] = {}
+        """By cluster uid."""
         self.received: defaultdict[str, Traffic] = defaultdict(Traffic)
         """What each member of a global cluster has got, by its cluster's uid."""
         self.copied = Traffic()
         """What copies of other regions' snapshots have got."""
         self.secondaries: Mapping[str, Callable[[], int]] = {}
         """By a secondary's volume: what returns its MemberReport.complete_unix_us."""
-        self._clients: set[VolumeClient] = set()
+        self._clients: dict[VolumeClient, str] = {}
+        """The open clients, each with its cluster's uid."""
 
     def written_until_us(self, volume: str) -> int:
         """Every commit acknowledged before this Unix time is in `volume`; 0: unknown."""
         complete_us = self.secondaries.get(volume)
         return time.time_ns() // 1000 if complete_us is None else complete_us()
 
-    async def set_members(self, members: Sequence[control_pb2.StorageNode]) -> None:
-        """Update the storage nodes, also in every open `volume` client."""
-        self.members = tuple(members)
-        for client in list(self._clients):
-            await client.set_members(self.members)
+    @property
+    def membership_epochs(self) -> dict[str, int]:
+        """By cluster uid, the epoch of the members that its clients count, unless it is 0."""
+        epochs = {uid: epoch_of(members_of(nodes)) for uid, nodes in self._cluster_members.items()}
+        return {uid: epoch for uid, epoch in epochs.items() if epoch}
+
+    async def set_members(self, members: Nodes, cluster_members: Mapping[str, Nodes]) -> None:
+        """Update the storage nodes of all clusters, also in every open client."""
+        # A deleted cluster's jobs end later, and must not turn to the nodes of others meanwhile.
+        ending = {
+            uid: self._cluster_members[uid]
+            for uid in self._clients.values()
+            if uid in self._cluster_members
+        }
+        self._members, self._cluster_members = members, {**ending, **cluster_members}
+        for client, uid in list(self._clients.items()):
+            await client.set_members(self._cluster_members.get(uid, members))
 
     @asynccontextmanager
-    async def volume(self, volume: str, epoch: int, engine: str) -> AsyncIterator[VolumeClient]:
-        """A client of one volume, whose members follow the control plane's reports."""
-        client = VolumeClient(VolumeId(volume), Epoch(epoch), engine=engine)
-        self._clients.add(client)
+    async def volume(self, spec: ClusterSpec, volume: str) -> AsyncIterator[VolumeClient]:
+        """A client of a volume of the cluster, whose members follow the control plane's reports."""
+        client = VolumeClient(VolumeId(volume), Epoch(0), engine=spec.engine)
+        self._clients[client] = spec.uid
         try:
-            await client.set_members(self.members)
+            await client.set_members(self._cluster_members.get(spec.uid, self._members))
             yield client
         finally:
-            self._clients.discard(client)
+            del self._clients[client]
             await client.close()
+
+    @asynccontextmanager
+    async def replica(self, spec: ClusterSpec, volume: str) -> AsyncIterator[ReplicaVolume]:
+        """As `volume`, for a replica volume that this process fills."""
+        async with self.volume(spec, volume) as storage, ReplicaVolume(storage) as replica:
+            yield replica

@@ -47,11 +47,10 @@ async def retry(job: ReplicaJob, step: Callable[[], Awaitable[_T]]) -> _T:
 
 
 async def watch(job: ReplicaJob, volume: ReplicaVolume) -> NoReturn:
-    """Follow the nodes' addresses, and report which nodes the volume waits for."""
+    """Report which nodes the volume waits for."""
     state, before = job.state, ""
     while True:
         await asyncio.sleep(_WATCH_S)
-        await volume.set_members(job.context.members)
         now = volume.waiting_for
         if now and before:  # not a reconnect that takes a moment
             state.error = now

@@ -18,7 +18,7 @@ from boreal.names import IMPORT_INTERRUPTED, IMPORT_NEEDS_SOURCE
 from boreal.rpc.edge import calling, volume_ref
 from boreal.rpc.generated import control_pb2
 from boreal.threads import in_thread
-from boreal.types import Lsn, VolumeId, format_lsn, record_end_before, wal_segment_start
+from boreal.types import Lsn, format_lsn, record_end_before, wal_segment_start
 from compute_node.engines import engine_named
 from compute_node.engines.physical_source import BaseBackup, PhysicalSource, WalStart
 from compute_node.replicator.replica_job import ReplicaJob
@@ -35,9 +35,9 @@ async def fill(job: ReplicaJob) -> None:
     while job.source is None:
         job.progress(IMPORT_NEEDS_SOURCE)
         await asyncio.sleep(_POLL_S)
-    volume, engine = VolumeId(job.task.volume_id), job.task.spec.engine or POSTGRES
+    engine = job.task.spec.engine or POSTGRES
     async with (
-        ReplicaVolume(volume, engine=engine, members=job.context.members) as replica,
+        job.context.replica(job.task.spec, job.task.volume_id) as replica,
         asyncio.TaskGroup() as group,
     ):
         physical_import = _Import(job, replica, engine)
@@ -96,9 +96,8 @@ class _Import:
         await self._follow(start)
 
     async def watch_storage(self) -> NoReturn:
-        """Keep the nodes' addresses current, and report what holds the import up."""
+        """Report what holds the import up."""
         while True:
-            await self._replica.set_members(self._job.context.members)
             self._job.state.error = self._source_error or self._replica.waiting_for
             await asyncio.sleep(_RETRY_S)
 

@@ -2,7 +2,7 @@
 
 It takes its source's lineage as it is, and gets only final WAL. The steps, in order:
 
-    async with ReplicaVolume(volume, engine=engine, members=members) as replica:
+    async with ReplicaVolume(storage) as replica:
         await replica.create(system_identifier=..., lineage=..., start=..., encrypted=...)
         await replica.import_pages(lsn, runs)
         await replica.append(at, wal, lineage)       # any number of these two
@@ -17,20 +17,21 @@ answer; `waiting_for` then says so. All raise StaleEpoch once a writer has fence
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterable, Callable, Sequence
+from collections.abc import AsyncIterable, Callable
 from dataclasses import replace
 from typing import Final, Self
 
 from boreal.errors import IngestStopped, Internal, NoBundle, QuorumUnavailable, StaleEpoch
 from boreal.quorum import SIX_WAY, Lineage
 from boreal.quorum.terms import term_of
-from boreal.rpc.generated import control_pb2
-from boreal.types import Epoch, Lsn, VolumeId, format_lsn, record_end_before
+from boreal.types import Epoch, Lsn, format_lsn, record_end_before
+from compute_node.shipping.eviction_limit import EvictionLimit
 from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.shipping.read_point import indexed_by_enough
 from compute_node.shipping.wal_buffer import WalBuffer
 from compute_node.shipping.wal_copy import WalCopy
 from compute_node.storage.client import BundleManifest
+from compute_node.storage.group_client import Nodes
 from compute_node.storage.log_view import LogView, view_log
 from compute_node.storage.page_import import Runs
 from compute_node.storage.recovery import find_log_end
@@ -46,12 +47,11 @@ _HELD_BYTES: Final = 64 * 1024 * 1024
 class ReplicaVolume:
     """The target of a restore, of a physical import, or of a copy from another region."""
 
-    def __init__(
-        self, volume: VolumeId, *, engine: str, members: Sequence[control_pb2.StorageNode]
-    ) -> None:
-        self._members = members
-        self.storage = VolumeClient(volume, Epoch(0), engine=engine)
+    def __init__(self, storage: VolumeClient) -> None:
+        """It follows the members of `storage`, which the caller closes."""
+        self.storage = storage
         """The volume's client; its epoch is the last one of the lineage so far."""
+        self.eviction_limit = EvictionLimit(storage)
         self._copy: WalCopy | None = None
         self._horizons: GcHorizons | None = None
         self._obstacle = ""
@@ -59,20 +59,20 @@ class ReplicaVolume:
         """The end of the newest bundle that it has stored or found. Read only."""
 
     async def __aenter__(self) -> Self:
-        await self.storage.set_members(self._members)
+        self.storage.subscribe(self._set_members)
         return self
 
     async def __aexit__(self, *_: object) -> None:
         if self._copy is not None:
             await self._copy.close()
-        await self.storage.close()
 
-    async def set_members(self, members: Sequence[control_pb2.StorageNode]) -> None:
-        """Use the nodes' current addresses."""
-        self._members = members
+    def _set_members(self, members: Nodes) -> None:
         if self._copy is not None:
             self._copy.set_members(members)
-        await self.storage.set_members(members)
+
+    def _copy_from(self, start: Lsn) -> WalCopy:
+        storage = self.storage
+        return WalCopy(storage.volume, start, storage.nodes, SIX_WAY, self.eviction_limit)
 
     async def create(
         self, *, system_identifier: int, lineage: Lineage, start: Lsn, encrypted: bool
@@ -92,7 +92,7 @@ class ReplicaVolume:
             every_node=True,
         )
         if self._copy is None:
-            self._copy = WalCopy(self.storage.volume, start, self._members, SIX_WAY)
+            self._copy = self._copy_from(start)
 
     async def resume(self) -> LogView:
         """Instead of the first two steps: go on at the end of an existing volume's durable WAL."""
@@ -106,7 +106,7 @@ class ReplicaVolume:
             positions = await self.storage.positions()
         view = view_log(positions)
         self.storage.raise_epoch(view.epoch)
-        self._copy = WalCopy(self.storage.volume, view.durable, self._members, SIX_WAY)
+        self._copy = self._copy_from(view.durable)
         return view
 
     async def follow(self, lineage: Lineage) -> None:
@@ -118,7 +118,10 @@ class ReplicaVolume:
         storage = self.storage
         storage.raise_epoch(lineage.last.epoch)
         adopted = await storage.adopt(lineage)
-        positions = adopted | await storage.positions(within_s=_POSITIONS_S)
+        membership_epoch = storage.membership_epoch
+        positions = await storage.positions(within_s=_POSITIONS_S)
+        if storage.membership_epoch == membership_epoch:  # answers of two lists do not add up
+            positions = adopted | positions
         states = {name: p.state for name, p in positions.items() if p.state.lineage == lineage}
         if len(states) < SIX_WAY.write:
             raise QuorumUnavailable(f"{len(states)} storage nodes have the primary's lineage")
@@ -127,7 +130,7 @@ class ReplicaVolume:
         durable = max(states[ranked[SIX_WAY.write - 1]].scl, *(s.vdl for s in states.values()))
         end = await find_log_end(storage, ranked[0], replace(states[ranked[0]], scl=durable))
         self._record_bundle(await storage.latest_bundle())
-        self._copy = WalCopy(storage.volume, end, self._members, SIX_WAY)
+        self._copy = self._copy_from(end)
         await self._copy.append(end, b"", lineage)
 
     async def import_pages(self, lsn: Lsn, runs: Runs) -> None:

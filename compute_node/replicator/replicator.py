@@ -50,7 +50,10 @@ class Replicator:
                 response = await self._report_until_news()
                 if response is not None and response.version != self._version:
                     self._context.fleet = response.fleet
-                    await self._context.set_members(response.members)
+                    await self._context.set_members(
+                        response.members,
+                        {uid: each.nodes for uid, each in response.cluster_members.items()},
+                    )
                     await self._context.links.update(response)
                     self.members.assign(group, response.global_members)
                     self.backups.assign(group, response.backups)
@@ -102,6 +105,7 @@ class Replicator:
             region_address=context.config.region_address,
             authority=b"" if identity is None else identity.authority,
             has_master_key=bool(context.config.keys),
+            membership_epochs=context.membership_epochs,
             known_version=self._version,
             wait_ms=_WAIT_MS,
         )

@@ -16,7 +16,7 @@ from boreal.errors import BadUsage
 from boreal.observability import logs
 from boreal.rpc.edge import fork_from_wire
 from boreal.rpc.generated import catalog_pb2, control_pb2
-from boreal.types import BlockNumber, Lsn, VolumeId, format_lsn
+from boreal.types import BlockNumber, Lsn, format_lsn
 from compute_node.replicator import fill_steps
 from compute_node.replicator.replica_job import ReplicaJob
 from compute_node.replicator.replica_volume import ReplicaVolume
@@ -36,10 +36,7 @@ async def fill(job: ReplicaJob) -> None:
     job.progress("reading the archive")
     backup = await _open(job)
     _check_fit(spec, backup)
-    volume = ReplicaVolume(
-        VolumeId(job.task.volume_id), engine=spec.engine, members=context.members
-    )
-    async with volume, task_group() as tasks:
+    async with context.replica(spec, job.task.volume_id) as volume, task_group() as tasks:
         restore = Restore(job, backup, volume)
         tasks.spawn(fill_steps.watch(job, volume), "watch")
         await restore.run()

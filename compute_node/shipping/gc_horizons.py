@@ -14,9 +14,9 @@ class GcHorizons:
     """The writer's part in garbage collection. Pure.
 
     Invariant: neither GC horizon moves back. `pgmrpl` is at or below the read point, the redo LSN
-    of every kept bundle, and what readers and replication slots need, and every storage node has
-    held all WAL below it. It is a record end, because a node that loses power may lose a partial
-    record, which would then exist nowhere.
+    of every kept bundle, and what readers and replication slots need, and every storage node that
+    is not evicted has held all WAL below it. It is a record end, because a node that loses power
+    may lose a partial record, which would then exist nowhere.
     """
 
     def __init__(self, *, start: Lsn, restored_redo: Lsn) -> None:
@@ -55,7 +55,7 @@ class GcHorizons:
     ) -> None:
         """Advance the PGMRPL as far as is safe.
 
-        - `held_everywhere`: every node has the WAL below it; None until all have reported.
+        - `held_everywhere`: see `DurabilityTracker.held_everywhere`.
         - `readers_horizon`: no reader requests a page at an older LSN; None without readers.
         - `slots_horizon`: no replication slot needs older WAL; None without slots.
         """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from enum import Enum
 from functools import lru_cache
@@ -81,15 +81,19 @@ class LinkTiming:
     backoff_first_s: float = 0.1
     backoff_max_s: float = 0.5
     """Short, because commits may be waiting for a restarted node."""
+    eviction_grace_s: float = 5.0
+    """A new writer evicts no node before each had this long to report."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StorageAddress:
-    """HOST:PORT of a storage node's StorageLog service and of its framed append stream."""
+    """A member, with HOST:PORT of its StorageLog service and of its framed append stream."""
 
     name: NodeName
     log: str
     frames: str
+    since_epoch: int = 0
+    has_pages: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,6 +112,8 @@ class LinkReport:
     batches: int
     acks: Durations
     """Latencies of all non-empty appends."""
+    evicted: bool = False
+    """It lacks so much WAL that none is kept for it."""
 
 
 @lru_cache(maxsize=8)
@@ -179,6 +185,8 @@ class StorageLink:
         self._sent_vdl = Lsn(0)
         self._fell_behind = asyncio.Event()
         self._backoff_s = timing.backoff_first_s
+        self._retry_now = asyncio.Event()
+        self._departed = False
         self._ack_latency_s = 0.0
         self._latencies = Latencies()
         self.contact_at: float | None = None
@@ -191,7 +199,11 @@ class StorageLink:
         self._acks = Durations()
 
     @property
-    def report(self) -> LinkReport:
+    def scl(self) -> Lsn:
+        """As the node last reported it."""
+        return self._scl
+
+    def report(self, *, evicted: bool) -> LinkReport:
         """A snapshot for status and metrics."""
         p50_us, p99_us = self._latencies.percentiles_us(monotonic(), 0.5, 0.99)
         return LinkReport(
@@ -204,6 +216,7 @@ class StorageLink:
             shipped_bytes=self.shipped_bytes,
             batches=self.batches,
             acks=self._acks,
+            evicted=evicted,
         )
 
     # --- the commit path -----------------------------------------------------------------------
@@ -277,23 +290,36 @@ class StorageLink:
 
     # --- connection management ---
 
-    async def run(self) -> NoReturn:
+    async def run(self) -> None:
         """Stay connected until cancelled. Raises StaleEpoch if the node has fenced this writer."""
         try:
-            while True:
+            while not self._departed:
+                self._retry_now.clear()
                 try:
                     await self._session()
                 except StaleEpoch:
                     raise
                 except BorealError as error:
                     self._lost(error)
-                await asyncio.sleep(self._backoff_s)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(self._backoff_s):
+                        await self._retry_now.wait()
                 self._backoff_s = min(2 * self._backoff_s, self._timing.backoff_max_s)
         finally:
-            self._transition(LinkState.STOPPED, "the shipper stops")
+            self._transition(LinkState.STOPPED, "it is no longer needed")
+
+    def retry_now(self) -> None:
+        """Cut the backoff short, because the node may have refused an older membership epoch."""
+        self._retry_now.set()
+
+    def depart(self) -> None:
+        """Count no further answer. Cancelling `run` takes time, and gRPC can swallow that."""
+        self._departed = True
+        if self._stream is not None:
+            self._stream.end(Unreachable(f"{self.address.name} is no longer a member"))
 
     def _lost(self, error: BorealError) -> None:
-        if isinstance(error, UnknownVolume):
+        if isinstance(error, UnknownVolume) and not self._departed:
             self._outbox.lost(self.address.name)
         if self.state is not LinkState.CONNECTING:
             self._transition(LinkState.CONNECTING, f"{error.code}: {error.message}")
@@ -341,13 +367,14 @@ class StorageLink:
     async def _adopt(self, stub: storage_pb2_grpc.StorageLogAsyncStub) -> Lsn:
         outbox = self._outbox
         request = storage_pb2.AdoptRequest(
-            volume=edge.volume_ref(outbox.volume, outbox.lineage.last.epoch),
+            volume=outbox.ref,
             lineage=edge.lineage_to_wire(outbox.lineage),
         )
         with edge.calling(self.address.name, "Adopt"):
             position = await stub.Adopt(
                 request, timeout=self._timing.call_timeout_s, wait_for_ready=True
             )
+        outbox.log_starts_at(Lsn(position.start_lsn))
         return self._checked(position)
 
     async def _catch_up(
@@ -355,13 +382,11 @@ class StorageLink:
     ) -> None:
         """Wait until the node has fetched from its peers the WAL that has left the buffer."""
         outbox, name = self._outbox, self.address.name
-        request = storage_pb2.GetPositionRequest(
-            volume=edge.volume_ref(outbox.volume, outbox.lineage.last.epoch)
-        )
         while self._scl < self._buffer.start:
             await asyncio.wait({stream.ended}, timeout=self._timing.poll_interval_s)
             if stream.ended.done():
                 raise stream.ended.result()
+            request = storage_pb2.GetPositionRequest(volume=outbox.ref)
             with edge.calling(name, "GetPosition"):
                 position = await stub.GetPosition(request, timeout=self._timing.call_timeout_s)
             self._scl = self._checked(position)
@@ -369,6 +394,8 @@ class StorageLink:
 
     def _checked(self, position: storage_pb2.Position) -> Lsn:
         """The node's SCL, after checking that its WAL is this writer's."""
+        if self._departed:
+            raise Unreachable(f"{self.address.name} is no longer a member")
         self.heard_at = monotonic()
         if edge.lineage_from_wire(position.lineage) != self._outbox.lineage:
             raise LineageNotAdopted(f"{self.address.name} follows another lineage")

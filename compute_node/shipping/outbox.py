@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from boreal.errors import StaleEpoch
 from boreal.frames import MAX_APPEND_BYTES, frame
 from boreal.observability.histogram import Sizes
-from boreal.quorum import DurabilityTracker, Lineage
+from boreal.quorum import DurabilityTracker, Lineage, Members, epoch_of
 from boreal.rpc import edge
-from boreal.rpc.generated import storage_pb2
+from boreal.rpc.generated import common_pb2, storage_pb2
 from boreal.types import Lsn, NodeName, VolumeId
 from compute_node.shipping.group_commit import GroupCommit
 from compute_node.shipping.wal_buffer import WalBuffer
@@ -75,6 +75,8 @@ class Outbox:
         """A histogram of the WAL bytes per append."""
         self._buffer_bytes = buffer_bytes
         self._tracker = tracker
+        self._log_start = Lsn(0)
+        """The highest that a member has reported."""
         self._on_vdl = on_vdl
         self._header = storage_pb2.AppendRequest(volume=edge.volume_ref(volume, lineage.last.epoch))
         self._newest: Batch | None = None
@@ -87,9 +89,9 @@ class Outbox:
         return self._tracker.vdl
 
     @property
-    def held_everywhere(self) -> Lsn | None:
-        """Every node has the WAL up to here; None until all have reported."""
-        return self._tracker.held_everywhere
+    def ref(self) -> common_pb2.VolumeRef:
+        """The volume and the epochs that every request carries. Read only."""
+        return self._header.volume
 
     @property
     def full(self) -> bool:
@@ -130,6 +132,15 @@ class Outbox:
         A node may be ahead of a copy of final WAL: another copy wrote the same bytes.
         """
         return Lsn(min(scl, self.buffer.end) if self._is_copy else scl)
+
+    def set_members(self, members: Members) -> set[NodeName]:
+        """Count `members`, and send their epoch; return those whose reports were discarded."""
+        self._header.volume.membership_epoch, self._newest = epoch_of(members), None
+        return self._tracker.set_members(members)
+
+    def log_starts_at(self, lsn: Lsn) -> None:
+        """Record where a member's WAL starts. One that never reports is taken to stand there."""
+        self._tracker.kept_from = self._log_start = max(self._log_start, lsn)
 
     def adopted(self, node: NodeName, scl: Lsn) -> None:
         """Record that `node` has adopted this lineage and is at `scl`."""

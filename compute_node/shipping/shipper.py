@@ -3,6 +3,10 @@
 Each node has one batch in flight on its append stream, and the next batch fills meanwhile. A fast
 node gets many small batches, a slow one fewer large ones, and neither waits for the other. This is
 Aurora's boxcar, paced by acknowledgements instead of a timer (see `group_commit`).
+
+The others keep the WAL that a node lacks, up to a limit. Past it the node is evicted and has to
+rebuild its copy. A node that is up but slow gets a chance first: from half the limit on, the WAL is
+throttled while that node catches up.
 """
 
 from __future__ import annotations
@@ -10,25 +14,30 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from time import monotonic
-from typing import NoReturn
+from typing import NoReturn, Self
 
 from boreal.errors import Internal, StaleEpoch
+from boreal.eviction import EVICTION_SETTING
 from boreal.observability import logs
 from boreal.observability.histogram import Durations, Sizes
-from boreal.quorum import SIX_WAY, DurabilityTracker, Lineage, lease
+from boreal.quorum import SIX_WAY, DurabilityTracker, Lineage, RecoveryPlan, epoch_of, lease
 from boreal.rpc.generated import control_pb2
 from boreal.types import Lsn, NodeName, VolumeId
+from boreal.waiting import until_beat_s
 from compute_node.shipping.commit_latency import CommitLatency
 from compute_node.shipping.disk_fault import DiskFault, InjectedDiskFault
+from compute_node.shipping.eviction_limit import EvictionLimit
 from compute_node.shipping.group_commit import GroupCommit, GroupCounts
 from compute_node.shipping.link import (
     LinkReport,
+    LinkState,
     LinkTiming,
     StorageAddress,
     StorageLink,
 )
 from compute_node.shipping.outbox import Outbox
 from compute_node.shipping.wal_buffer import WalBuffer
+from compute_node.storage.volume_client import VolumeClient
 
 BUFFER_BYTES = 64 * 1024 * 1024
 
@@ -41,7 +50,11 @@ def storage_addresses(nodes: Iterable[control_pb2.StorageNode]) -> tuple[Storage
     """The addresses of the storage nodes that the control plane reported."""
     return tuple(
         StorageAddress(
-            name=NodeName(node.name), log=node.addresses.log, frames=node.addresses.frames
+            name=NodeName(node.name),
+            log=node.addresses.log,
+            frames=node.addresses.frames,
+            since_epoch=node.since_epoch,
+            has_pages=bool(node.addresses.pages),
         )
         for node in nodes
     )
@@ -66,8 +79,14 @@ class Shipper:
         buffer_bytes: int = BUFFER_BYTES,
         timing: LinkTiming = _DEFAULT_TIMING,
         is_copy: bool = False,
+        limit: EvictionLimit | None = None,
     ) -> None:
-        """`is_copy`: the WAL is final already, so a node may have more of it than was pushed."""
+        """`is_copy`: the WAL is final already, so a node may have more of it than was pushed.
+
+        Without a `limit` no node is evicted.
+        """
+        self._limit = limit
+        self._tracker = tracker
         self._on_vdl = on_vdl
         self.buffer_bytes = buffer_bytes
         self._outbox = Outbox(
@@ -83,7 +102,9 @@ class Shipper:
         self._timing = timing
         self._links: dict[NodeName, StorageLink] = {}
         self._group: asyncio.TaskGroup | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: dict[NodeName, asyncio.Task[None]] = {}
+        self._departed_bytes = 0
+        """WAL bytes sent to former members."""
         self._fenced = asyncio.Event()
         self._room = asyncio.Event()
         self._room.set()
@@ -91,14 +112,32 @@ class Shipper:
         self._durability = CommitLatency()
         self.set_members(members)
 
+    @classmethod
+    def of_writer(
+        cls, storage: VolumeClient, plan: RecoveryPlan, on_vdl: Callable[[Lsn], None]
+    ) -> Self:
+        """The shipper that goes on after a recovery. It follows the members of `storage`."""
+        shipper = cls(
+            volume=storage.volume,
+            lineage=plan.lineage,
+            start=plan.end,
+            tracker=DurabilityTracker(SIX_WAY, plan.end),
+            members=storage_addresses(storage.nodes),
+            on_vdl=on_vdl,
+            limit=EvictionLimit(storage),
+        )
+        storage.subscribe(lambda nodes: shipper.set_members(storage_addresses(nodes)))
+        return shipper
+
     async def run(self) -> NoReturn:
         """Run the links until cancelled. Raises StaleEpoch when a newer writer owns the volume."""
         try:
             async with asyncio.TaskGroup() as self._group:
                 for link in self._links.values():
                     self._start(link)
+                evicting = self._group.create_task(self._keep_evicting(), name="eviction")
                 await self._fenced.wait()
-                for task in self._tasks:
+                for task in (evicting, *self._tasks.values()):
                     task.cancel()
         finally:
             self._group = None
@@ -147,8 +186,8 @@ class Shipper:
 
     @property
     def held_everywhere(self) -> Lsn | None:
-        """Every node has the WAL up to here; None until all have reported."""
-        return self._outbox.held_everywhere
+        """Every node that is not evicted has the WAL up to here; None until all have reported."""
+        return self._tracker.held_everywhere
 
     @property
     def full(self) -> bool:
@@ -167,15 +206,32 @@ class Shipper:
         return self._outbox.fenced
 
     def set_members(self, members: Iterable[StorageAddress]) -> None:
-        """Link new nodes. A changed address takes effect at the next reconnect."""
-        for member in members:
-            link = self._links.get(member.name)
-            if link is not None:
-                link.address = member
-                continue
-            link = self._links[member.name] = StorageLink(member, self._outbox, self._timing)
-            if self._group is not None:
+        """Ship to these members from now on, unless the list is of an older membership epoch.
+
+        A departed member's link, SCL and lease contact are dropped before any request carries the
+        new epoch. The other links stay up; a changed address takes effect at the next reconnect.
+        """
+        wanted = {member.name: member for member in members}
+        epochs = {name: member.since_epoch for name, member in wanted.items()}
+        before = self._outbox.ref.membership_epoch
+        if epoch_of(epochs) < before:
+            return
+        for name in self._outbox.set_members(epochs):
+            self._drop(name)
+        for name, member in wanted.items():
+            if (link := self._links.get(name)) is None:
+                link = self._links[name] = StorageLink(member, self._outbox, self._timing)
                 self._start(link)
+            link.address = member
+        if epoch_of(epochs) > before:
+            _log.info("storage members", membership_epoch=epoch_of(epochs), members=sorted(wanted))
+            for link in self._links.values():
+                link.retry_now()
+
+    def set_eviction_limit(self, size_mib: int) -> None:
+        """Apply the user's setting; 0: the default."""
+        if self._limit is not None:
+            self._limit.setting_mib = size_mib
 
     def set_pgmrpl(self, lsn: Lsn) -> None:
         """Send this GC horizon with the next appends: nothing below `lsn` will be read again."""
@@ -184,7 +240,15 @@ class Shipper:
     @property
     def links(self) -> tuple[LinkReport, ...]:
         """Every link, by node name."""
-        return tuple(self._links[name].report for name in sorted(self._links))
+        evicted = self._tracker.evicted
+        return tuple(
+            link.report(evicted=name in evicted) for name, link in sorted(self._links.items())
+        )
+
+    @property
+    def throttled(self) -> bool:
+        """Whether the WAL is throttled for a node that catches up."""
+        return self._outbox.group_commit.throttled
 
     @property
     def contacts(self) -> tuple[float, ...]:
@@ -201,7 +265,7 @@ class Shipper:
     @property
     def shipped_bytes(self) -> int:
         """WAL bytes sent, summed over all nodes."""
-        return sum(link.shipped_bytes for link in self._links.values())
+        return self._departed_bytes + sum(link.shipped_bytes for link in self._links.values())
 
     @property
     def durability(self) -> Durations:
@@ -219,16 +283,56 @@ class Shipper:
         return self._outbox.batch_bytes
 
     def _start(self, link: StorageLink) -> None:
-        if self._group is not None:
-            task = self._group.create_task(self._keep(link), name=f"link {link.address.name}")
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+        if self._group is not None and self._outbox.fenced is None:
+            name = link.address.name
+            self._tasks[name] = self._group.create_task(self._keep(link), name=f"link {name}")
+
+    def _drop(self, name: NodeName) -> None:
+        link = self._links.pop(name)
+        link.depart()
+        self._departed_bytes += link.shipped_bytes
+        if (task := self._tasks.pop(name, None)) is not None:
+            task.cancel()
 
     async def _keep(self, link: StorageLink) -> None:
         try:
             await link.run()
         except StaleEpoch as error:
             self._fence(link.address.name, error)
+
+    async def _keep_evicting(self) -> None:
+        if (limit := self._limit) is None:
+            return
+        await asyncio.sleep(self._timing.eviction_grace_s)
+        measured_vdl = None
+        while True:
+            held = self.held_everywhere
+            lags = held is None or self.vdl - held > limit.size_bytes // 2
+            if lags and self.vdl != measured_vdl:
+                measured_vdl = self.vdl
+                await limit.refresh()
+            self._evict(limit.size_bytes)
+            # On the links' ticks, so that an idle process does not wake more often.
+            await asyncio.sleep(until_beat_s(self._timing.contact_interval_s))
+
+    def _evict(self, limit_bytes: int) -> None:
+        """Decide which nodes are evicted, and whether the WAL is throttled."""
+        with_pages = [name for name, link in self._links.items() if link.address.has_pages]
+        before = self._tracker.evicted
+        evicted = self._tracker.evict(limit_bytes, with_pages)
+        for name in evicted - before:
+            _log.warning(
+                f"storage node evicted: it lacks more WAL than {EVICTION_SETTING}",
+                node=name,
+                limit_bytes=limit_bytes,
+            )
+        for name in before - evicted:
+            _log.info("WAL is kept again for an evicted storage node", node=name)
+        self._outbox.group_commit.throttled = any(
+            link.state is LinkState.CATCHING_UP and self.vdl - link.scl > limit_bytes // 2
+            for name, link in self._links.items()
+            if name not in evicted
+        )
 
     def _fence(self, node: NodeName, error: StaleEpoch) -> None:
         if self._outbox.fenced is None:

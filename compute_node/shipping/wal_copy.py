@@ -11,6 +11,7 @@ from boreal.frames import MAX_APPEND_BYTES
 from boreal.quorum import DurabilityTracker, Lineage, QuorumRule
 from boreal.rpc.generated import control_pb2
 from boreal.types import Lsn, NodeName, VolumeId, format_lsn
+from compute_node.shipping.eviction_limit import EvictionLimit
 from compute_node.shipping.link import LinkState, LinkTiming
 from compute_node.shipping.shipper import Shipper, storage_addresses
 from compute_node.shipping.wal_buffer import WalBuffer
@@ -40,7 +41,9 @@ class WalCopy:
         start: Lsn,
         members: Sequence[control_pb2.StorageNode],
         rule: QuorumRule,
+        limit: EvictionLimit | None = None,
     ) -> None:
+        self._limit = limit
         self._volume = volume
         self._members = storage_addresses(members)
         self._rule = rule
@@ -73,7 +76,7 @@ class WalCopy:
 
     @property
     def held_everywhere(self) -> Lsn | None:
-        """Every node has the WAL up to here; None until all have reported."""
+        """See `Shipper.held_everywhere`."""
         return self._shipper.held_everywhere if self._shipper else None
 
     @property
@@ -128,6 +131,7 @@ class WalCopy:
             buffer_bytes=_BUFFER_BYTES,
             timing=_TIMING,
             is_copy=True,
+            limit=self._limit,
         )
         self._shipper.set_pgmrpl(self._pgmrpl)
         self._shipping = asyncio.create_task(self._shipper.run())

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -19,6 +19,7 @@ from boreal.errors import (
     CorruptData,
     UnknownCall,
     UnknownOutcome,
+    Unreachable,
     VolumeMismatch,
 )
 from boreal.quorum import Lineage, SegmentState
@@ -65,10 +66,12 @@ class Deadlines:
 
 
 class VolumeEpoch(NamedTuple):
-    """The volume and the caller's epoch, which every call carries."""
+    """The volume and the caller's epochs, which every call carries."""
 
     volume: VolumeId
     epoch: Epoch
+    membership_epoch: int = 0
+    """Nodes check it only in calls whose answers are counted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -139,6 +142,7 @@ class StorageClient:
         self.addresses = addresses
         self._deadlines = deadlines
         self._engine = engine
+        self._closed = False
         self._log_channel = open_channel(addresses.log)
         self._pages_channel = open_channel(addresses.pages)
         self._page_stream = PageStream(name, addresses.page_frames, engine.pages.page_bytes)
@@ -147,7 +151,8 @@ class StorageClient:
         self._pages = storage_pb2_grpc.StoragePagesStub(self._pages_channel)
 
     async def close(self, *, grace_s: float | None = None) -> None:
-        """Close the connections. Calls in flight are cancelled after `grace_s`."""
+        """Close the connections. Calls in flight fail after `grace_s`."""
+        self._closed = True
         await asyncio.gather(
             self._log_channel.close(grace_s),
             self._pages_channel.close(grace_s),
@@ -177,7 +182,7 @@ class StorageClient:
             engine=self._engine.name,
             lineage=lineage_to_wire(lineage) if lineage else (),
         )
-        with calling(self.name, "CreateVolume"):
+        with self._calling("CreateVolume"):
             made = await self._log.CreateVolume(request, timeout=self._deadlines.call_s)
         if encrypted and not made.encrypted:  # an older release ignores the field
             raise VolumeMismatch(
@@ -190,19 +195,19 @@ class StorageClient:
     async def position(self, on: VolumeEpoch, *, within_s: float) -> SegmentPosition:
         """The segment's current state."""
         request = storage_pb2.GetPositionRequest(volume=volume_ref(*on))
-        with calling(self.name, "GetPosition"):
+        with self._calling("GetPosition"):
             return _position(await self._log.GetPosition(request, timeout=within_s))
 
     async def fence(self, on: VolumeEpoch) -> SegmentPosition:
         """Recovery step 1: have the node refuse every epoch older than `epoch` from now on."""
         request = storage_pb2.FenceRequest(volume=volume_ref(*on))
-        with calling(self.name, "Fence"):
+        with self._calling("Fence"):
             return _position(await self._log.Fence(request, timeout=self._deadlines.call_s))
 
     async def adopt(self, on: VolumeEpoch, lineage: Lineage) -> SegmentPosition:
         """Recovery step 4: have the node adopt `lineage` and discard WAL that diverges from it."""
         request = storage_pb2.AdoptRequest(volume=volume_ref(*on), lineage=lineage_to_wire(lineage))
-        with calling(self.name, "Adopt"):
+        with self._calling("Adopt"):
             return _position(await self._log.Adopt(request, timeout=self._deadlines.call_s))
 
     async def read_log(self, on: VolumeEpoch, start: Lsn, end: Lsn, *, within_s: float) -> bytes:
@@ -212,7 +217,7 @@ class StorageClient:
         """
         request = storage_pb2.GetLogRequest(volume=volume_ref(*on), start_lsn=start, end_lsn=end)
         log = bytearray()
-        async with _idle_timeout(self.name, "GetLog", within_s) as reset_timeout:
+        async with self._idle_timeout("GetLog", within_s) as reset_timeout:
             async for chunk in self._log.GetLog(request, timeout=_STREAM_S):
                 reset_timeout()
                 if chunk.start_lsn != start + len(log):
@@ -276,7 +281,7 @@ class StorageClient:
             lsn=lsn,
             lineage_epoch=lineage_epoch,
         )
-        with calling(self.name, "DigestPages"):
+        with self._calling("DigestPages"):
             return (await self._pages.DigestPages(request, timeout=within_s)).sha256
 
     async def list_relations(
@@ -287,7 +292,7 @@ class StorageClient:
             volume=volume_ref(*on), lsn=lsn, lineage_epoch=lineage_epoch
         )
         sizes: dict[RelationFork, int] = {}
-        with calling(self.name, "ListRelations"):
+        with self._calling("ListRelations"):
             async for batch in self._pages.ListRelations(request, timeout=within_s):
                 sizes.update((fork_from_wire(r.fork), r.blocks) for r in batch.relations)
         return sizes
@@ -295,19 +300,19 @@ class StorageClient:
     async def grant_line(self, on: VolumeEpoch, *, within_s: float) -> bytes:
         """Get a ticket for a direct connection over TCP."""
         request = storage_pb2.GrantLineRequest(volume=volume_ref(*on))
-        with calling(self.name, "GrantLine"):
+        with self._calling("GrantLine"):
             return (await self._pages.GrantLine(request, timeout=within_s)).ticket
 
     async def keep_point(self, on: VolumeEpoch, reader: str, lsn: Lsn, *, within_s: float) -> None:
         """Pin the pages as of `lsn` for a reader, or renew that. BelowLogStart: they are gone."""
         request = storage_pb2.KeepPointRequest(volume=volume_ref(*on), lsn=lsn, reader=reader)
-        with calling(self.name, "KeepPoint"):
+        with self._calling("KeepPoint"):
             await self._pages.KeepPoint(request, timeout=within_s)
 
     async def index_state(self, on: VolumeEpoch, *, within_s: float) -> IndexState:
         """The progress of the page index."""
         request = storage_pb2.GetIndexStateRequest(volume=volume_ref(*on))
-        with calling(self.name, "GetIndexState"):
+        with self._calling("GetIndexState"):
             state = await self._pages.GetIndexState(request, timeout=within_s)
         return IndexState(
             indexed=Lsn(state.indexed_lsn), scl=Lsn(state.log_scl), failure=state.failure
@@ -333,7 +338,7 @@ class StorageClient:
         messages = aiter(call)
         try:
             while True:
-                async with _idle_timeout(self.name, "ExportPages", within_s):
+                async with self._idle_timeout("ExportPages", within_s):
                     message = await anext(messages, None)
                 if message is None:
                     raise CorruptData(f"{self.name} ended an export before its last message")
@@ -352,7 +357,7 @@ class StorageClient:
             request = storage_pb2.FindMissingRequest(
                 volume=volume_ref(*on), sha256=asked[at : at + _HASHES_A_CALL]
             )
-            with calling(self.name, "FindMissing"):
+            with self._calling("FindMissing"):
                 response = await self._bundles.FindMissing(request, timeout=self._deadlines.call_s)
             missing.update(response.sha256)
         return frozenset(missing)
@@ -364,7 +369,7 @@ class StorageClient:
             storage_pb2.PutContentRequest(volume=ref, sha256=sha256, data=chunk)
             for chunk in _chunks(content)
         )
-        with calling(self.name, "PutContent"):
+        with self._calling("PutContent"):
             await self._bundles.PutContent(requests, timeout=self._deadlines.content_s)
 
     async def put_manifest(self, on: VolumeEpoch, manifest: BundleManifest) -> None:
@@ -372,7 +377,7 @@ class StorageClient:
         request = storage_pb2.PutManifestRequest(
             volume=volume_ref(*on), manifest=manifest_to_wire(manifest)
         )
-        with calling(self.name, "PutManifest"):
+        with self._calling("PutManifest"):
             await self._bundles.PutManifest(request, timeout=self._deadlines.call_s)
 
     async def get_manifest(
@@ -380,14 +385,14 @@ class StorageClient:
     ) -> BundleManifest:
         """The node's newest bundle that ends at or below `max_end` (0: any); NoBundle if none."""
         request = storage_pb2.GetManifestRequest(volume=volume_ref(*on), max_end_lsn=max_end)
-        with calling(self.name, "GetManifest"):
+        with self._calling("GetManifest"):
             return manifest_from_wire(await self._bundles.GetManifest(request, timeout=within_s))
 
     async def put_slots(self, on: VolumeEpoch, revision: int, content: bytes) -> None:
         """Store the writer's replication slots, unless the node has newer ones."""
         slots = storage_pb2.ReplicationSlots(epoch=on.epoch, revision=revision, content=content)
         request = storage_pb2.PutSlotsRequest(volume=volume_ref(*on), slots=slots)
-        with calling(self.name, "PutSlots"):
+        with self._calling("PutSlots"):
             await self._bundles.PutSlots(request, timeout=self._deadlines.call_s)
 
     async def get_slots(self, on: VolumeEpoch) -> tuple[tuple[Epoch, int], bytes]:
@@ -398,7 +403,7 @@ class StorageClient:
         """
         request = storage_pb2.GetSlotsRequest(volume=volume_ref(*on))
         try:
-            with calling(self.name, "GetSlots"):
+            with self._calling("GetSlots"):
                 found = await self._bundles.GetSlots(request, timeout=self._deadlines.call_s)
         except UnknownCall:
             return (Epoch(0), 0), b""
@@ -408,26 +413,39 @@ class StorageClient:
         """One file's content, checked against its hash."""
         request = storage_pb2.GetContentRequest(volume=volume_ref(*on), sha256=sha256)
         content = bytearray()
-        with calling(self.name, "GetContent"):
+        with self._calling("GetContent"):
             async for chunk in self._bundles.GetContent(request, timeout=within_s):
                 content += chunk.data
         if hashlib.sha256(content).digest() != sha256:
             raise CorruptData(f"{self.name} sent another content than {sha256.hex()}")
         return bytes(content)
 
+    # --- errors ---
 
-@asynccontextmanager
-async def _idle_timeout(
-    peer: NodeName, what: str, within_s: float
-) -> AsyncIterator[Callable[[], None]]:
-    """`calling` for a stream: raises UnknownOutcome if the callback is idle for `within_s`."""
-    loop = asyncio.get_running_loop()
-    try:
-        async with asyncio.timeout(within_s) as limit:
-            with calling(peer, what):
-                yield lambda: limit.reschedule(loop.time() + within_s)
-    except TimeoutError as error:
-        raise UnknownOutcome(f"{peer} sent nothing for {within_s:g} s in {what}") from error
+    @contextmanager
+    def _calling(self, what: str) -> Iterator[None]:
+        """`calling`, and Unreachable for a call that `close` has ended."""
+        try:
+            with calling(self.name, what):
+                yield
+        except (asyncio.CancelledError, aio.UsageError) as error:
+            # This is how gRPC ends the calls of a closed channel.
+            task = asyncio.current_task()
+            if not self._closed or (task is not None and task.cancelling()):
+                raise
+            raise Unreachable(f"the connection to {self.name} was given up in {what}") from error
+
+    @asynccontextmanager
+    async def _idle_timeout(self, what: str, within_s: float) -> AsyncIterator[Callable[[], None]]:
+        """`_calling` for a stream: UnknownOutcome if the callback is idle for `within_s`."""
+        loop = asyncio.get_running_loop()
+        try:
+            async with asyncio.timeout(within_s) as limit:
+                with self._calling(what):
+                    yield lambda: limit.reschedule(loop.time() + within_s)
+        except TimeoutError as error:
+            why = f"{self.name} sent nothing for {within_s:g} s in {what}"
+            raise UnknownOutcome(why) from error
 
 
 def _position(wire: storage_pb2.Position) -> SegmentPosition:
@@ -438,6 +456,7 @@ def _position(wire: storage_pb2.Position) -> SegmentPosition:
             start=Lsn(wire.start_lsn),
             scl=Lsn(wire.scl),
             vdl=Lsn(wire.vdl),
+            membership_epoch=wire.membership_epoch,
         ),
         system_identifier=wire.system_identifier,
         writer_silent_s=wire.writer_silent_ms / 1000,

@@ -19,7 +19,7 @@ class KeptPoint:
     """Keeps `lsn` readable on the storage nodes without holding back garbage collection.
 
     A node that was away pins it at the next renewal if it still can. One that cannot, such as a
-    rebuilt node, refuses reads at `lsn`.
+    rebuilt node or a new member, refuses reads at `lsn`.
     """
 
     def __init__(self, storage: VolumeClient, reader: InstanceName, lsn: Lsn) -> None:
@@ -43,7 +43,8 @@ class KeptPoint:
                 break
             except StaleEpoch as error:
                 storage.raise_epoch(Epoch(error.details["promised_epoch"]))
-        self._lost |= {node for node, kept in answers.items() if not kept}
+        silent = storage.with_pages.keys() - answers.keys()
+        self._lost = (self._lost & silent) | {node for node, kept in answers.items() if not kept}
         copies = len(storage.with_pages)
         if self._lost and copies - len(self._lost) < min(_NEEDED_COPIES, copies - 1):
             raise BelowLogStart(

@@ -15,13 +15,23 @@ from boreal.errors import (
     CorruptWal,
     QuorumUnavailable,
     UnknownOutcome,
+    UnknownVolume,
     Unreachable,
 )
 from boreal.observability import logs
-from boreal.quorum import SIX_WAY, RecoveryPlan, SegmentState, choose_source, plan_recovery
+from boreal.quorum import (
+    SIX_WAY,
+    Members,
+    RecoveryPlan,
+    SegmentState,
+    choose_source,
+    departed,
+    plan_recovery,
+)
 from boreal.quorum.lease import former_holds_until
 from boreal.types import PAGE_BYTES, Epoch, Lsn, NodeName, format_lsn
 from compute_node.storage.client import SegmentPosition
+from compute_node.storage.group_client import members_of
 from compute_node.storage.volume_client import MAX_READ_LOG_BYTES, VolumeClient
 
 _log = logs.Log()
@@ -42,7 +52,7 @@ async def recover(
 
     When a write quorum has fenced the former writer, `on_fenced` gets the time on `clock` at which
     that writer's lease ends at the latest. Waits indefinitely for a write quorum. Raises StaleEpoch
-    if a newer epoch takes over.
+    if a newer epoch takes over, and QuorumUnavailable if the plan's WAL has left with a member.
 
     The plan is made once and then only executed. A second plan under the same epoch might truncate
     elsewhere, giving two histories one epoch. A caller that aborts needs a new epoch.
@@ -51,9 +61,10 @@ async def recover(
     if on_fenced is not None:
         silent_s = [answer.writer_silent_s for answer in answers.values()]
         on_fenced(former_holds_until(clock(), silent_s))
+    members = members_of(storage.nodes)
     plan = await _plan(storage, epoch, _states(answers))
     _log.info("recovery planned", epoch=epoch, end=format_lsn(plan.end), source=plan.source)
-    await _carry_out(storage, plan)
+    await _carry_out(storage, plan, members)
     return plan
 
 
@@ -65,7 +76,7 @@ async def _plan(
             source = choose_source(SIX_WAY, epoch, answers)
             end = await find_log_end(storage, source, answers[source])
             return plan_recovery(SIX_WAY, epoch, answers, end)
-        except (CorruptData, Unreachable, UnknownOutcome) as error:
+        except (CorruptData, Unreachable, UnknownOutcome, UnknownVolume) as error:
             # Treat the node as silent. If the others still form a write quorum, one of them holds
             # all acknowledged WAL.
             _log.warning("cannot recover from this node's WAL", node=source, reason=error.message)
@@ -115,10 +126,10 @@ async def _read(storage: VolumeClient, source: NodeName, start: Lsn, end: Lsn) -
     )
 
 
-async def _carry_out(storage: VolumeClient, plan: RecoveryPlan) -> None:
+async def _carry_out(storage: VolumeClient, plan: RecoveryPlan, members: Members) -> None:
     """Have the nodes adopt the lineage, and wait until a write quorum holds all of its WAL.
 
-    After adopting, a node that lags catches up from its peers.
+    After adopting, a node that lags catches up from its peers. `members` were fenced.
     """
     while True:
         try:
@@ -132,10 +143,18 @@ async def _carry_out(storage: VolumeClient, plan: RecoveryPlan) -> None:
         for _ in range(int(1 / _POLL_S)):
             await asyncio.sleep(_POLL_S)
             try:
-                if plan.carried_out(SIX_WAY, _states(await storage.positions())):
-                    return
+                states = _states(await storage.positions())
             except BorealError as error:
                 _log.info("could not read the nodes' positions", reason=error.message)
+            if plan.carried_out(SIX_WAY, states):
+                return
+        # Only the source may have had the last records, and no member fetches from a former one.
+        is_held = any(s.lineage == plan.lineage and s.scl >= plan.end for s in states.values())
+        if not is_held and plan.source in departed(members, members_of(storage.nodes)):
+            raise QuorumUnavailable(
+                f"{plan.source} was replaced before the other storage nodes had its WAL up to "
+                f"{format_lsn(plan.end)}; the recovery starts over under a new epoch"
+            )
 
 
 def _states(positions: Mapping[NodeName, SegmentPosition]) -> dict[NodeName, SegmentState]:

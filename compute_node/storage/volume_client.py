@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import math
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -12,15 +12,12 @@ from typing import Any, NamedTuple, TypeVar
 from boreal.engines import POSTGRES, lookup
 from boreal.errors import (
     BelowLogStart,
-    BorealError,
     MalformedRequest,
     NoBundle,
     OversizeRequest,
-    QuorumUnavailable,
     StaleEpoch,
     Unreachable,
 )
-from boreal.observability import logs
 from boreal.quorum import SIX_WAY, Lineage, QuorumRule
 from boreal.quorum.terms import term_of
 from boreal.rpc.edge import volume_ref
@@ -44,6 +41,7 @@ from compute_node.storage.client import (
     StorageClient,
     VolumeEpoch,
 )
+from compute_node.storage.group_client import Call, GroupClient, Nodes
 from compute_node.storage.page_import import PageImport, Runs
 from compute_node.storage.read_path import Ask, Hedging, ReadPath, ReadTimeouts
 
@@ -54,9 +52,7 @@ MAX_READ_LOG_BYTES = 16 * 1024 * 1024
 ANY_END = Lsn(0)
 """No bound on a bundle's end."""
 
-_log = logs.Log()
 _T = TypeVar("_T")
-_Call = Callable[[StorageClient], Coroutine[Any, Any, _T]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,7 +107,8 @@ class VolumeClient:
 
     Reads raise StaleEpoch (a reader may `raise_epoch` to its `promised_epoch` and retry; a writer
     must stop), NotMaterializable, or QuorumUnavailable with each node's error. Quorum calls return
-    when enough nodes have succeeded; the other calls run on until their deadlines.
+    when enough nodes have succeeded; the other calls run on until their deadlines. They start over
+    when the members change, and wait a few seconds for that if the nodes know a newer list.
     """
 
     def __init__(
@@ -129,9 +126,8 @@ class VolumeClient:
         """The volume's WAL and page formats."""
         self._rule = rule
         self._limits = limits
-        self._nodes: tuple[control_pb2.StorageNode, ...] = ()
-        self._clients: dict[NodeName, StorageClient] = {}
-        self.with_pages: dict[NodeName, StorageClient] = {}
+        self._group = GroupClient(limits.changes, self.engine)
+        self.with_pages = self._group.with_pages
         """The nodes that materialize pages. Read only; it may change across an await."""
         self._lineage_epoch = Epoch(0)
         self.page_reads = ReadPath(limits.pages, clock)
@@ -140,7 +136,6 @@ class VolumeClient:
         self.bulk_reads = ReadPath(limits.bulk, clock)
         self.pages_read = 0
         """Existing pages that were read, hedged reads counted once. Read only."""
-        self._background: set[asyncio.Task[Any]] = set()
 
     # --- membership ---
 
@@ -155,14 +150,19 @@ class VolumeClient:
         return self._on.epoch
 
     @property
+    def membership_epoch(self) -> int:
+        """No answer of a node that left at or before this membership epoch is counted."""
+        return self._on.membership_epoch
+
+    @property
     def members(self) -> Mapping[NodeName, Addresses]:
         """The storage nodes known, with their addresses."""
-        return {name: client.addresses for name, client in self._clients.items()}
+        return {name: client.addresses for name, client in self._group.clients.items()}
 
     @property
     def nodes(self) -> Sequence[control_pb2.StorageNode]:
         """The storage nodes, as the control plane last reported them."""
-        return self._nodes
+        return self._group.nodes
 
     def raise_epoch(self, epoch: Epoch) -> None:
         """Act under `epoch` from now on, if it is newer."""
@@ -170,40 +170,17 @@ class VolumeClient:
             self._on = self._on._replace(epoch=epoch)
 
     async def set_members(self, nodes: Iterable[control_pb2.StorageNode]) -> None:
-        """Update the membership. A node whose addresses are unchanged keeps its connections."""
-        self._nodes = tuple(nodes)
-        wanted = {
-            NodeName(node.name): Addresses(
-                log=node.addresses.log,
-                frames=node.addresses.frames,
-                pages=node.addresses.pages,
-                page_frames=node.addresses.page_frames,
-            )
-            for node in self._nodes
-        }
-        for name, client in list(self._clients.items()):
-            if wanted.get(name) != client.addresses:
-                del self._clients[name]
-                self.with_pages.pop(name, None)
-                # With a grace period for calls in flight.
-                self._spawn(client.close(grace_s=self._limits.changes.call_s))
-        for name, addresses in wanted.items():
-            if name not in self._clients:
-                client = self._clients[name] = StorageClient(
-                    name, addresses, self._limits.changes, self.engine
-                )
-                if addresses.pages:
-                    self.with_pages[name] = client
+        """Use this list of members, unless it is of an older membership epoch."""
+        self._group.set_members(nodes)
+        self._on = self._on._replace(membership_epoch=self._group.epoch)
+
+    def subscribe(self, on_members: Callable[[Nodes], None]) -> None:
+        """Have `on_members` called with every changed list, before `set_members` returns."""
+        self._group.subscribe(on_members)
 
     async def close(self) -> None:
         """Cancel calls in flight and close the connections."""
-        for task in self._background:
-            task.cancel()
-        await asyncio.gather(*self._background, return_exceptions=True)
-        clients = list(self._clients.values())
-        self._clients.clear()
-        self.with_pages.clear()
-        await asyncio.gather(*(client.close() for client in clients))
+        await self._group.close()
 
     # --- reads: any one node -----------------------------------------------------------------
 
@@ -317,37 +294,16 @@ class VolumeClient:
         all nodes are late, and fewer answers prove nothing.
         """
         call_s = max(within_s, self._limits.changes.call_s)
-        asked = {
-            self._spawn(client.position(self._on, within_s=call_s)): name
-            for name, client in self._clients.items()
-        }
-        found: dict[NodeName, SegmentPosition] = {}
-        late = set(asked)
-        loop = asyncio.get_running_loop()
-        soon = loop.time() + within_s
-        while late and (len(found) < self._rule.read or loop.time() < soon):
-            left_s = None if len(found) < self._rule.read else soon - loop.time()
-            done, late = await asyncio.wait(
-                late, timeout=left_s, return_when=asyncio.FIRST_COMPLETED
-            )
-            for call in done:
-                try:
-                    found[asked[call]] = call.result()
-                except StaleEpoch:
-                    raise
-                except BorealError:
-                    continue  # logged by `_ended`
-        for call in late:
-            call.cancel()
-        return found
+        return await self._group.poll(
+            lambda node: node.position(self._on, within_s=call_s),
+            self._rule.read,
+            linger_s=within_s,
+        )
 
     async def index_states(self, *, within_s: float = 1.0) -> dict[NodeName, IndexState]:
         """The page index progress of each node that answers in time; possibly none."""
-        return await self._ask_all(
-            "GetIndexState",
-            lambda node: node.index_state(self._on, within_s=within_s),
-            needed=0,
-            clients=self.with_pages,
+        return await self._group.poll_page_nodes(
+            lambda node: node.index_state(self._on, within_s=within_s)
         )
 
     async def keep_point(self, reader: str, lsn: Lsn) -> dict[NodeName, bool]:
@@ -363,7 +319,7 @@ class VolumeClient:
                 return False
             return True
 
-        return await self._ask_all("KeepPoint", keep, needed=0, clients=self.with_pages)
+        return await self._group.poll_page_nodes(keep)
 
     async def create_volume(
         self,
@@ -409,12 +365,14 @@ class VolumeClient:
         """Recovery step 1: act under `epoch`, and have a write quorum refuse every older one."""
         self.raise_epoch(epoch)
         self._check_epoch(epoch)
-        return await self._quorum("Fence", lambda node: node.fence(self._on), self._rule.write)
+        return await self._group.quorum(
+            "Fence", lambda node: node.fence(self._on), self._rule.write
+        )
 
     async def adopt(self, lineage: Lineage) -> dict[NodeName, SegmentPosition]:
         """Recovery step 4: a write quorum adopts `lineage`, which ends with this client's epoch."""
         self._check_epoch(lineage.last.epoch)
-        return await self._quorum(
+        return await self._group.quorum(
             "Adopt", lambda node: node.adopt(self._on, lineage), self._rule.write
         )
 
@@ -443,7 +401,7 @@ class VolumeClient:
             await node.put_manifest(self._on, manifest)
             return sent_bytes
 
-        answers = await self._quorum("PutBundle", put, self._rule.write)
+        answers = await self._group.quorum("PutBundle", put, self._rule.write)
         return BundlePut(
             nodes=tuple(sorted(answers)),
             bytes_sent=sum(sum(sent) for sent in answers.values()),
@@ -482,7 +440,7 @@ class VolumeClient:
             except NoBundle:
                 return None
 
-        answers = await self._quorum("GetManifest", newest, self._rule.read)
+        answers = await self._group.quorum("GetManifest", newest, self._rule.read)
         found = [manifest for manifest in answers.values() if manifest is not None]
         if not found:
             raise NoBundle(f"{', '.join(sorted(answers))} hold no bundle of volume {self.volume}")
@@ -490,7 +448,7 @@ class VolumeClient:
 
     async def put_slots(self, revision: int, content: bytes) -> None:
         """Store the replication slots on a write quorum. Revisions grow within an epoch."""
-        await self._quorum(
+        await self._group.quorum(
             "PutSlots", lambda node: node.put_slots(self._on, revision, content), self._rule.write
         )
 
@@ -499,7 +457,7 @@ class VolumeClient:
 
         Those of an earlier term are void: another region's writer has not kept what they need.
         """
-        answers = await self._quorum(
+        answers = await self._group.quorum(
             "GetSlots", lambda node: node.get_slots(self._on), self._rule.read
         )
         (epoch, _revision), content = max(answers.values())
@@ -522,7 +480,7 @@ class VolumeClient:
         within_s: float | None = None,
         vital: bool = False,
     ) -> _T:
-        clients = self.with_pages if pages else self._clients
+        clients = self.with_pages if pages else self._group.clients
         if node is None:
             return await path.read(clients, what, ask, vital=vital)
         client = clients.get(node)
@@ -530,63 +488,5 @@ class VolumeClient:
             raise Unreachable(f"{node} is not one of the storage nodes: {', '.join(clients)}")
         return await ask(client, within_s or self._limits.bulk.total_s)
 
-    async def _ask_all(
-        self,
-        what: str,
-        call: _Call[_T],
-        *,
-        needed: int,
-        clients: Mapping[NodeName, StorageClient] | None = None,
-    ) -> dict[NodeName, _T]:
-        clients = self._clients if clients is None else clients
-        return await self._quorum(what, call, needed, enough=len(clients), clients=clients)
-
-    async def _quorum(
-        self,
-        what: str,
-        call: _Call[_T],
-        needed: int,
-        *,
-        enough: int | None = None,
-        clients: Mapping[NodeName, StorageClient] | None = None,
-    ) -> dict[NodeName, _T]:
-        """Call all nodes concurrently; return at `enough` (default: `needed`) answers.
-
-        Raises StaleEpoch as soon as one node does, and QuorumUnavailable as soon as `needed` is out
-        of reach. The remaining calls continue in the background until their deadlines.
-        """
-        asked = self._clients if clients is None else clients
-        running = {self._spawn(call(client)): name for name, client in asked.items()}
-        answers: dict[NodeName, _T] = {}
-        reasons: dict[NodeName, BorealError] = {}
-        goal = needed if enough is None else max(enough, needed)
-        while running and len(answers) < goal and len(answers) + len(running) >= needed:
-            done, _ = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
-            for task in done:
-                name = running.pop(task)
-                try:
-                    answers[name] = task.result()
-                except StaleEpoch:
-                    raise
-                except BorealError as error:
-                    reasons[name] = error
-        if len(answers) < needed:
-            raise QuorumUnavailable(
-                f"{what}: {len(answers)} of {self._rule.copies} storage nodes answered; {needed} "
-                "are needed. " + "; ".join(f"{name}: {error}" for name, error in reasons.items()),
-                answered=len(answers),
-                needed=needed,
-            )
-        return answers
-
-    def _spawn(self, call: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
-        """Run `call` as a background task, which `close` cancels."""
-        task = asyncio.create_task(call)
-        self._background.add(task)
-        task.add_done_callback(self._ended)
-        return task
-
-    def _ended(self, task: asyncio.Task[Any]) -> None:
-        self._background.discard(task)
-        if not task.cancelled() and (error := task.exception()) is not None:
-            _log.debug("a storage call failed", error=str(error))
+    async def _ask_all(self, what: str, call: Call[_T], *, needed: int) -> dict[NodeName, _T]:
+        return await self._group.quorum(what, call, needed, linger_s=math.inf)

@@ -6,6 +6,7 @@ from collections.abc import Container, Mapping
 from copy import deepcopy
 from typing import Final
 
+from boreal.eviction import eviction_limit_mib
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import InstancePlacement, Placement
 from boreal.rpc.generated.region_messages_pb2 import Exchange
@@ -61,6 +62,7 @@ def task(member: Member) -> MemberTask:
         writer_address=writer.address if writer else "",
         writer_endpoint=entry.placement.internal_endpoint if entry.placement else "",
         readers=_readers(member),
+        eviction_limit_mib=eviction_limit_mib(entry.service.settings),
     )
 
 

@@ -64,6 +64,7 @@ _DIFFERENCES = {
     "superuser_reserved_connections": "Boreal's own sessions",
     "rds.global_db_rpo": "Aurora has it",
     "boreal.scale_down_delay": "serverless instances",
+    "boreal.storage_eviction_limit": "storage nodes that lag",
     "krb_server_keyfile": "where the PostgreSQL lies that runs",
 }
 

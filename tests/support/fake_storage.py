@@ -35,6 +35,7 @@ from tests.support.fake_page_server import FakePageServer
 
 SYSTEM_IDENTIFIER = 7
 LOG_START = Lsn(16 * 1024 * 1024)
+_COUNTED = {"Fence", "Adopt", "GetPosition", "PutManifest", "GetManifest", "PutSlots", "GetSlots"}
 
 
 class FakeStorageNode(
@@ -47,6 +48,8 @@ class FakeStorageNode(
     def __init__(self, name: str, ports=(0, 0)) -> None:
         """`ports` for gRPC and appends are needed only to know the address before `start`."""
         self.name = name
+        self.since_epoch = 0
+        self.has_pages = True
         self.port, self.frames_port = ports
         self.page_server = FakePageServer(self.get_pages)
         self.state = SegmentState(
@@ -113,6 +116,9 @@ class FakeStorageNode(
     def fence(self, epoch):
         self.state = self.state.fence(Epoch(epoch))
 
+    def enforce(self, membership_epoch):
+        self.state = self.state.enforce(membership_epoch)
+
     def pull_from(self, peer):
         self.log += peer.log[len(self.log) :]
         self.state = replace(self.state, scl=peer.state.scl)
@@ -126,10 +132,11 @@ class FakeStorageNode(
         address = f"127.0.0.1:{self.port}"
         return control_pb2.StorageNode(
             name=self.name,
+            since_epoch=self.since_epoch,
             addresses=control_pb2.StorageAddresses(
                 log=address,
                 frames=f"127.0.0.1:{self.frames_port}",
-                pages=address,
+                pages=address if self.has_pages else "",
                 page_frames=f"127.0.0.1:{self.page_server.port}",
             ),
         )
@@ -141,6 +148,8 @@ class FakeStorageNode(
         if self.failure is not None:
             raise self.failure
         self.state.check_epoch(Epoch(volume.epoch))
+        if call in _COUNTED:
+            self.state.check_membership(volume.membership_epoch)
 
     def _position(self) -> storage_pb2.Position:
         return storage_pb2.Position(
@@ -184,6 +193,7 @@ class FakeStorageNode(
     def append(self, request):
         at, data, vdl = request.start_lsn, request.data, request.vdl
         try:
+            self.state.check_membership(request.volume.membership_epoch)
             accepted = self.state.append(Epoch(request.volume.epoch), at, len(data), vdl)
         except BorealError as error:
             return storage_pb2.AppendResponse(error=error_to_wire(error))

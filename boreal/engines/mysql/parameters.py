@@ -11,6 +11,7 @@ from types import MappingProxyType
 from typing import Final, Literal
 
 from boreal.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_SETTING
+from boreal.eviction import EVICTION_SETTING, MAX_EVICTION_MIB
 from boreal.regions import MAX_RPO_S, RPO_SETTING
 
 _KIB, _MIB, _GIB = 2**10, 2**20, 2**30
@@ -207,7 +208,10 @@ _SCALE_DOWN = _number(
     MAX_SCALE_DOWN_S,
     "Seconds of low load before a serverless instance shrinks.",
 )
-OF_THE_AGENT: Final = {each.name: each for each in (_RPO, _SCALE_DOWN)}
+_EVICTION = _number(
+    EVICTION_SETTING, 0, 0, MAX_EVICTION_MIB, "MiB of WAL kept for a storage node that lags."
+)
+OF_THE_AGENT: Final = {each.name: each for each in (_RPO, _SCALE_DOWN, _EVICTION)}
 """The agent enforces these; the server has no such variables."""
 
 PARAMETERS: Final[Mapping[str, Parameter]] = MappingProxyType(

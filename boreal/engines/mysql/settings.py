@@ -7,13 +7,14 @@ and a dynamic one is applied to the running server, so no value can prevent a st
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from boreal.capacity import SCALE_DOWN_SETTING, parse_scale_down
 from boreal.engines import formulas
 from boreal.engines.mysql.parameters import PARAMETERS, Parameter
 from boreal.errors import BadUsage
+from boreal.eviction import EVICTION_SETTING, parse_eviction_limit
 from boreal.instance_size import Size
 from boreal.regions import RPO_SETTING, parse_rpo
 
@@ -56,6 +57,11 @@ _REASONS: Final = (
     (r"aurora_.*", "drivers use it to detect Aurora"),
 )
 """Patterns of names, for a better message than that a setting is not in the table."""
+_AGENT_PARSERS: Final[Mapping[str, Callable[[str], int]]] = {
+    RPO_SETTING: lambda text: parse_rpo(text) or -1,
+    SCALE_DOWN_SETTING: parse_scale_down,
+    EVICTION_SETTING: parse_eviction_limit,
+}
 
 
 def refusal(name: str) -> str | None:
@@ -91,10 +97,8 @@ def value_of(name: str, text: str, size: Size) -> Value:
         raise BadUsage(
             f"the value of {name} must be one line of at most {_MAX_CHARACTERS} characters"
         )
-    if name == RPO_SETTING:
-        return parse_rpo(text) or -1
-    if name == SCALE_DOWN_SETTING:
-        return parse_scale_down(text)
+    if name in _AGENT_PARSERS:
+        return _AGENT_PARSERS[name](text)
     parameter = PARAMETERS[name]
     value: Value | None
     match parameter.kind:

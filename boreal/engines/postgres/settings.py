@@ -15,6 +15,7 @@ from boreal.engines import formulas
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.trial_start import Setting, trial_start
 from boreal.errors import BadUsage
+from boreal.eviction import EVICTION_SETTING, parse_eviction_limit
 from boreal.instance_size import Size
 from boreal.memory import memory_limit_bytes
 from boreal.regions import RPO_SETTING, parse_rpo
@@ -139,6 +140,8 @@ def admit(chosen: Mapping[str, str]) -> None:
             parse_rpo(value)
         if name.lower() == SCALE_DOWN_SETTING:
             parse_scale_down(value)
+        if name.lower() == EVICTION_SETTING:
+            parse_eviction_limit(value)
 
 
 def render(settings: Mapping[str, str]) -> str:

@@ -647,6 +647,7 @@ class MemberTask(_message.Message):
     WRITER_ADDRESS_FIELD_NUMBER: _builtins.int
     WRITER_ENDPOINT_FIELD_NUMBER: _builtins.int
     READERS_FIELD_NUMBER: _builtins.int
+    EVICTION_LIMIT_MIB_FIELD_NUMBER: _builtins.int
     volume_id: _builtins.str
     """empty until it is seeded"""
     volume_term: _builtins.int
@@ -659,6 +660,8 @@ class MemberTask(_message.Message):
     """of the writer's agent; empty: there is none"""
     writer_endpoint: _builtins.str
     """HOST:PORT for clients, as Placement.internal_endpoint"""
+    eviction_limit_mib: _builtins.int
+    """the setting boreal.storage_eviction_limit"""
     @_builtins.property
     def spec(self) -> _catalog_pb2.ClusterSpec: ...
     @_builtins.property
@@ -682,10 +685,11 @@ class MemberTask(_message.Message):
         writer_address: _builtins.str = ...,
         writer_endpoint: _builtins.str = ...,
         readers: _abc.Iterable[_builtins.str] | None = ...,
+        eviction_limit_mib: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["record", b"record", "spec", b"spec"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["readers", b"readers", "record", b"record", "seal_epoch", b"seal_epoch", "seal_incarnation", b"seal_incarnation", "spec", b"spec", "step", b"step", "volume_id", b"volume_id", "volume_term", b"volume_term", "writer_address", b"writer_address", "writer_endpoint", b"writer_endpoint"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["eviction_limit_mib", b"eviction_limit_mib", "readers", b"readers", "record", b"record", "seal_epoch", b"seal_epoch", "seal_incarnation", b"seal_incarnation", "spec", b"spec", "step", b"step", "volume_id", b"volume_id", "volume_term", b"volume_term", "writer_address", b"writer_address", "writer_endpoint", b"writer_endpoint"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -52,7 +52,6 @@ from compute_node.orders import Order, OrderKind, check_order
 from compute_node.sampling import Sampler
 from compute_node.scaling.resources import Resources
 from compute_node.shipping.durable_wal import BACKLOG_BYTES
-from compute_node.shipping.shipper import storage_addresses
 from compute_node.status import base_status, links_to_wire
 from compute_node.storage.recovery import recover
 from compute_node.storage.volume_client import BundlePut
@@ -196,10 +195,8 @@ class MysqlInstance(Instance):
         if roles_changed and self.context.server:
             self.context.write_replica_status()
         if self._writer:
-            self._writer.regions.update(view)
+            self._writer.update(view)
         await self._storage.set_members(view.members)
-        if self._writer:
-            self._writer.shipper.set_members(storage_addresses(view.members))
         if self._reader:
             self._reader.view_changed()
 

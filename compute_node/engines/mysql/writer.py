@@ -15,9 +15,10 @@ from boreal.engines.mysql.volume_state import Replayer, VolumeState
 from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import Internal, StaleEpoch
 from boreal.frames import MAX_APPEND_BYTES
-from boreal.quorum import SIX_WAY, DurabilityTracker, RecoveryPlan
+from boreal.quorum import RecoveryPlan
 from boreal.types import Lsn
 from boreal.waiting import until_beat_s
+from compute_node.cluster_view import ClusterView
 from compute_node.engines.mysql.bundles import Bundle, DurableState
 from compute_node.engines.mysql.context import InstanceContext, Server
 from compute_node.engines.mysql.data_directory import NewRedo
@@ -28,7 +29,7 @@ from compute_node.shipping.durable_wal import DurableWal
 from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.shipping.read_point import keep_read_point
 from compute_node.shipping.region_publisher import RegionPublisher
-from compute_node.shipping.shipper import Shipper, storage_addresses
+from compute_node.shipping.shipper import Shipper
 from compute_node.sockets import listen_for
 
 _BEAT_S = 0.25
@@ -51,21 +52,14 @@ class Writer:
         self._unreplayed = bytearray()
         """The WAL from `_replayed` on. Only what is durable may go into a bundle."""
         self.publisher = Publisher(context.storage.volume, context.config, plan.end)
-        self.shipper = Shipper(
-            volume=context.storage.volume,
-            lineage=plan.lineage,
-            start=plan.end,
-            tracker=DurabilityTracker(SIX_WAY, plan.end),
-            members=storage_addresses(context.storage.nodes),
-            on_vdl=self._on_vdl,
-        )
+        self.shipper = Shipper.of_writer(context.storage, plan, self._on_vdl)
         self.regions = RegionPublisher(
             context.storage.volume,
             plan.lineage,
             DurableWal(self.shipper.buffer, RecordEnds(plan.end)),
             contacts=lambda: self.shipper.contacts,
         )
-        self.regions.update(context.view)
+        self.update(context.view)
         self._horizons = GcHorizons(start=plan.end, restored_redo=context.restore.bundle_end)
         self.bundles = BundleScheduler(
             context.storage,
@@ -86,6 +80,11 @@ class Writer:
     def pgmrpl(self) -> Lsn:
         """The GC horizon: nothing is read from storage below it. 0: not known yet."""
         return self._horizons.pgmrpl
+
+    def update(self, view: ClusterView) -> None:
+        """Apply the latest heartbeat response."""
+        self.regions.update(view)
+        self.shipper.set_eviction_limit(view.eviction_limit_mib)
 
     @asynccontextmanager
     async def receiving(self, socket: Path) -> AsyncIterator[None]:

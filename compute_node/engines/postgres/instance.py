@@ -95,7 +95,6 @@ from compute_node.orders import Order, OrderKind, check_order
 from compute_node.sampling import Sampler
 from compute_node.shipping.disk_fault import DiskFault
 from compute_node.shipping.durable_wal import BACKLOG_BYTES
-from compute_node.shipping.shipper import storage_addresses
 from compute_node.status import base_status, links_to_wire
 from compute_node.storage.volume_client import BundlePut
 from compute_node.tasks import Spawn, Tasks, task_group
@@ -293,10 +292,8 @@ class PostgresInstance(Instance):
             if self._context:
                 self.postgres.configure(settings)
         if self._writer:
-            self._writer.regions.update(view)
+            self._writer.update(view)
         await self._storage.set_members(view.members)
-        if self._writer:
-            self._writer.shipper.set_members(storage_addresses(view.members))
 
     async def activity(self) -> compute_pb2.Activity:
         """Sessions, subscriptions and replication slots count as activity."""

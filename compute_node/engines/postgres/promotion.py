@@ -62,7 +62,7 @@ async def promote(
     stored = await slots
     watch.lap("slots")
     writer = Writer(context, plan, await connecting, stored)
-    writer.regions.update(view())
+    writer.update(view())
     spawn(writer.run(), "writer")
     context.pages.reads.become_writer(plan.end)
     await writer.hold_vacuum_for(view())
@@ -82,7 +82,7 @@ async def promote(
     await catalog.migrate(context.postgres)
     await master_password.adopt(context.postgres, orders.cluster, context.config.master_password)
     watch.lap("catalog")
-    writer.regions.update(view())
+    writer.update(view())
     context.admit_clients()
     context.incarnation.become(IncarnationState.WRITER, f"promoted at {format_lsn(plan.end)}")
     _log.info("promoted", epoch=epoch, end=format_lsn(plan.end), **watch.took_ms)

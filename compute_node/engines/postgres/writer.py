@@ -12,7 +12,7 @@ from boreal.engines.postgres.timelines import timelines_of
 from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import Internal, NotNow, Unreachable
 from boreal.observability import logs
-from boreal.quorum import SIX_WAY, DurabilityTracker, RecoveryPlan
+from boreal.quorum import RecoveryPlan
 from boreal.types import Lsn, Timeline, format_lsn
 from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
@@ -32,7 +32,7 @@ from compute_node.shipping.durable_wal import DurableWal
 from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.shipping.read_point import keep_read_point
 from compute_node.shipping.region_publisher import RegionPublisher
-from compute_node.shipping.shipper import Shipper, storage_addresses
+from compute_node.shipping.shipper import Shipper
 
 _HORIZONS_S = 0.25
 _LEASE_S = 0.25
@@ -93,14 +93,7 @@ class Writer:
         self._plan = plan
         self._stream = stream
         self._serving = asyncio.Event()
-        self.shipper = Shipper(
-            volume=context.storage.volume,
-            lineage=plan.lineage,
-            start=plan.end,
-            tracker=DurabilityTracker(SIX_WAY, plan.end),
-            members=storage_addresses(context.storage.nodes),
-            on_vdl=self._on_vdl,
-        )
+        self.shipper = Shipper.of_writer(context.storage, plan, self._on_vdl)
         self.publisher = Publisher(
             context.storage.volume,
             plan.lineage.last.epoch,
@@ -150,6 +143,11 @@ class Writer:
     def pgmrpl(self) -> Lsn:
         """The GC horizon: nothing is read from storage below it. 0: not known yet."""
         return self._horizons.pgmrpl
+
+    def update(self, view: ClusterView) -> None:
+        """Apply the latest heartbeat response."""
+        self.regions.update(view)
+        self.shipper.set_eviction_limit(view.eviction_limit_mib)
 
     async def run(self) -> NoReturn:
         """Run the writer's tasks until cancelled. Raises StaleEpoch once fenced."""

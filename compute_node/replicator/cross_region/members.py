@@ -75,6 +75,8 @@ class MemberJob:
             self._secondary = None
         elif self._secondary is None:
             self._secondary = Secondary(self._context, task, self.readers, self._report_now)
+        else:
+            self._secondary.eviction_limit_mib = task.eviction_limit_mib
         is_serving = task.step in {MemberTask.SERVE, MemberTask.SEAL} and len(record.members) > 1
         if not (is_primary and is_serving and task.volume_id):
             self.primary = None
@@ -151,7 +153,7 @@ class MemberJob:
             return self._seal[1] if epoch == self._seal[0] else failed
         self._seal, began_us = (epoch, failed), now_us()
         try:
-            async with self._context.volume(task.volume_id, 0, task.spec.engine) as storage:
+            async with self._context.volume(task.spec, task.volume_id) as storage:
                 plan = await recover(storage, epoch)
                 if self.primary is not None:
                     self.primary.sealed(plan, began_us)

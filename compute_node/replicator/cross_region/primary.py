@@ -91,7 +91,7 @@ class Primary:
     async def run(self) -> NoReturn:
         """Follow the WAL until cancelled."""
         task = self._task
-        async with self._context.volume(task.volume_id, 0, task.spec.engine) as storage:
+        async with self._context.volume(task.spec, task.volume_id) as storage:
             wal = self._wal = FinalWal(storage, Term(task.record.term))
             try:
                 async with task_group() as tasks:

@@ -14,7 +14,7 @@ from boreal.quorum import terms
 from boreal.rpc.generated.region_data_pb2 import WalAck
 from boreal.rpc.generated.regions_pb2 import MemberState
 from boreal.rpc.generated.replicator_pb2 import MemberReport, MemberTask
-from boreal.types import Lsn, VolumeId, format_lsn
+from boreal.types import Lsn, format_lsn
 from boreal.waiting import until_beat_s
 from compute_node.replicator.context import Context
 from compute_node.replicator.cross_region.bundle_copy import BundleCopy
@@ -62,6 +62,8 @@ class Secondary:
         self._upstream = Upstream.primary_of(context.links, task.record, self._traffic)
         self.reception = Reception(heard_at=time.monotonic())
         """Read only."""
+        self.eviction_limit_mib = task.eviction_limit_mib
+        """The owner keeps it current."""
         self._replica: ReplicaVolume | None = None
         self._error = ""
         self._maintenance_error = ""
@@ -122,7 +124,7 @@ class Secondary:
 
     async def _compare(self, volume_term: terms.Term) -> Outcome:
         task = self._task
-        async with self._context.volume(task.volume_id, 0, task.spec.engine) as storage:
+        async with self._context.volume(task.spec, task.volume_id) as storage:
             answers = await storage.fence(terms.term_start(terms.Term(task.record.term)))
             with suppress(BorealError):
                 self.reception.durable = view_log(answers).durable
@@ -149,14 +151,11 @@ class Secondary:
         """Follow under one lineage; None when the primary has a longer one."""
         task = self._task
         if not self.reception.durable:  # a failover may be decided without the primary
-            async with self._context.volume(task.volume_id, 0, task.spec.engine) as storage:
+            async with self._context.volume(task.spec, task.volume_id) as storage:
                 reading = await VolumeSource(storage, positions_s=_POSITIONS_S).poll()
                 self.reception.durable = reading.view.durable
         primary = await self._describe()
-        replica = ReplicaVolume(
-            VolumeId(task.volume_id), engine=task.spec.engine, members=self._context.members
-        )
-        async with replica:
+        async with self._context.replica(task.spec, task.volume_id) as replica:
             if (lsn := await _divergence(replica, primary)) is not None:
                 return Outcome(MemberReport.DIVERGED, lsn)
             await replica.follow(primary.lineage)
@@ -178,7 +177,6 @@ class Secondary:
         with self._readers.publishing(replica) as on_durable:
             async with task_group() as tasks:
                 tasks.spawn(receiver.watch(on_durable), "VDL")
-                tasks.spawn(self._follow_nodes(replica), "storage nodes")
                 tasks.spawn(self._maintain(replica), "bundles")
                 outcome = await self._receive(receiver, primary)
                 await tasks.end()
@@ -206,16 +204,11 @@ class Secondary:
     def _ack(self) -> WalAck:
         return WalAck(oldest_xmin=self._readers.oldest_xmin())
 
-    async def _follow_nodes(self, replica: ReplicaVolume) -> NoReturn:
-        context = self._context
-        while True:
-            await replica.set_members(context.members)
-            await context.links.until(lambda: tuple(context.members) != replica.storage.nodes)
-
     async def _maintain(self, replica: ReplicaVolume) -> NoReturn:
         """Keep the bundles and the GC horizon moving. A failure here does not stop the WAL."""
         bundles = BundleCopy(self._upstream, replica, replica.bundle_end)
         while True:
+            replica.eviction_limit.setting_mib = self.eviction_limit_mib
             await asyncio.sleep(until_beat_s(_MAINTAIN_S))
             try:
                 await replica.advance_horizon(self._readers.gc_horizon())

@@ -17,7 +17,7 @@ from boreal.observability import logs
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.region_data_pb2 import DataSource, WalAck
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
-from boreal.types import Lsn, VolumeId, format_lsn, record_end_before, wal_segment_start
+from boreal.types import Lsn, format_lsn, record_end_before, wal_segment_start
 from compute_node.replicator import fill_steps
 from compute_node.replicator.cross_region.bundle_copy import BundleCopy
 from compute_node.replicator.cross_region.receiver import Receiver, Reception
@@ -79,10 +79,8 @@ async def _fill(job: ReplicaJob, upstream: Upstream) -> None:
     job.progress(f"waiting for {upstream.region}")
     source, manifest = await fill_steps.retry(job, describe)
     _check_fit(job, source)
-    volume = ReplicaVolume(
-        VolumeId(job.task.volume_id), engine=job.task.spec.engine, members=job.context.members
-    )
-    async with volume, task_group() as tasks:
+    replica = job.context.replica(job.task.spec, job.task.volume_id)
+    async with replica as volume, task_group() as tasks:
         tasks.spawn(fill_steps.watch(job, volume), "watch")
         await _Seed(job, upstream, volume, source, manifest).run()
         await tasks.end()

@@ -156,7 +156,7 @@ class RegionDataService(region_data_pb2_grpc.RegionDataServicer):
             yield _Served(wal=primary.wal, sent=peer.sent, member=(primary, peer))
             return
         entry = await self._snapshot(source)
-        async with self._context.volume(entry.state.volume_id, 0, entry.spec.engine) as storage:
+        async with self._context.volume(entry.spec, entry.state.volume_id) as storage:
             wal = FinalWal(storage, None)
             await wal.poll()
             yield _Served(wal=wal, sent=Traffic(), snapshot=entry.spec)

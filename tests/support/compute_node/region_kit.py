@@ -109,7 +109,7 @@ class Replicator:
             step=step,
             **({"volume_term": term, "seal_incarnation": self.context.incarnation} | fields),
         )
-        await self.context.set_members([node.member for node in self.region.nodes])
+        await self.context.set_members([node.member for node in self.region.nodes], {})
         response = ReplicatorHeartbeatResponse(region=self.region.name, global_members=[task])
         await self.context.links.update(response)
         self.members.assign(self._group, [task])

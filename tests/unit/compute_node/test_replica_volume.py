@@ -23,6 +23,7 @@ from compute_node.replicator.replica_volume import ReplicaVolume
 from compute_node.replicator.restore import BUNDLE_SPACING_BYTES, Restore, bundles_to_store
 from compute_node.storage.client import BundleFile, BundleManifest, manifest_to_wire
 from compute_node.storage.page_import import PageRun
+from compute_node.storage.volume_client import VolumeClient
 from tests.support.fake_storage import LOG_START, SYSTEM_IDENTIFIER, FakeStorageNode, running
 from tests.support.waiting import until_async
 
@@ -34,11 +35,13 @@ LATER = Lineage.of([*FIRST.entries, (2**40 + 1, LOG_START + 800)])
 @asynccontextmanager
 async def replica():
     nodes = [FakeStorageNode(f"sn-{n}") for n in range(1, 7)]
-    async with (
-        running(*nodes) as members,
-        ReplicaVolume("vol-1", engine="postgres", members=members) as volume,
-    ):
-        yield volume, nodes
+    storage = VolumeClient("vol-1", 0)
+    async with running(*nodes) as members, ReplicaVolume(storage) as volume:
+        await storage.set_members(members)
+        try:
+            yield volume, nodes
+        finally:
+            await storage.close()
 
 
 async def create(volume):

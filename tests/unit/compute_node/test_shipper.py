@@ -259,7 +259,7 @@ async def test_a_node_that_moved_is_found_at_its_new_address() -> None:
         moved = FakeStorageNode("sn-6", free_ports(2))
         await moved.start()
         f.nodes[5] = moved
-        f.shipper.set_members([moved.address])
+        f.shipper.set_members([node.address for node in f.nodes])
         f.push(b"i" * 100)
         await f.everywhere()
 

@@ -1,5 +1,5 @@
 /*
- * Aurora's settings rds.force_ssl and rds.logical_replication.
+ * Aurora's settings rds.force_ssl and rds.logical_replication, and the agent's eviction limit.
  *
  * "hostssl" in pg_hba.conf cannot enforce the first: the shim does TLS (shim/tls.h), so PostgreSQL
  * considers every session unencrypted.
@@ -14,6 +14,7 @@
 
 static bool force_ssl;
 static bool logical_replication;
+static int eviction_limit_mib;
 
 static ClientAuthentication_hook_type prev_auth_hook;
 
@@ -49,6 +50,11 @@ init_rds_settings(void)
 	DefineCustomBoolVariable("rds.logical_replication",
 							 "Has no effect: logical replication is always available.", NULL,
 							 &logical_replication, true, PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	/* The agent reads the value itself; it is here only to be shown. */
+	DefineCustomIntVariable("boreal.storage_eviction_limit",
+							"Sets the MiB of WAL that are kept for a storage node that lags.",
+							"0 is 1 GiB, or a tenth of the database if that is more.",
+							&eviction_limit_mib, 0, 0, 1024 * 1024, PGC_SIGHUP, 0, NULL, NULL, NULL);
 	prev_auth_hook = ClientAuthentication_hook;
 	ClientAuthentication_hook = on_authenticated;
 }
