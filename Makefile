@@ -28,7 +28,7 @@ unexport PYTHONDONTWRITEBYTECODE
 IMAGE  ?= boreal:dev
 WHEELS := deploy/wheels
 SECRETS ?= deploy/secrets
-CONTAINERS := control endpoints sn-1 sn-2 sn-3 sn-4 sn-5 sn-6 db-1 db-2 db-3 aws replicator warehouse
+CONTAINERS := control endpoints sn-1 sn-2 sn-3 sn-4 sn-5 sn-6 sn-7 sn-8 sn-9 db-1 db-2 db-3 aws replicator warehouse
 COMPOSE  = $(shell docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose) \
            --file deploy/docker-compose.yml $(COMPOSE_FILES) --project-name $(PROJECT)
 PROJECT := $${COMPOSE_PROJECT_NAME:-boreal}
@@ -234,7 +234,7 @@ compose-down:      ## stop it and remove the containers; what is stored stays (A
 	@$(RUNTIME_CONTAINERS) | xargs -r docker stop | xargs -r docker rm --volumes >/dev/null
 	@# The replicator uploads the last commits while the storage nodes still run.
 	@$(COMPOSE) stop db-1 db-2 db-3 && $(COMPOSE) stop replicator
-	COMPOSE_PROFILES=observe,object-store $(COMPOSE) down $(ARGS)
+	COMPOSE_PROFILES=observe,object-store,spares $(COMPOSE) down $(ARGS)
 
 COMPOSE_GLOBAL = MAKE="$(MAKE)" BIN=$(BIN) SECRETS=$(SECRETS) DELAY=$(DELAY) deploy/compose-global.sh
 

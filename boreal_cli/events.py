@@ -40,6 +40,11 @@ _STYLES = {
     control_pb2.Event.UPGRADE_STARTED: "yellow",
     control_pb2.Event.UPGRADE_COMPLETED: "bold green",
     control_pb2.Event.UPGRADE_FAILED: "bold red",
+    control_pb2.Event.STORAGE_REPAIRED: "yellow",
+    control_pb2.Event.STORAGE_DAMAGED: "bold red",
+    control_pb2.Event.STORAGE_EVICTED: "red",
+    control_pb2.Event.STORAGE_REPLACEMENT_STARTED: "yellow",
+    control_pb2.Event.STORAGE_REPLACEMENT_COMPLETED: "bold green",
 }
 
 

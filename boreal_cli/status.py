@@ -20,7 +20,8 @@ from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import UnknownCall
 from boreal.local.cluster import ClusterConfig
 from boreal.local.process_record import ProcessState, ProcessStatus, look
-from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE
+from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE, by_number, is_storage_node
+from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn
@@ -52,7 +53,7 @@ class Gathered:
 
     place: Place
     nodes: Mapping[str, str]
-    """Every storage node's zone."""
+    """The zone of each storage node that holds the volume; of all, while that is not known."""
     members: Sequence[InstancePlace]
     """Every instance."""
     processes: Mapping[str, ProcessStatus]
@@ -112,11 +113,16 @@ async def _entry(place: Place, remote: ControlClient) -> CatalogEntry | None:
         return None
 
 
+def _zones(cluster: control_pb2.ClusterStatus) -> dict[str, str]:
+    nodes = sorted((each.node for each in cluster.storage), key=lambda node: by_number(node.name))
+    return {node.name: node.zone for node in nodes}
+
+
 def _from_outside(place: RemoteCluster, cluster: control_pb2.ClusterStatus | None) -> Gathered:
     known = cluster or control_pb2.ClusterStatus()
     return Gathered(
         place=place,
-        nodes={each.node.name: each.node.zone for each in known.storage},
+        nodes=_zones(known),
         members=[
             InstancePlace(
                 name=each.status.instance,
@@ -140,9 +146,12 @@ async def _from_here(config: ClusterConfig, remote: ControlClient) -> Gathered:
     def answers(name: str) -> bool:
         return processes[name].state is ProcessState.RUNNING
 
+    cluster = await if_reachable(remote.cluster_status()) if answers(CONTROL) else None
     return Gathered(
         place=config,
-        nodes={entry.name: entry.zone for entry in config.storage},
+        nodes=_zones(cluster)
+        if cluster and len(cluster.storage) >= SIX_WAY.copies
+        else {entry.name: entry.zone for entry in config.storage},
         members=[
             InstancePlace(
                 name=entry.name, tier=entry.tier, host=HOST, postgres_port=entry.postgres_port
@@ -150,7 +159,7 @@ async def _from_here(config: ClusterConfig, remote: ControlClient) -> Gathered:
             for entry in config.compute
         ],
         processes=processes,
-        cluster=await if_reachable(remote.cluster_status()) if answers(CONTROL) else None,
+        cluster=cluster,
         instances=await remote.instances(list(filter(answers, config.instance_names))),
         metrics={name: f"{HOST}:{port}" for name, port in config.metrics_ports.items()},
     )
@@ -189,6 +198,11 @@ def to_json(found: Gathered) -> Json:
         },
         "writer": status.writer or _writer_at_work(found),
         "storage": [_node(found, name, vdl) for name in found.nodes],
+        "other_storage": [
+            _process(found, name)
+            for name in found.processes
+            if is_storage_node(name) and name not in found.nodes
+        ],
         "compute": [_instance(found, member, vdl) for member in found.members],
     }
 
@@ -393,6 +407,7 @@ def _instance_status(status: compute_pb2.ComputeStatus, vdl: int) -> Json:
             {
                 "node": link.node,
                 "state": link.state,
+                "evicted": link.evicted,
                 "scl": _lsn(link.scl),
                 "ack_latency_us": link.ack_latency_us,
                 "ack_p50_us": link.ack_p50_us,

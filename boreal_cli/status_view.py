@@ -33,7 +33,7 @@ def to_lines(report: Json, width: int) -> list[Line]:
     parts = (
         [*services(report, width), *backup(report, width), *_global(report, width)],
         [*instances(report, width), *engines(report, width)],
-        storage(report, width),
+        [*storage(report, width), *_other_storage(report, width)],
         [line(Cell(text, "dim")) for text in legend],
     )
     return [*headline(report, width), *(each for part in parts for each in (line(), *part))]
@@ -223,7 +223,7 @@ def engines(report: Json, width: int) -> list[Line]:
 
 
 def storage(report: Json, width: int) -> list[Line]:
-    """The six nodes, and how far each is behind."""
+    """The volume's six nodes, and how far each is behind."""
     columns = (
         *_PROCESS,
         Column("zone", spare=3),
@@ -245,7 +245,7 @@ def storage(report: Json, width: int) -> list[Line]:
             node["name"],
             *_process_cells(node),
             node["zone"],
-            _node_state(node),
+            _node_state(node, links.get(node["name"])),
             node["scl"] or "-",
             size(node["lag_bytes"]),
             size(node["indexed_lag_bytes"]),
@@ -255,6 +255,18 @@ def storage(report: Json, width: int) -> list[Line]:
         for node in report["storage"]
     ]
     return table(columns, rows, width)
+
+
+def _other_storage(report: Json, width: int) -> list[Line]:
+    """The storage nodes on this machine that do not hold the volume, by their process's state."""
+    names: dict[str, list[str]] = {}
+    for node in report.get("other_storage", ()):
+        names.setdefault(node["process"], []).append(node["name"])
+    states = "; ".join(f"{listed(who)} {state}" for state, who in names.items())
+    style = "dim" if names.keys() == {"running"} else "yellow"
+    return wrapped(
+        [(f"other storage nodes: {states}. See `boreal storage`", style)] * bool(names), width
+    )
 
 
 def _acks(link: Json | None) -> str:
@@ -296,9 +308,11 @@ def _instance_state(row: Json) -> Cell:
     return Cell(row["state"], "yellow")
 
 
-def _node_state(node: Json) -> Cell:
+def _node_state(node: Json, link: Json | None) -> Cell:
     if node["failure"]:
         return Cell(node["failure"], "bold red")
+    if link and link.get("evicted"):
+        return Cell("evicted", "bold red")
     if node["process"] not in {"running", None}:  # the control plane takes a moment to notice
         return Cell("-", "dim")
     if node["alive"] is False:

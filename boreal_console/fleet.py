@@ -75,10 +75,12 @@ class Fleet:
             return None
         return cluster.load(cluster.directory_of(place.fleet, "" if name == FIRST else name))
 
-    def processes(self, name: str, processes: Iterable[str]) -> dict[str, ProcessState]:
-        """The states of a local cluster's processes; none with --control."""
-        config = self.config(name)
-        return {each: look(config.home_of(each), each).state for each in processes if config}
+    def processes(self, name: str, instances: Iterable[str]) -> dict[str, ProcessState]:
+        """The states of these instances and of all storage nodes; none with --control."""
+        if (config := self.config(name)) is None:
+            return {}
+        names = (*config.storage_names, *instances)
+        return {each: look(config.home_of(each), each).state for each in names}
 
     async def with_aws(self, work: Callable[[AwsClient], _T], within_s: float = _READ_S) -> _T:
         """Run blocking calls of the AWS API. Raises BorealError."""

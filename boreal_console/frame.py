@@ -26,6 +26,7 @@ from boreal_console.pages import (
     metrics,
     regions,
     snapshots,
+    storage,
     topology,
 )
 from boreal_console.selection import Selection
@@ -45,6 +46,7 @@ class Page:
 
 PAGES: Final = (
     Page("/", "Clusters", "account_tree", clusters.build, of_cluster=False),
+    Page("/storage", "Storage nodes", "storage", storage.build, of_cluster=False),
     Page("/regions", "Regions", "public", regions.build, of_cluster=False),
     Page("/zero-etl", "Zero-ETL", "sync_alt", integrations.build, of_cluster=False),
     Page("/cost", "Cost", "payments", cost.build, of_cluster=False),

@@ -9,7 +9,7 @@ from enum import Enum
 from boreal.client.catalog import is_draining
 from boreal.client.control import state_name
 from boreal.local.process_record import ProcessState
-from boreal.names import ZONES
+from boreal.names import ZONES, by_number
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal_console.fleet import primary_region_of
@@ -103,7 +103,7 @@ def members_of(
             links.get(name),
             vdl,
         )
-        for name in sorted(known if len(known) >= len(ZONES) else zones)
+        for name in sorted(known if len(known) >= len(ZONES) else zones, key=by_number)
     )
     return Members(
         nodes=nodes,
@@ -138,6 +138,8 @@ def _node(
         condition, state = Condition.BUSY, "no copy yet"
     elif copy.failure or not copy.promised_epoch:
         condition, state = Condition.BUSY, "failed" if copy.failure else "rebuilding"
+    elif link and link.evicted:
+        condition, state = Condition.BUSY, "evicted"
     elif link and link.state != "streaming":
         condition, state = Condition.BUSY, link.state.replace("-", " ")
     else:

@@ -2,6 +2,7 @@
 # endpoints, three instances, the replicator, the warehouse, and AWS's API. `make compose-up` builds
 # the image, makes the secrets, starts it and waits until SQL is served; `make compose-down` stops it.
 # Profile `observe`: Prometheus and Grafana. Profile `object-store`: an S3 server for the backups.
+# Profile `spares`: a third storage node in each zone.
 #
 # Zones are networks. A storage node is on its zone's and on `peers`, where only storage nodes are;
 # all other containers are on all three zones'. So `docker network disconnect boreal_az-a sn-1` cuts sn-1 off
@@ -45,6 +46,7 @@ x-storage-environment: &storage-environment
   BOREAL_PAGE_FRAMES_PORT: "7004"
   BOREAL_METRICS_PORT: "9101"
   BOREAL_PAGES_METRICS_PORT: "9102"
+  BOREAL_SCRUB_INTERVAL:
   # Only clusters that are created as encrypted use the key.
   BOREAL_MASTER_KEY: /etc/boreal/master.key
   BOREAL_ENCRYPT_ON_REQUEST: "true"
@@ -100,6 +102,8 @@ services:
       BOREAL_SECONDARY_OF:
       # MIN:MAX makes the instances serverless. It counts whenever it changes.
       BOREAL_CAPACITY:
+      # Seconds of silence after which a storage node's copies move to a spare; 0: never.
+      BOREAL_REPLACE_AFTER:
       BOREAL_PORT: "7000"
       BOREAL_METRICS_PORT: "9101"
     restart: always
@@ -206,6 +210,43 @@ services:
       - sn-6:/var/lib/boreal/data
       - ${BOREAL_SECRETS:-./secrets}/master.key:/etc/boreal/master.key:ro
       - ${BOREAL_SECRETS:-./secrets}/tls/sn-6:/etc/boreal/tls:ro
+
+  # One more in each zone: for new clusters, and for the copies of a node that is drained or lost.
+  sn-7:
+    <<: *storage
+    profiles: [spares]
+    container_name: ${BOREAL_PREFIX-}sn-7
+    command: [storage_node, --name=sn-7, --zone=a, "--advertise=${BOREAL_PREFIX-}sn-7"]
+    environment: *storage-environment
+    networks: [az-a, peers]
+    volumes:
+      - sn-7:/var/lib/boreal/data
+      - ${BOREAL_SECRETS:-./secrets}/master.key:/etc/boreal/master.key:ro
+      - ${BOREAL_SECRETS:-./secrets}/tls/sn-7:/etc/boreal/tls:ro
+
+  sn-8:
+    <<: *storage
+    profiles: [spares]
+    container_name: ${BOREAL_PREFIX-}sn-8
+    command: [storage_node, --name=sn-8, --zone=b, "--advertise=${BOREAL_PREFIX-}sn-8"]
+    environment: *storage-environment
+    networks: [az-b, peers]
+    volumes:
+      - sn-8:/var/lib/boreal/data
+      - ${BOREAL_SECRETS:-./secrets}/master.key:/etc/boreal/master.key:ro
+      - ${BOREAL_SECRETS:-./secrets}/tls/sn-8:/etc/boreal/tls:ro
+
+  sn-9:
+    <<: *storage
+    profiles: [spares]
+    container_name: ${BOREAL_PREFIX-}sn-9
+    command: [storage_node, --name=sn-9, --zone=c, "--advertise=${BOREAL_PREFIX-}sn-9"]
+    environment: *storage-environment
+    networks: [az-c, peers]
+    volumes:
+      - sn-9:/var/lib/boreal/data
+      - ${BOREAL_SECRETS:-./secrets}/master.key:/etc/boreal/master.key:ro
+      - ${BOREAL_SECRETS:-./secrets}/tls/sn-9:/etc/boreal/tls:ro
 
   db-1:
     <<: *compute
@@ -409,4 +450,7 @@ volumes:
   sn-4:
   sn-5:
   sn-6:
+  sn-7:
+  sn-8:
+  sn-9:
   warehouse:

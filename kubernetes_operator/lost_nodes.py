@@ -20,6 +20,8 @@ from boreal.observability import logs
 _POLL_S: Final = 10.0
 _QUORUM: Final = {"storage": 4, "control": 2, "etcd": 2}
 """How many pods of a component must be ready before the volume of another one is given up."""
+_MOST_ABSENT: Final = 2
+"""However many storage nodes there are: any six may be the protection group of a volume."""
 _VOLUME_ELSEWHERE: Final = re.compile(r"volume node affinity|PersistentVolume's node affinity")
 """In the scheduler's message: no available node has the pod's volume."""
 _NODE_PRESENT: Final = re.compile(
@@ -66,11 +68,13 @@ def lost_pods(
     """
     ours = {pod["metadata"]["name"]: pod for pod in pods if label(pod, NAME_LABEL) == "boreal"}
     ready = Counter(label(pod, COMPONENT_LABEL) for pod in ours.values() if _is_ready(pod))
+    absent = Counter(label(pod, COMPONENT_LABEL) for pod in ours.values()) - ready
     return [
         name
         for name, pod in ours.items()
         if (component := label(pod, COMPONENT_LABEL)) in _QUORUM
         and ready[component] >= _QUORUM[component]
+        and absent[component] <= _MOST_ABSENT
         and not _is_exempt(pod)
         and (since := _waiting_since(pod)) is not None
         and (now - max(since, exempt_at.get(name, since))).total_seconds() > after_s

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from grpc import aio
 
 from boreal.load_aware_timeout import stretched_s
-from boreal.names import CONTROL
+from boreal.names import CONTROL, by_number
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import fleet_pb2, fleet_pb2_grpc
 
@@ -49,6 +49,12 @@ class StorageFleetClient:
     async def _drain(self, request: fleet_pb2.DrainNodeRequest) -> None:
         with calling(CONTROL, "DrainNode"):
             await self._stub.DrainNode(request, timeout=stretched_s(_DEADLINE_S))
+
+
+def listed_nodes(found: fleet_pb2.ListNodesResponse) -> list[fleet_pb2.NodeSummary]:
+    """The nodes in display order. A removed one is left out once it has stopped."""
+    nodes = (each for each in found.nodes if each.alive or each.state != each.REMOVED)
+    return sorted(nodes, key=lambda each: by_number(each.name))
 
 
 def latest_damages(report: fleet_pb2.ScrubReport) -> list[fleet_pb2.Damage]:

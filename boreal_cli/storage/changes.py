@@ -27,8 +27,8 @@ _LASTING_S: Final = 10.0
 """Every change waits for something for a moment; only a longer wait is reported."""
 _START_ELSEWHERE: Final = (
     "this command starts storage nodes only on this machine. A node joins the fleet when it "
-    "starts: on Kubernetes raise the replicas of the StatefulSet `sn`, with Docker Compose run "
-    "`docker compose up -d sn-7`"
+    "starts: on Kubernetes raise the replicas of the StatefulSet `sn`, with Docker Compose turn on "
+    "the profile `spares`"
 )
 
 

@@ -9,9 +9,9 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from boreal.client.control import ControlClient, Place, if_reachable, of_control_plane
+from boreal.client.storage import listed_nodes
 from boreal.errors import BadUsage, NotNow, UnknownCall
 from boreal.load_aware_timeout import stretched_s
-from boreal.names import by_number
 from boreal.rpc.generated.fleet_pb2 import ListNodesResponse, NodeSummary
 
 _POLL_S: Final = 0.25
@@ -64,5 +64,4 @@ def named(found: ListNodesResponse, name: str) -> NodeSummary:
 
 def present(found: ListNodesResponse) -> list[NodeSummary]:
     """The nodes that are not removed, in display order."""
-    nodes = (node for node in found.nodes if node.state != NodeSummary.REMOVED)
-    return sorted(nodes, key=lambda node: by_number(node.name))
+    return [node for node in listed_nodes(found) if node.state != NodeSummary.REMOVED]

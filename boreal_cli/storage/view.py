@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from boreal.client.storage import latest_damages, state_name, step_name
-from boreal.names import by_number
+from boreal.client.storage import latest_damages, listed_nodes, state_name, step_name
 from boreal.rpc.generated.fleet_pb2 import Damage, ListNodesResponse, MembershipChange, NodeSummary
 from boreal_cli.printable import printable
 from boreal_cli.status import Json
@@ -19,9 +18,8 @@ _SHOWN_CLUSTERS = 3
 
 def to_json(found: ListNodesResponse) -> Json:
     """The stable form for programs. A removed node is listed only while it still runs."""
-    nodes = [each for each in found.nodes if each.alive or each.state != NodeSummary.REMOVED]
     return {
-        "nodes": [_node(each) for each in sorted(nodes, key=lambda each: by_number(each.name))],
+        "nodes": [_node(each) for each in listed_nodes(found)],
         "changes": [_change(each) for each in found.changes],
     }
 

@@ -43,11 +43,11 @@ def build(tab: Tab) -> None:
 
     async def content() -> list[Node]:
         entries = (await tab.fleet.listing()).entries
-        storage = (await tab.fleet.control.of(FIRST).cluster_status()).storage
+        storage = (await tab.fleet.control.storage.nodes()).nodes
         rows = (_row(tab, entry, lines) for entry, lines in tree(entries))
         create = offer(actions.create(tab.fleet), "primary")
         return [
-            _figures(entries, [each.alive for each in storage]),
+            _figures(entries, [each.alive for each in storage if each.state != each.REMOVED]),
             card("Clusters, clones and snapshots", table(_HEADINGS, rows), aside=[create]),
         ]
 

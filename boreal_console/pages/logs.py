@@ -34,7 +34,17 @@ from boreal_console.nodes import (
 from boreal_console.selection import Selection
 from boreal_console.tab import Tab
 
-_TONES: Final = {"STARTED": WARNING, "COMPLETED": GOOD, "FAILED": BAD, "LOST": BAD}
+_TONES: Final = {
+    "STARTED": WARNING,
+    "COMPLETED": GOOD,
+    "FAILED": BAD,
+    "LOST": BAD,
+    "REPAIRED": GOOD,
+    "DAMAGED": BAD,
+    "EVICTED": WARNING,
+    "REPLACEMENT_STARTED": WARNING,
+    "REPLACEMENT_COMPLETED": GOOD,
+}
 _EXPORTS: Final = {"aurora-postgresql": ("postgresql",), "aurora-mysql": ("error", "slowquery")}
 _MOST_EVENTS: Final = 100
 _MOST_LINES: Final = 200

@@ -7,7 +7,7 @@ from typing import Final
 
 from boreal.capacity import CapacityRange
 from boreal.client.capacity import range_of
-from boreal.names import FIRST, ZONES
+from boreal.names import FIRST
 from boreal.quorum import SIX_WAY
 from boreal.types import format_lsn
 from boreal_console import actions, upgrades
@@ -36,8 +36,8 @@ _VERBS: Final = {
 _EVERY_S: Final = 0.5
 _EVENTS: Final = 5
 _CAPTION: Final = (
-    "The writer streams its WAL to all six storage nodes. Instances report no zone, and are drawn "
-    "in turn."
+    "The writer streams its WAL to the six storage nodes of this cluster. Instances report no "
+    "zone, and are drawn in turn."
 )
 
 
@@ -48,7 +48,7 @@ def build(tab: Tab) -> None:
     async def members() -> list[Node]:
         status = await fleet.control.of(name).cluster_status()
         entry = await fleet.entry(name)
-        processes = fleet.processes(name, (*ZONES, *(each.name for each in entry.spec.instances)))
+        processes = fleet.processes(name, (each.name for each in entry.spec.instances))
         found = members_of(entry, status, processes)
         can_fail_over = len(found.instances) > 1 and not found.primary_region
         failover = offer(actions.failover(fleet, name)) if can_fail_over else None
@@ -174,7 +174,9 @@ def _node(fleet: Fleet, members: Members, storage: StorageNode) -> Node:
     if storage.failure:
         facts["Failure"] = storage.failure
     left = members.available - (storage.condition is Condition.UP)
-    outcome = "commits go on" if left >= SIX_WAY.write else "commits of ALL clusters will wait"
+    outcome = (
+        "commits go on" if left >= SIX_WAY.write else "commits of ALL clusters on them will wait"
+    )
     effect = f"That leaves {left} of {SIX_WAY.copies} storage nodes, so {outcome}."
     offered = _signals(fleet, FIRST, storage.name, storage.condition, effect)
     return _member(storage, "", facts, list(offered))

@@ -150,7 +150,7 @@ class Manifests:
     @cached_property
     def every_pod(self) -> list[Pod]:
         """Every pod there will be, in a zone that the scheduler could choose."""
-        return [pod for workload in self.workloads for pod in _pods(workload)]
+        return [pod for workload in self.workloads for pod in pods_of(workload)]
 
     @cached_property
     def pods(self) -> list[Pod]:
@@ -167,7 +167,8 @@ class Manifests:
         return [pod for pod in self.every_pod if matches(selector, pod.labels)]
 
 
-def _pods(workload: Object) -> Iterator[Pod]:
+def pods_of(workload: Object) -> Iterator[Pod]:
+    """The pods of a StatefulSet or Deployment."""
     name, spec = workload["metadata"]["name"], workload["spec"]
     start = spec.get("ordinals", {}).get("start", 0)
     for number in range(spec["replicas"]):

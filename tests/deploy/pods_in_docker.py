@@ -19,7 +19,7 @@ from pathlib import Path
 from boreal.names import HOST
 from tests.deploy.composed import REPOSITORY, nameless_images
 from tests.deploy.docker_engine import docker, run, succeeds
-from tests.deploy.manifests import DEPLOY, Manifests, Object, Pod, render
+from tests.deploy.manifests import DEPLOY, Manifests, Object, Pod, pods_of, render
 from tests.support.waiting import until
 
 _BUILD_S = 900.0
@@ -45,10 +45,24 @@ class PodsInDocker:
         """Start all, and wait until all are ready."""
         docker("network", "create", self._name)
         for pod in self.pods:
-            arguments = [each for each in pod.arguments if each != "--runtime=kubernetes"]
-            command = [*self._options(pod), pod.container["image"], *arguments]
-            docker("run", "--detach", *command)
+            self._run(pod)
         self.wait_ready(*self.pods)
+
+    def scale(self, workload: Object, replicas: int) -> list[Pod]:
+        """Raise a StatefulSet's replicas; return the new pods once they are ready."""
+        workload["spec"]["replicas"] = replicas
+        names = {pod.name for pod in self.pods}
+        added = [pod for pod in pods_of(workload) if pod.name not in names]
+        self.pods += added
+        self.manifests.every_pod.extend(added)
+        for pod in added:
+            self._run(pod)
+        self.wait_ready(*added)
+        return added
+
+    def _run(self, pod: Pod) -> None:
+        arguments = [each for each in pod.arguments if each != "--runtime=kubernetes"]
+        docker("run", "--detach", *self._options(pod), pod.container["image"], *arguments)
 
     def wait_ready(self, *pods: Pod) -> None:
         """By their readiness probes."""

@@ -579,6 +579,22 @@ def test_a_clone_is_listed_by_aws_and_outlives_compose_down(cluster: ComposedClu
     assert cluster.query("select n from kept", cluster.dsn_at(port)) == [(1,)]
 
 
+def test_a_storage_node_is_drained_to_a_spare(running: Running) -> None:
+    cluster = running.cluster
+    cluster.up("RUNTIME=docker", "COMPOSE_PROFILES=spares")
+
+    def alive() -> set[str]:
+        nodes = json.loads(cluster.boreal("storage", "list", "--json"))["nodes"]
+        return {each["name"] for each in nodes if each["alive"]}
+
+    until(lambda: alive() >= {"sn-7", "sn-8", "sn-9"}, "the spares to report")
+    assert "can be stopped" in cluster.boreal("storage", "drain", "sn-1")
+    cluster.kill("sn-1", "sn-3", "sn-4")
+    running.progress()  # the write quorum needs sn-7 now
+    cluster.start("sn-1", "sn-3", "sn-4")
+    whole(cluster)
+
+
 def test_every_acknowledged_commit_is_there(running: Running) -> None:
     assert running.ledger.violations() == []
     assert len(running.ledger.commits) > 100

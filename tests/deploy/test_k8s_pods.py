@@ -142,3 +142,16 @@ def test_they_are_monitored(pods: PodsInDocker, scratch: Path) -> None:
         host=HOST, port=port, dbname="postgres", user="jane", password=token
     ) as own:
         assert own.execute("select session_user::text").fetchone() == ("jane",)
+
+
+def test_storage_is_scaled_by_its_replicas(pods: PodsInDocker, scratch: Path) -> None:
+    _, boreal = from_outside(pods, scratch)
+    drained = pods.manifests.one("storage")
+    (added,) = pods.scale(drained.workload, 7)
+    assert added.zone == drained.zone
+    boreal("storage", "drain", drained.name)
+    members = {each["name"] for each in json.loads(boreal("status", "--json"))["storage"]}
+    assert members == {f"sn-{n}" for n in range(2, 8)}
+    pods.wait_ready(drained, added)  # or the disruption budget would block every update
+    with session(pods, "writer", scratch) as connection:
+        connection.execute("CREATE TABLE scaled ()")

@@ -78,6 +78,19 @@ def shop(cluster: LocalCluster) -> str:
     return cluster.dsn.removesuffix("/postgres") + "/shop"
 
 
+@pytest.mark.fleet
+@pytest.mark.timeout(900)
+def test_a_node_of_a_released_format_is_replaced(released: tuple[str, LocalCluster]) -> None:
+    name, cluster = released
+    try:
+        cluster.boreal("up")
+        cluster.boreal("storage", "replace", "sn-3")
+        cluster.boreal("verify", "--node=sn-7")
+        assert answers(cluster, name) == (RELEASED / f"{name}.txt").read_text()
+    finally:
+        cluster.boreal("down")
+
+
 @pytest.mark.timeout(900)
 def test_a_released_format_opens_whole(released: tuple[str, LocalCluster]) -> None:
     name, cluster = released

@@ -140,6 +140,12 @@ def test_the_aws_cluster_is_described_and_answers(fleet: Fleet) -> None:
     ] == expected("aws")
 
 
+def test_a_node_is_replaced(fleet: Fleet) -> None:
+    """The following tests restore and verify what it has copied."""
+    fleet.main.boreal("storage", "replace", "sn-3")
+    assert "sn-7" in {each["name"] for each in fleet.main.status()["storage"]}
+
+
 def test_the_snapshot_is_restored(fleet: Fleet) -> None:
     fleet.main.boreal("restore", "again", "--snapshot=monday")
     assert answers(fleet.cluster("again"), "format-2").splitlines() == expected("snapshot monday")

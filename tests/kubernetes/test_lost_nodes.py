@@ -61,6 +61,9 @@ def test_while_too_few_others_are_ready_nothing_is_given_up() -> None:
         for n in (4, 5, 6)
     ]
     assert names(storage(3, *gone)) == []
+    many = [*gone, *(pod(f"sn-{n}", "storage") for n in (1, 2, 3, 7, 8, 9))]
+    assert names(many) == []  # the three may hold the same volume
+    assert names(many[1:]) == ["sn-5", "sn-6"]
     alone = pod("control-0", "control", metadata={"deletionTimestamp": LONG_AGO})
     assert names([alone]) == []  # its disk has the only copy of its state
 

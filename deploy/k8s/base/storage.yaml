@@ -1,4 +1,4 @@
-# Storage nodes sn-1 to sn-6, two in each of three zones. One StatefulSet, not one for each zone, so
+# Storage nodes sn-1 and so on, spread over three zones. One StatefulSet, not one for each zone, so
 # that an update takes one node at a time in the whole cluster: three sets would take three at once,
 # one more than a quorum can spare. Which of them is in which zone is the scheduler's choice, and its
 # volume keeps a node there; the node reports the zone it finds itself in.
@@ -36,6 +36,8 @@ metadata:
   labels:
     app.kubernetes.io/component: storage
 spec:
+  # At least 6; add three at a time, one for each zone. Before you lower it, run
+  # `boreal storage drain` on the nodes with the highest numbers (docs/storage.md).
   replicas: 6
   ordinals:
     start: 1
@@ -49,6 +51,7 @@ spec:
       app.kubernetes.io/component: storage
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
+    # A node that was not drained before it was scaled away still has its copies.
     whenScaled: Retain
   template:
     metadata:
@@ -57,7 +60,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 30
       topologySpreadConstraints:
-        # Six pods, three zones: two in each. A zone that is unreachable does not count, so that a
+        # The same number in each zone. A zone that is unreachable does not count, so that a
         # node of another one can start meanwhile; for that reason there is no minDomains either.
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -164,7 +167,8 @@ metadata:
   labels:
     app.kubernetes.io/component: storage
 spec:
-  # Writes need four of six: one on purpose leaves room for a failure beside it.
+  # Writes need four of six: one on purpose leaves room for a failure beside it. It stays one
+  # with more nodes, because any two of them may hold the same volume.
   maxUnavailable: 1
   selector:
     matchLabels:

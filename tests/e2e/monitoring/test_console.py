@@ -283,6 +283,8 @@ async def test_snapshot_restore_backtrack_and_a_paused_clone(page, fleet, past):
         await expect(page.locator(".notice.bad")).to_have_count(0)
     assert (await asyncio.to_thread(entry)).spec == before.spec  # a resume would change it
 
+    await visit(page, "/storage")
+    await expect(group(page, "Up")).to_contain_text("6 of 6")
     await visit(page, "/")
     await expect(page.get_by_text("from console-kept at")).to_be_visible()
     for name in ("console-dev", "console-kept"):
