@@ -28,6 +28,7 @@ _MAGIC_WORD, _PROMISED, _START, _SCL, _VDL, _PGMRPL = range(6)
 _GENERATION, _DROPPED, _LINEAGE_EPOCH, _GC_HORIZON, _JOINING = range(7, 12)
 # Written by the page process:
 _INDEXED, _FAILURE_SEQUENCE, _FAILURE_BYTES, _GC_CUTOFF = range(16, 20)
+_COPIED_BYTES, _COPY_TOTAL_BYTES = range(20, 22)
 _PAGE_SUSPECTS = 24
 
 
@@ -195,6 +196,24 @@ class SharedState:
     @gc_cutoff.setter
     def gc_cutoff(self, lsn: Lsn) -> None:
         self._words[_GC_CUTOFF] = lsn
+
+    @property
+    def copied_bytes(self) -> int:
+        """The pages that a rebuild has copied, or has found equal to pages that are here."""
+        return self._words[_COPIED_BYTES]
+
+    @copied_bytes.setter
+    def copied_bytes(self, size_bytes: int) -> None:
+        self._words[_COPIED_BYTES] = size_bytes
+
+    @property
+    def copy_total_bytes(self) -> int:
+        """What `copied_bytes` will reach; 0 if no copy has begun."""
+        return self._words[_COPY_TOTAL_BYTES]
+
+    @copy_total_bytes.setter
+    def copy_total_bytes(self, size_bytes: int) -> None:
+        self._words[_COPY_TOTAL_BYTES] = size_bytes
 
     @property
     def page_suspects(self) -> int:

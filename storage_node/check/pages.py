@@ -14,6 +14,7 @@ from boreal.types import BlockNumber, Lsn, PageKey, format_lsn
 from storage_node.check.log import CheckedLog
 from storage_node.check.report import Report
 from storage_node.config import VolumeLayout
+from storage_node.index.copy_plan import is_being_copied
 from storage_node.index.entries import PAGE_KEY_BYTES, page_of_key, start_of
 from storage_node.index.image_files import LOCATION
 from storage_node.index.image_store import FILES_TABLE, ImageStore
@@ -54,8 +55,9 @@ def check_pages(
     try:
         if store.imported is not None:
             _check_imports(store, report)
-        if (first := store.imported or base) is not None:
-            _check_index(layout.pages / "index", first.lsn, log, report, page_format, cipher)
+        first = store.imported.lsn if store.imported else base.initial_lsn if base else None
+        if first is not None and not is_being_copied(layout.pages):
+            _check_index(layout.pages / "index", first, log, report, page_format, cipher)
     finally:
         store.close()
 

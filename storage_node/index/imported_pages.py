@@ -9,10 +9,11 @@ from __future__ import annotations
 import os
 import shutil
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 import google_crc32c
 import lmdb
@@ -51,6 +52,15 @@ class Imported:
 
     lsn: Lsn
     forks: tuple[tuple[RelationFork, int], ...]
+
+
+class CopiedRun(NamedTuple):
+    """Consecutive pages from a peer."""
+
+    fork: RelationFork
+    first_block: int
+    pages: bytes | None
+    """None stands for one page that the peer could not materialize."""
 
 
 class PageStore:
@@ -104,7 +114,7 @@ class PageStore:
 
     @property
     def reclaimable(self) -> Sequence[ImageStore]:
-        """The store, if it was complete when opened: only then may it be of the old format."""
+        """The store, unless it was just imported without syncs. It may be of the old format."""
         return () if self._images is None or not self._images.database.sync else (self._images,)
 
     @property
@@ -122,8 +132,11 @@ class PageStore:
         """Pages imported so far."""
         return self._page_count
 
-    def begin(self) -> None:
-        """Start an import, dropping what an earlier, unfinished one left."""
+    def begin(self, *, resumable: bool = False) -> None:
+        """Start an import, dropping what an earlier, unfinished one left.
+
+        A resumable one is written by `append`, any other by `add` and `leave_out`.
+        """
         if self._closed:
             raise UnknownVolume("the volume was dropped")
         if self._imported is not None:
@@ -131,10 +144,39 @@ class PageStore:
         self._close_images()
         shutil.rmtree(self._path, ignore_errors=True)
         self._sizes, self._page_count, self._written_back = {}, 0, 1
-        # `finish` syncs once; a crash before that discards the import anyway.
-        self._open_images(sync=False)
+        # Otherwise `finish` syncs once; a crash before that discards the import anyway.
+        self._open_images(sync=resumable)
         with raising_no_space(), self.images.database.begin(write=True) as transaction:
             self.images.create(transaction)
+        if resumable:
+            sync_directory(self._path)
+            sync_directory(self.directory)
+
+    def resume(self) -> dict[RelationFork, int]:
+        """Reopen an unfinished, resumable import; return the blocks that it has of each fork."""
+        self._close_images()
+        self._open_images(sync=True)
+        self.images.recover()
+        database = self.images.database
+        with database.begin() as transaction:
+            self._sizes = dict(_read_forks(transaction.cursor(database.tables[_FORKS_TABLE])))
+        self._page_count = sum(self._sizes.values())
+        return dict(self._sizes)
+
+    async def append(self, runs: Sequence[CopiedRun]) -> None:
+        """Durably add runs that each begin at the end of their fork. After an error, `resume`."""
+        images, sizes = self.images, dict[RelationFork, int]()
+        rows: list[tuple[bytes, bytes]] = []
+        for fork, first_block, pages in runs:
+            if first_block != sizes.get(fork, self._sizes.get(fork, 0)):
+                raise Internal(f"the copy of {fork} does not go on at block {first_block}")
+            contents = [_LEFT_OUT] if pages is None else split_pages(pages, self.page_bytes)
+            sizes[fork] = end = first_block + len(contents)
+            rows += zip(_keys(fork_key(fork), range(first_block, end)), contents, strict=True)
+        with raising_no_space():
+            await images.database.write(lambda: _put(images, rows, sizes))
+        self._sizes |= sizes
+        self._page_count += len(rows)
 
     def add(self, fork: RelationFork, first_block: int, pages: bytes) -> None:
         """Add whole pages to a fork. With no pages, this still creates the fork."""
@@ -157,18 +199,12 @@ class PageStore:
             self._add(fork, gap.start, [bytes(self.page_bytes)] * len(gap))
 
     def _add(self, fork: RelationFork, first_block: int, contents: Sequence[bytes]) -> None:
-        images, key = self.images, fork_key(fork)
+        images = self.images
         blocks = range(first_block, first_block + len(contents))
         size = max(self._sizes.get(fork, 0), blocks.stop)
-
-        def work() -> None:
-            with images.database.begin(write=True) as transaction:
-                images.put(transaction, zip(_keys(key, blocks), contents, strict=True))
-                forks = images.database.tables[_FORKS_TABLE]
-                transaction.put(key, _FORK_VALUE.pack(_crc(key, size), size), db=forks)
-
+        rows = list(zip(_keys(fork_key(fork), blocks), contents, strict=True))
         with raising_no_space():
-            images.database.write_now(work)
+            images.database.write_now(lambda: _put(images, rows, {fork: size}))
         self._sizes[fork] = size
         self._page_count += len(contents)
 
@@ -288,6 +324,18 @@ class PageStore:
             raise CorruptData(f"{self._path} holds {len(forks)} forks of {fork_count}")
         self._sizes = dict(forks)
         return Imported(lsn=Lsn(lsn), forks=forks)
+
+
+def _put(
+    images: ImageStore, rows: Sequence[tuple[bytes, bytes]], sizes: Mapping[RelationFork, int]
+) -> None:
+    """Store pages and their forks' new sizes in one transaction."""
+    with images.database.begin(write=True) as transaction:
+        images.put(transaction, rows)
+        forks = images.database.tables[_FORKS_TABLE]
+        for fork, size in sizes.items():
+            key = fork_key(fork)
+            transaction.put(key, _FORK_VALUE.pack(_crc(key, size), size), db=forks)
 
 
 def _keys(fork: bytes, blocks: Iterable[int]) -> list[bytes]:

@@ -162,7 +162,8 @@ class Ingest:
             if self._shared.generation != self._generation:
                 self._restart()
             scl = self._shared.scl
-            if scl < self._index.indexed != self._index.imported_lsn:
+            # Imported or copied pages may arrive before the WAL up to their LSN.
+            if scl < self._index.indexed != self._index.imported_lsn and not self._shared.joining:
                 self._stop(
                     f"the WAL ends at {format_lsn(scl)}, below what is already indexed",
                     self._index.indexed,

@@ -340,6 +340,17 @@ class PageIndex:
         await self._write(work)
         self._lowest = lsn
 
+    async def skip_to(self, lsn: Lsn) -> None:
+        """Begin the index at `lsn`, whose sizes and images were copied. It must have no entries."""
+
+        def work() -> None:
+            with self._database.begin(write=True) as transaction:
+                self._put_header(transaction, sealed_to=lsn, lowest=lsn)
+
+        await self._write(work)
+        self._sealed_to = self._lowest = self._pending_lowest = lsn
+        self.layer = self._new_layer(lsn)
+
     async def set_materialized_to(self, lsn: Lsn) -> None:
         """Store the progress of storage_node.pages.idle_materialization."""
 

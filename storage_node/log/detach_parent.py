@@ -81,7 +81,7 @@ class ParentDetacher:
                 held_bytes=held_bytes,
             )
         elif not segment.closed:
-            segment.detach_parent()
+            segment.set_base(None)
             self._membership.changed.set()  # the parent can be deleted now
             _log.info("branch detached from its parent", branch=branch, freed_bytes=held_bytes)
 

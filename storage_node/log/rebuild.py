@@ -19,7 +19,7 @@ from dataclasses import replace
 from typing import Final
 
 from boreal import engines
-from boreal.errors import BorealError, NoBundle, UnknownOutcome, Unreachable
+from boreal.errors import BorealError, NoBundle, NotIndexedYet, UnknownOutcome, Unreachable
 from boreal.observability import logs
 from boreal.quorum import SIX_WAY, RejoinBarrier, SegmentState
 from boreal.rpc.edge import calling, open_channel, volume_ref
@@ -27,6 +27,7 @@ from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import KEPT_BUNDLES, Epoch, NodeName, VolumeId, format_lsn, wal_segment_start
 from storage_node.config import StorageConfig
 from storage_node.log.heartbeat import Membership
+from storage_node.log.page_copy import copy_pages
 from storage_node.log.peers import Peers, oldest_needed_lsn
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
@@ -54,7 +55,7 @@ class Rebuild:
         self._volumes = volumes
         self._membership = membership
         self._peers = Peers(membership)
-        self._own_pages = config.address(config.pages_port)
+        self._config = config
         self._barriers: dict[VolumeId, RejoinBarrier] = {}
         self._quarantined_since: dict[VolumeId, float] = {}
         """Since when, at the latest, each volume has been refused."""
@@ -138,7 +139,7 @@ class Rebuild:
             if segment.metadata.pages:
                 try:
                     await self._copy_pages(volume, segment, others)
-                except (Unreachable, UnknownOutcome):
+                except (Unreachable, UnknownOutcome, NotIndexedYet):
                     raise  # a process is down: keep what was copied
                 except BorealError:
                     await self._discard(volume, segment)
@@ -181,18 +182,10 @@ class Rebuild:
 
     async def _copy_pages(self, volume: VolumeId, segment: Segment, others: Others) -> None:
         """Ask the page process to copy the pages. Idempotent."""
-        source = self._source(volume, others)
-        request = storage_pb2.CopyPagesRequest(
-            volume=volume_ref(volume, max(segment.state.promised, others[source].promised)),
-            source=self._peers.pages_address(source),
-        )
-        async with open_channel(self._own_pages) as channel:
-            pages: storage_pb2_grpc.StoragePagesAsyncStub = storage_pb2_grpc.StoragePagesStub(
-                channel
-            )
-            with calling("the page process", "CopyPages"):
-                copied = await pages.CopyPages(request)
-        _log.info("pages copied", volume=volume, pages=copied.pages, source=source)
+        sources = [self._peers.pages_address(n) for n in others.keys() & self._peers.with_pages]
+        family = self._membership.volumes
+        await copy_pages(self._config, self._volumes, volume, segment, sources, family)
+        _log.info("pages copied", volume=volume)
 
     async def _copy_bundles(self, volume: VolumeId, segment: Segment, others: Others) -> None:
         """Copy the bundles of the peer that has the newest one."""

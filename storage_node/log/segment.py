@@ -41,7 +41,7 @@ from storage_node.log.append_fast_path import AppendResult, fast_append
 from storage_node.log.append_thread import AppendThread
 from storage_node.log.bundles import BundleStore
 from storage_node.log.encrypted_reader import open_log
-from storage_node.log.state_file import VolumeMetadata, encode_state, read_state
+from storage_node.log.state_file import Base, VolumeMetadata, encode_state, read_state
 from storage_node.log.volume_log import LogReader, VolumeLog
 from storage_node.shared_state import SharedState
 
@@ -440,10 +440,10 @@ class Segment:
         if pgmrpl > self.shared.pgmrpl:
             self.shared.pgmrpl = Lsn(pgmrpl)
 
-    def detach_parent(self) -> None:
-        """Record durably that this branch no longer reads its parent's pages."""
+    def set_base(self, base: Base | None) -> None:
+        """Record durably whose pages this volume begins with; None: its own."""
         self.detach_thread()
-        metadata = replace(self.metadata, base=None)
+        metadata = replace(self.metadata, base=base)
         write_durably(self.layout.state, self._encode_state(metadata, self.state))
         self.metadata = metadata
 

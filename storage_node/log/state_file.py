@@ -30,6 +30,13 @@ class Base(NamedTuple):
 
     volume: VolumeId
     lsn: Lsn
+    foreign: bool = False
+    """That state is not in the branch's history: a rebuild chose it for its many equal pages."""
+
+    @property
+    def initial_lsn(self) -> Lsn:
+        """The LSN of those pages in the branch's index. No WAL may be applied to foreign ones."""
+        return Lsn(1) if self.foreign else self.lsn
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,31 +6,29 @@ import asyncio
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import aclosing
+from hashlib import sha256
+from io import BytesIO
+from itertools import groupby
+from pathlib import Path
 from typing import Final
 
 from boreal.errors import (
-    BelowLogStart,
     DiskFull,
     MalformedRequest,
     NotIndexedYet,
     NotMaterializable,
     RedoFailed,
 )
-from boreal.rpc.edge import calling, fork_from_wire, fork_to_wire, open_channel
-from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
+from boreal.rpc.edge import fork_from_wire, fork_to_wire
+from boreal.rpc.generated import storage_pb2
 from boreal.threads import in_thread
 from boreal.types import Epoch, Fork, Lsn, RelationFork, format_lsn
-from storage_node.log.peers import oldest_needed_lsn
-from storage_node.pages.reads import (
-    MAX_BLOCKS,
-    MAX_MESSAGE_BYTES,
-    MAX_WAIT_S,
-    read_runs,
-    split_runs,
-)
+from storage_node.index.imported_pages import CopiedRun
+from storage_node.pages.reads import MAX_BLOCKS, MAX_MESSAGE_BYTES, read_runs, split_runs
 from storage_node.pages.throttle import Throttle
-from storage_node.pages.volume import PageVolume
+from storage_node.pages.volume import PageVolume, Runs
 
+DIGEST_BYTES: Final = 16
 _MIN_GAIN: Final = 1.5
 """Detaching must free at least this multiple of the space that the copy takes."""
 _WRITE_BACK_BYTES: Final = 32 * 1024 * 1024
@@ -41,9 +39,9 @@ _RESERVE_BYTES: Final = 8 * _WRITE_BACK_BYTES
 async def exported(volume: PageVolume, lsn: Lsn) -> AsyncIterator[storage_pb2.ImportPagesRequest]:
     """All pages at an indexed LSN, as import messages, without the final message."""
     forks = [(fork, range(blocks)) for fork, blocks in volume.relations(lsn).items()]
-    for fork, run in split_runs(forks, volume.page_bytes):
-        async for message in _run(volume, fork, run, lsn):
-            yield message
+    for fork, blocks in split_runs(forks, volume.page_bytes):
+        async for run in _read(volume, fork, blocks, lsn):
+            yield _message(run, lsn)
 
 
 async def copy_parent_pages(branch: PageVolume, base: PageVolume, held_bytes: int) -> bool:
@@ -55,8 +53,8 @@ async def copy_parent_pages(branch: PageVolume, base: PageVolume, held_bytes: in
         raise NotIndexedYet(f"{branch.volume} is not started yet", indexed_lsn=0)
     lsn = branch.base.lsn
     if branch.store.imported is None:
-        await base.wait_for(lsn, base.shared.lineage_epoch, MAX_WAIT_S)
-        size_bytes = sum(base.relations(lsn).values()) * base.page_bytes
+        imported, _ = await base.as_base(branch.base)
+        size_bytes = sum(blocks for _, blocks in imported.forks) * base.page_bytes
         if held_bytes < _MIN_GAIN * size_bytes * base.stored_share:
             return False
         free_bytes = shutil.disk_usage(branch.store.directory).free
@@ -71,30 +69,87 @@ async def copy_parent_pages(branch: PageVolume, base: PageVolume, held_bytes: in
             _store(branch, message)
             if throttle.slice_expired:
                 await throttle.pause()
-        await in_thread(branch.store.finish, lsn)
+        await in_thread(branch.store.finish, imported.lsn)
     branch.detach_parent()
     return True
 
 
-async def _run(
-    volume: PageVolume, fork: RelationFork, blocks: range, lsn: Lsn
+async def differing(
+    volume: PageVolume, runs: Runs, lsn: Lsn, digests: bytes
 ) -> AsyncIterator[storage_pb2.ImportPagesRequest]:
-    """Export pages in one message, or one by one if some cannot be materialized."""
-    message = storage_pb2.ImportPagesRequest(
-        lsn=lsn, fork=fork_to_wire(fork), first_block=blocks.start
+    """Those of some pages at an indexed LSN that lack their digest (FetchPagesRequest)."""
+    if digests and len(digests) != DIGEST_BYTES * sum(len(blocks) for _, blocks in runs):
+        raise MalformedRequest(f"each page needs a digest of {DIGEST_BYTES} bytes, or none does")
+    known = BytesIO(digests)
+    for fork, blocks in split_runs(runs, volume.page_bytes):
+        found = []
+        async for run in _read(volume, fork, blocks, lsn):
+            found += _unequal(run, known, volume.page_bytes) if digests else [run]
+        if found:
+            message = _message(found[0], lsn)
+            message.more.extend(_message(run, lsn) for run in found[1:])
+            yield message
+        await asyncio.sleep(0)
+
+
+def page_digests(pages: bytes | bytearray, page_bytes: int) -> list[bytes]:
+    """The digest of each page in a buffer."""
+    view = memoryview(pages)
+    return [
+        sha256(view[at : at + page_bytes]).digest()[:DIGEST_BYTES]
+        for at in range(0, len(view), page_bytes)
+    ]
+
+
+def _unequal(run: CopiedRun, known: BytesIO, page_bytes: int) -> list[CopiedRun]:
+    """The parts of a run whose digests are not the next ones in `known`."""
+    if run.pages is None:
+        known.read(DIGEST_BYTES)
+        return [run]
+    differs = [each != known.read(DIGEST_BYTES) for each in page_digests(run.pages, page_bytes)]
+    parts, end = [], 0
+    for different, same_kind in groupby(differs):
+        at, end = end, end + len(list(same_kind))
+        if different:
+            pages = run.pages[at * page_bytes : end * page_bytes]
+            parts.append(CopiedRun(run.fork, run.first_block + at, pages))
+    return parts
+
+
+def _message(run: CopiedRun, lsn: Lsn) -> storage_pb2.ImportPagesRequest:
+    return storage_pb2.ImportPagesRequest(
+        lsn=lsn,
+        fork=fork_to_wire(run.fork),
+        first_block=run.first_block,
+        pages=run.pages or b"",
+        left_out=run.pages is None,
     )
+
+
+async def _read(
+    volume: PageVolume, fork: RelationFork, blocks: range, lsn: Lsn
+) -> AsyncIterator[CopiedRun]:
+    """One message's pages in one run, or one by one if some cannot be materialized."""
     try:
         runs = await read_runs(volume, fork, blocks, lsn)
     except (NotMaterializable, RedoFailed):  # it fails on every node
-        if len(blocks) > 1:
-            for block in blocks:
-                async for single in _run(volume, fork, range(block, block + 1), lsn):
-                    yield single
+        if len(blocks) == 1:
+            yield CopiedRun(fork, blocks.start, None)
             return
-        message.left_out = True
+        for block in blocks:
+            async for single in _read(volume, fork, range(block, block + 1), lsn):
+                yield single
     else:
-        message.pages = b"".join([run.pages for run in runs])
-    yield message
+        if any(0 in run.present for run in runs):
+            raise MalformedRequest(f"{fork} ends before block {blocks[-1]} at {format_lsn(lsn)}")
+        yield CopiedRun(fork, blocks.start, b"".join([run.pages for run in runs]))
+
+
+def check_free_space(directory: Path) -> None:
+    """Raise DiskFull while there is still room for the commits of the node's other volumes."""
+    free_bytes = shutil.disk_usage(directory).free
+    if free_bytes < _RESERVE_BYTES:
+        raise DiskFull(f"only {free_bytes >> 20} MiB are left on the disk, and more pages come")
 
 
 async def take_import(
@@ -139,9 +194,7 @@ class _WriteBack:
             return
         self._due_bytes += _WRITE_BACK_BYTES
         await self.wait()
-        free_bytes = shutil.disk_usage(store.directory).free
-        if free_bytes < _RESERVE_BYTES:
-            raise DiskFull(f"only {free_bytes >> 20} MiB are left on the disk, and more pages come")
+        check_free_space(store.directory)
         self._writing = asyncio.create_task(asyncio.to_thread(store.write_back))
 
     async def wait(self) -> None:
@@ -152,40 +205,6 @@ class _WriteBack:
         if self._writing is not None:
             self._writing.cancel()
             await asyncio.gather(self._writing, return_exceptions=True)
-
-
-async def copy_from_peer(volume: PageVolume, request: storage_pb2.CopyPagesRequest) -> None:
-    """Import all pages from a peer. `boreal status` shows the progress."""
-    ref, source = request.volume, request.source
-    async with open_channel(source) as channel:
-        peer: storage_pb2_grpc.StoragePagesAsyncStub = storage_pb2_grpc.StoragePagesStub(channel)
-        with calling(source, "GetIndexState"):
-            state = await peer.GetIndexState(storage_pb2.GetIndexStateRequest(volume=ref))
-        lsn = oldest_needed_lsn(state)
-        if lsn < volume.shared.start:
-            raise BelowLogStart(
-                f"{source} has pages as of {format_lsn(lsn)}, before the WAL here begins",
-                start_lsn=volume.shared.start,
-            )
-        total = 0
-        with calling(source, "ListRelations"):
-            async for sizes in peer.ListRelations(
-                storage_pb2.ListRelationsRequest(volume=ref, lsn=lsn)
-            ):
-                total += sum(relation.blocks for relation in sizes.relations)
-
-        async def pages() -> AsyncIterator[storage_pb2.ImportPagesRequest]:
-            async for message in peer.ExportPages(
-                storage_pb2.ExportPagesRequest(volume=ref, lsn=lsn)
-            ):
-                # The source checked the epoch; this node may have promised a newer one since.
-                message.volume.epoch = volume.shared.promised
-                volume.shared.failure = f"{volume.store.page_count:,} of {total:,} pages copied"
-                yield message
-
-        with calling(source, "ExportPages"):
-            messages = pages()
-            await take_import(volume, await anext(messages), messages)
 
 
 def _store(volume: PageVolume, message: storage_pb2.ImportPagesRequest) -> None:

@@ -1,5 +1,7 @@
 """Points that readers pin: the pages as of one LSN, kept while the reader renews its request.
 
+A peer that copies this volume pins the points that it copies in the same way.
+
 A reader that is a lazy clone reads at one LSN for its whole life. Its pin keeps the page images of
 that LSN, as a branch point does, while the WAL is collected as usual.
 
@@ -11,10 +13,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
-from boreal.errors import MalformedRequest
+from boreal.errors import BelowLogStart, MalformedRequest
 from boreal.observability import logs
 from boreal.types import Lsn, VolumeId, format_lsn
 from storage_node.index.page_index import PageIndex
@@ -23,9 +26,12 @@ EXPIRY_S: Final = 600.0
 """How long a pin outlasts its last renewal, or the start of the page process."""
 MAX_READERS: Final = 64
 """Each pin costs garbage collection a pass, and up to a copy of the database."""
+MAX_COPY_POINTS: Final = 4096
+"""Of all copies together. Most of them are pinned for a branch anyway."""
 _MAX_NAME_BYTES: Final = 200
 _PREFIX: Final = "reader/"
 """Of a pin's name among the index's branch points. No volume id has a slash."""
+_COPY_PREFIX: Final = "copy/"
 
 _log = logs.Log()
 
@@ -35,13 +41,28 @@ def is_reader_point(name: str) -> bool:
     return name.startswith(_PREFIX)
 
 
+def is_leased(name: str) -> bool:
+    """Whether this entry of `PageIndex.branch_points` is a reader's or a copy's."""
+    return name.startswith((_PREFIX, _COPY_PREFIX))
+
+
+def is_copy_point(name: str) -> bool:
+    """Whether this entry of `PageIndex.branch_points` is a copy's."""
+    return name.startswith(_COPY_PREFIX)
+
+
+def reader_of(name: str) -> str:
+    """The reader whose entry of `PageIndex.branch_points` this is."""
+    return name.removeprefix(_PREFIX)
+
+
 class ReaderPoints:
     """The readers' pins in one volume's index. A reader has at most one."""
 
     def __init__(self, index: PageIndex, clock: Callable[[], float] = time.monotonic) -> None:
         self._index = index
         self._clock = clock
-        self._renewed_at = {name: clock() for name in index.branch_points if is_reader_point(name)}
+        self._renewed_at = {name: clock() for name in index.branch_points if is_leased(name)}
         # A renewal amid an unpinning could leave a pin on disk that garbage collection ignores.
         self._changing = asyncio.Lock()
 
@@ -53,14 +74,30 @@ class ReaderPoints:
         async with self._changing:
             if self._index.branch_points.get(name, lsn) != lsn:
                 await self._unpin(name)
-            if name not in self._renewed_at and len(self._renewed_at) >= MAX_READERS:
+            readers = sum(map(is_reader_point, self._renewed_at))
+            if name not in self._renewed_at and readers >= MAX_READERS:
                 raise MalformedRequest(f"{MAX_READERS} readers have pinned a point already")
-            try:
-                if name not in self._index.branch_points:
-                    await self._index.pin_branch_point(name, lsn)
-            finally:
-                if name in self._index.branch_points:  # also if the write failed or was cancelled
-                    self._renewed_at[name] = self._clock()
+            await self._pin(name, lsn)
+
+    async def keep_for_copy(self, holder: str, lsns: Sequence[Lsn]) -> None:
+        """Pin or renew these points, as far as they are readable, and unpin the holder's others."""
+        if "/" in holder or len(holder.encode()) > _MAX_NAME_BYTES:
+            raise MalformedRequest(f"a holder's name has at most {_MAX_NAME_BYTES} bytes, no slash")
+        prefix = f"{_COPY_PREFIX}{holder}/"
+        wanted = {VolumeId(f"{prefix}{lsn:X}"): lsn for lsn in lsns}
+        async with self._changing:
+            for name in self._renewed_at.keys() - wanted.keys():
+                if name.startswith(prefix):
+                    await self._unpin(name)
+            if sum(map(is_copy_point, self._renewed_at.keys() | wanted.keys())) > MAX_COPY_POINTS:
+                raise MalformedRequest(f"copies may pin at most {MAX_COPY_POINTS} points")
+            for name, lsn in wanted.items():
+                with suppress(BelowLogStart):
+                    await self._pin(name, lsn)
+
+    def renew_all(self) -> None:
+        """Let every pin last as if it had just been renewed."""
+        self._renewed_at = dict.fromkeys(self._renewed_at, self._clock())
 
     async def expire(self) -> None:
         """Unpin the points that were not renewed in time."""
@@ -75,6 +112,14 @@ class ReaderPoints:
     def _expired(self) -> list[VolumeId]:
         oldest = self._clock() - EXPIRY_S
         return [name for name, at in self._renewed_at.items() if at < oldest]
+
+    async def _pin(self, name: VolumeId, lsn: Lsn) -> None:
+        try:
+            if name not in self._index.branch_points:
+                await self._index.pin_branch_point(name, lsn)
+        finally:
+            if name in self._index.branch_points:  # also if the write failed or was cancelled
+                self._renewed_at[name] = self._clock()
 
     async def _unpin(self, name: VolumeId) -> None:
         await self._index.unpin_branch_point(name)

@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import aclosing
 from typing import Any
 
 from grpc import aio
 
 from boreal.engines.page_digest import PagesDigest
-from boreal.errors import MalformedRequest
+from boreal.errors import MalformedRequest, UnknownVolume
 from boreal.rpc.edge import epoch_of, fork_to_wire
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import Epoch, Lsn
 from storage_node.config import check_volume_id
-from storage_node.pages.copying import copy_from_peer, copy_parent_pages, exported, take_import
+from storage_node.index.copy_plan import is_being_copied
+from storage_node.log.copy_sources import CopySources, base_to_wire
+from storage_node.pages.copy_planner import plan_copy
+from storage_node.pages.copying import copy_parent_pages, differing, exported, take_import
 from storage_node.pages.direct import Tickets
+from storage_node.pages.peer_copy import copy_from_peers
+from storage_node.pages.reader_points import is_copy_point
 from storage_node.pages.reads import (
     MAX_WAIT_S,
     read_runs,
@@ -48,20 +54,51 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
             raise MalformedRequest("the import names no volume")
         volume = await self._volumes.get(first.volume.volume_id, epoch_of(first.volume))
         async with volume.importing:
+            if is_being_copied(volume.store.directory):
+                raise UnknownVolume(f"{volume.volume} is still being rebuilt on this node")
             if volume.store.imported is None:
                 await take_import(volume, first, request_iterator)
             volume.check_same_import(Lsn(first.lsn))
             return storage_pb2.ImportPagesResponse(pages=volume.store.page_count)
 
+    async def PlanCopy(
+        self, request: storage_pb2.PlanCopyRequest, context: _Context
+    ) -> storage_pb2.PlanCopyResponse:
+        """Decide what to copy from the peers. Idempotent."""
+        volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
+        relatives = {check_volume_id(name) for name in request.relatives} - {volume.volume}
+        sources = CopySources(volume.volume, epoch_of(request.volume), request.sources)
+        async with aclosing(sources), volume.importing:
+            base = await plan_copy(volume, sources, relatives, self._volumes.opened)
+        return storage_pb2.PlanCopyResponse(base=base_to_wire(base))
+
     async def CopyPages(
         self, request: storage_pb2.CopyPagesRequest, context: _Context
-    ) -> storage_pb2.ImportPagesResponse:
-        """Import the pages from a peer. Idempotent."""
+    ) -> storage_pb2.CopyPagesResponse:
+        """Copy the pages from the peers, as planned. Idempotent."""
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
-        async with volume.importing:
-            if volume.store.imported is None:
-                await copy_from_peer(volume, request)
-            return storage_pb2.ImportPagesResponse(pages=volume.store.page_count)
+        sources = CopySources(volume.volume, epoch_of(request.volume), request.sources)
+        async with aclosing(sources), volume.importing:
+            lowest = await copy_from_peers(volume, sources, self._volumes.opened)
+        return storage_pb2.CopyPagesResponse(lowest_lsn=lowest)
+
+    async def FetchPages(
+        self, request: storage_pb2.FetchPagesRequest, context: _Context
+    ) -> AsyncIterator[storage_pb2.ImportPagesRequest]:
+        """The pages that differ from the caller's."""
+        runs = requested_runs((r.fork, r.first_block, r.count) for r in request.ranges)
+        volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
+        await volume.wait_for(Lsn(request.lsn), Epoch(0), _time_left(context))
+        async for message in differing(volume, runs, Lsn(request.lsn), request.digests):
+            yield message
+
+    async def PinCopy(
+        self, request: storage_pb2.PinCopyRequest, context: _Context
+    ) -> storage_pb2.PinCopyResponse:
+        """Pin the points that a peer copies."""
+        volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
+        await volume.pin_for_copy(request.holder, [Lsn(lsn) for lsn in request.lsns])
+        return storage_pb2.PinCopyResponse()
 
     async def TakeOverPages(
         self, request: storage_pb2.TakeOverPagesRequest, context: _Context
@@ -156,6 +193,10 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
             state.longest_chain = gauges.longest_chain
             state.refused_pages = gauges.refused_pages
             state.held = gauges.held
+        if request.with_points:
+            state.points.update({k: v for k, v in volume.points.items() if not is_copy_point(k)})
+            if base := base_to_wire(volume.base):
+                state.base.CopyFrom(base)
         return state
 
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Any
 
 from boreal import engines
 from boreal.errors import (
@@ -23,6 +24,7 @@ from boreal.observability.histogram import Durations
 from boreal.threads import in_thread
 from boreal.types import Epoch, Lsn, PageKey, RelationFork, VolumeId, format_lsn
 from storage_node.config import VolumeLayout
+from storage_node.index.copy_plan import is_being_copied
 from storage_node.index.image_reclaim import Reclaimer
 from storage_node.index.image_store import stored_share
 from storage_node.index.imported_pages import Imported, PageStore
@@ -30,12 +32,12 @@ from storage_node.index.ingest import Ingest
 from storage_node.index.page_index import PageIndex
 from storage_node.index.stored_run import StoredRun
 from storage_node.log.encrypted_reader import open_log
-from storage_node.log.state_file import read_state
+from storage_node.log.state_file import Base, read_state
 from storage_node.pages.compaction import Compaction
 from storage_node.pages.garbage_collection import GarbageCollector
 from storage_node.pages.initial_pages import InitialPages, move_pages
 from storage_node.pages.materialize import Materializer
-from storage_node.pages.reader_points import ReaderPoints, is_reader_point
+from storage_node.pages.reader_points import ReaderPoints, is_leased
 from storage_node.pages.throttle import Throttle
 from storage_node.shared_state import SharedState
 
@@ -132,11 +134,14 @@ class PageVolume:
         self.base = stored.metadata.base
         """A branch's parent; None if the initial pages are in `store`."""
         self._starting: asyncio.Task[None] | None = None
+        self._was_joining = self.shared.joining
+        if is_being_copied(layout.pages):
+            return  # CopyPages starts it
         if self.store.imported is not None:
             self._begin(self.store.imported, self.store)
         elif self.base is not None:
             parent = parent_of(self.base.volume)
-            self._starting = tasks.create_task(self._begin_with(parent, self.base.lsn))
+            self._starting = tasks.create_task(self._begin_with(parent, self.base))
 
     @property
     def gone(self) -> bool:
@@ -173,6 +178,34 @@ class PageVolume:
             if self.store.imported is not None and self._materialization is None:
                 self._begin(self.store.imported, self.store)
 
+    @property
+    def started(self) -> bool:
+        """Whether it has its initial pages and indexes its WAL."""
+        return self._materialization is not None
+
+    def reload_base(self) -> Base | None:
+        """Take over the base that the log process has recorded for a copy."""
+        self.base = read_state(self._layout.state).metadata.base
+        return self.base
+
+    async def start_with(self, copy: Coroutine[Any, Any, tuple[Imported, InitialPages]]) -> None:
+        """Run a copy of the pages, then start with them. UnknownVolume if `close` ends it."""
+
+        async def start() -> None:
+            self._begin(*await copy)
+
+        task = self._starting = asyncio.create_task(start())
+        try:
+            await asyncio.wait({task})
+        finally:
+            task.cancel()
+            await asyncio.wait({task})
+            copy.close()  # if it was cancelled before it ran
+            error = UnknownVolume(f"{self.volume} was dropped") if task.cancelled() else None
+            error = error or task.exception()
+        if error is not None:
+            raise error
+
     def check_same_import(self, lsn: Lsn) -> None:
         """Raise VolumeMismatch unless the complete import is one as of `lsn`."""
         imported = self.store.imported
@@ -207,6 +240,16 @@ class PageVolume:
         """
         if self.shared.joining:
             raise NotIndexedYet(f"{self.volume} is still being rebuilt on this node", indexed_lsn=0)
+        await self._wait_for(lsn, lineage_epoch, timeout_s)
+
+    async def as_base(self, base: Base) -> tuple[Imported, InitialPages]:
+        """The initial pages of a local branch, also during a rebuild. Raises as `wait_for`."""
+        # A branch point is always durable, so this volume may index up to it.
+        await self._wait_for(base.lsn, self.shared.lineage_epoch, _PARENT_S)
+        forks = tuple(self.relations(base.lsn).items())
+        return Imported(lsn=base.initial_lsn, forks=forks), _ParentPages(self, base.lsn)
+
+    async def _wait_for(self, lsn: Lsn, lineage_epoch: Epoch, timeout_s: float) -> None:
         loop = asyncio.get_running_loop()
         began = loop.time()
         deadline = began + timeout_s
@@ -261,12 +304,30 @@ class PageVolume:
         """See `ReaderPoints.keep`."""
         await self._made().reader_points.keep(reader, lsn)
 
+    async def pin_for_copy(self, holder: str, lsns: Sequence[Lsn]) -> None:
+        """See `ReaderPoints.keep_for_copy`."""
+        await self._made().reader_points.keep_for_copy(holder, lsns)
+
+    async def unpin_branch_point(self, branch: VolumeId) -> None:
+        """Release a branch's point, if it has one here."""
+        if branch in self.points:
+            await self._made().index.unpin_branch_point(branch)
+
+    @property
+    def points(self) -> Mapping[VolumeId, Lsn]:
+        """What is pinned: see `PageIndex.branch_points`."""
+        return {} if self._materialization is None else self._materialization.index.branch_points
+
     async def unpin_unused_points(self, is_here: Callable[[VolumeId], bool]) -> None:
         """Unpin the points of branches that are no longer on this node, and of silent readers."""
         made = self._materialization
         if made is None:
             return
-        branches = [name for name in made.index.branch_points if not is_reader_point(name)]
+        if self._was_joining:  # its branches may be yet to come, and no reader knows this node
+            self._was_joining = self.shared.joining
+            made.reader_points.renew_all()
+            return
+        branches = [name for name in made.index.branch_points if not is_leased(name)]
         for branch in [branch for branch in branches if not is_here(branch)]:
             await made.index.unpin_branch_point(branch)
         await made.reader_points.expire()
@@ -335,31 +396,32 @@ class PageVolume:
         self._log.close()
         self.shared.close()
 
-    async def _begin_with(self, parent: PageVolume, lsn: Lsn) -> None:
-        """Start a branch from its parent's pages at `lsn`, once the parent has indexed that far."""
+    async def _begin_with(self, parent: PageVolume, base: Base) -> None:
+        """Start a branch from its parent's pages, once the parent has indexed that far."""
         while True:
             try:
-                # A branch point is always durable, so the parent may index up to it.
-                await parent.wait_for(lsn, parent.shared.lineage_epoch, _PARENT_S)
-                forks = parent.relations(lsn)
+                imported, initial = await parent.as_base(base)
                 break
             except (NotIndexedYet, IngestStopped) as error:
                 self.shared.failure = f"its parent volume is not ready: {error.message}"
                 await asyncio.sleep(_PARENT_AGAIN_S)
         self.shared.failure = ""
-        self._begin(Imported(lsn=lsn, forks=tuple(forks.items())), _ParentPages(parent, lsn))
+        self._begin(imported, initial)
 
     def _begin(self, imported: Imported, initial: InitialPages) -> None:
         self._materialization = self._make(imported, initial)
         self._imported.set()
 
-    def _make(self, imported: Imported, initial: InitialPages) -> _Materialization:
-        log, shared, engine = self._log, self.shared, self._engine
+    def open_index(
+        self, imported: Imported, initial: InitialPages, log_start: Lsn
+    ) -> tuple[PageIndex, Materializer]:
+        """See `PageIndex.open`. Before the volume has started, a copy may open and close it."""
+        log, engine = self._log, self._engine
         index = PageIndex.open(
             self._layout.pages / "index",
             imported,
             engine.pages,
-            log_start=shared.start,
+            log_start=log_start,
             retain_bytes=self._retain_log_bytes,
             chain_records=self._chain_records,
             cipher=self._cipher,
@@ -371,6 +433,11 @@ class PageVolume:
             redo=engine.redo,
             redo_run=engine.redo.batch(log.segment_at),
         )
+        return index, materializer
+
+    def _make(self, imported: Imported, initial: InitialPages) -> _Materialization:
+        log, shared, engine = self._log, self.shared, self._engine
+        index, materializer = self.open_index(imported, initial, shared.start)
         collector = GarbageCollector(
             index=index,
             materializer=materializer,

@@ -502,28 +502,204 @@ class ImportPagesResponse(_message.Message):
 Global___ImportPagesResponse: _TypeAlias = ImportPagesResponse  # noqa: Y015
 
 @_typing.final
-class CopyPagesRequest(_message.Message):
+class PlanCopyRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     VOLUME_FIELD_NUMBER: _builtins.int
-    SOURCE_FIELD_NUMBER: _builtins.int
-    source: _builtins.str
-    """HOST:PORT of its StoragePages service"""
+    SOURCES_FIELD_NUMBER: _builtins.int
+    RELATIVES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
+    @_builtins.property
+    def sources(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """HOST:PORT of each peer's StoragePages service"""
+
+    @_builtins.property
+    def relatives(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """the other volumes of its family on this node"""
+
     def __init__(
         self,
         *,
         volume: _common_pb2.VolumeRef | None = ...,
-        source: _builtins.str = ...,
+        sources: _abc.Iterable[_builtins.str] | None = ...,
+        relatives: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["source", b"source", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["relatives", b"relatives", "sources", b"sources", "volume", b"volume"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PlanCopyRequest: _TypeAlias = PlanCopyRequest  # noqa: Y015
+
+@_typing.final
+class PlanCopyResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BASE_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def base(self) -> Global___BaseVolume: ...
+    def __init__(
+        self,
+        *,
+        base: Global___BaseVolume | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["base", b"base"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PlanCopyResponse: _TypeAlias = PlanCopyResponse  # noqa: Y015
+
+@_typing.final
+class BaseVolume(_message.Message):
+    """A volume on the same node, whose pages as of `lsn` are a branch's initial ones."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VOLUME_ID_FIELD_NUMBER: _builtins.int
+    LSN_FIELD_NUMBER: _builtins.int
+    FOREIGN_FIELD_NUMBER: _builtins.int
+    volume_id: _builtins.str
+    lsn: _builtins.int
+    foreign: _builtins.bool
+    """that state is not in the branch's history: it only has many equal pages"""
+    def __init__(
+        self,
+        *,
+        volume_id: _builtins.str = ...,
+        lsn: _builtins.int = ...,
+        foreign: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["foreign", b"foreign", "lsn", b"lsn", "volume_id", b"volume_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BaseVolume: _TypeAlias = BaseVolume  # noqa: Y015
+
+@_typing.final
+class CopyPagesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VOLUME_FIELD_NUMBER: _builtins.int
+    SOURCES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def volume(self) -> _common_pb2.VolumeRef: ...
+    @_builtins.property
+    def sources(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """as in PlanCopyRequest"""
+
+    def __init__(
+        self,
+        *,
+        volume: _common_pb2.VolumeRef | None = ...,
+        sources: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["sources", b"sources", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___CopyPagesRequest: _TypeAlias = CopyPagesRequest  # noqa: Y015
+
+@_typing.final
+class CopyPagesResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LOWEST_LSN_FIELD_NUMBER: _builtins.int
+    lowest_lsn: _builtins.int
+    def __init__(
+        self,
+        *,
+        lowest_lsn: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lowest_lsn", b"lowest_lsn"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CopyPagesResponse: _TypeAlias = CopyPagesResponse  # noqa: Y015
+
+@_typing.final
+class FetchPagesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VOLUME_FIELD_NUMBER: _builtins.int
+    LSN_FIELD_NUMBER: _builtins.int
+    RANGES_FIELD_NUMBER: _builtins.int
+    DIGESTS_FIELD_NUMBER: _builtins.int
+    lsn: _builtins.int
+    digests: _builtins.bytes
+    """The first 16 bytes of the SHA-256 of each of the caller's pages; empty: it has none of them."""
+    @_builtins.property
+    def volume(self) -> _common_pb2.VolumeRef: ...
+    @_builtins.property
+    def ranges(self) -> _containers.RepeatedCompositeFieldContainer[Global___PageRange]:
+        """1 to 1024 pages in all, which exist at `lsn`"""
+
+    def __init__(
+        self,
+        *,
+        volume: _common_pb2.VolumeRef | None = ...,
+        lsn: _builtins.int = ...,
+        ranges: _abc.Iterable[Global___PageRange] | None = ...,
+        digests: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["digests", b"digests", "lsn", b"lsn", "ranges", b"ranges", "volume", b"volume"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FetchPagesRequest: _TypeAlias = FetchPagesRequest  # noqa: Y015
+
+@_typing.final
+class PinCopyRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VOLUME_FIELD_NUMBER: _builtins.int
+    HOLDER_FIELD_NUMBER: _builtins.int
+    LSNS_FIELD_NUMBER: _builtins.int
+    holder: _builtins.str
+    @_builtins.property
+    def volume(self) -> _common_pb2.VolumeRef: ...
+    @_builtins.property
+    def lsns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        volume: _common_pb2.VolumeRef | None = ...,
+        holder: _builtins.str = ...,
+        lsns: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["holder", b"holder", "lsns", b"lsns", "volume", b"volume"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PinCopyRequest: _TypeAlias = PinCopyRequest  # noqa: Y015
+
+@_typing.final
+class PinCopyResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PinCopyResponse: _TypeAlias = PinCopyResponse  # noqa: Y015
 
 @_typing.final
 class TakeOverPagesRequest(_message.Message):
@@ -1125,16 +1301,19 @@ class GetIndexStateRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     VOLUME_FIELD_NUMBER: _builtins.int
+    WITH_POINTS_FIELD_NUMBER: _builtins.int
+    with_points: _builtins.bool
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     def __init__(
         self,
         *,
         volume: _common_pb2.VolumeRef | None = ...,
+        with_points: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume", "with_points", b"with_points"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1143,6 +1322,26 @@ Global___GetIndexStateRequest: _TypeAlias = GetIndexStateRequest  # noqa: Y015
 @_typing.final
 class IndexState(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class PointsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     INDEXED_LSN_FIELD_NUMBER: _builtins.int
     LOG_SCL_FIELD_NUMBER: _builtins.int
@@ -1157,6 +1356,8 @@ class IndexState(_message.Message):
     HELD_FIELD_NUMBER: _builtins.int
     UNSETTLED_FIELD_NUMBER: _builtins.int
     FLOOR_LSN_FIELD_NUMBER: _builtins.int
+    POINTS_FIELD_NUMBER: _builtins.int
+    BASE_FIELD_NUMBER: _builtins.int
     indexed_lsn: _builtins.int
     log_scl: _builtins.int
     failure: _builtins.str
@@ -1181,6 +1382,14 @@ class IndexState(_message.Message):
     """layers that wait for idle materialization"""
     floor_lsn: _builtins.int
     """the GC horizon: no page is read below it; 0: unknown"""
+    @_builtins.property
+    def points(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """With `with_points`: what is pinned, by a branch's volume id or by "reader/NAME"."""
+
+    @_builtins.property
+    def base(self) -> Global___BaseVolume:
+        """with `with_points`"""
+
     def __init__(
         self,
         *,
@@ -1197,10 +1406,12 @@ class IndexState(_message.Message):
         held: _builtins.str = ...,
         unsettled: _builtins.int = ...,
         floor_lsn: _builtins.int = ...,
+        points: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        base: Global___BaseVolume | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["base", b"base"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["failure", b"failure", "floor_lsn", b"floor_lsn", "held", b"held", "indexed_lsn", b"indexed_lsn", "lag_bytes", b"lag_bytes", "layers", b"layers", "log_scl", b"log_scl", "longest_chain", b"longest_chain", "lowest_lsn", b"lowest_lsn", "refused_pages", b"refused_pages", "retired_lsn", b"retired_lsn", "unsettled", b"unsettled", "versions", b"versions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "failure", b"failure", "floor_lsn", b"floor_lsn", "held", b"held", "indexed_lsn", b"indexed_lsn", "lag_bytes", b"lag_bytes", "layers", b"layers", "log_scl", b"log_scl", "longest_chain", b"longest_chain", "lowest_lsn", b"lowest_lsn", "points", b"points", "refused_pages", b"refused_pages", "retired_lsn", b"retired_lsn", "unsettled", b"unsettled", "versions", b"versions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

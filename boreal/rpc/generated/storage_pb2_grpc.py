@@ -438,10 +438,25 @@ class StoragePagesStub:
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesResponse.FromString,
                 _registered_method=True)
+        self.PlanCopy = channel.unary_unary(
+                '/boreal.StoragePages/PlanCopy',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PlanCopyRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PlanCopyResponse.FromString,
+                _registered_method=True)
         self.CopyPages = channel.unary_unary(
                 '/boreal.StoragePages/CopyPages',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.CopyPagesRequest.SerializeToString,
-                response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesResponse.FromString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.CopyPagesResponse.FromString,
+                _registered_method=True)
+        self.FetchPages = channel.unary_stream(
+                '/boreal.StoragePages/FetchPages',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.FetchPagesRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.FromString,
+                _registered_method=True)
+        self.PinCopy = channel.unary_unary(
+                '/boreal.StoragePages/PinCopy',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PinCopyRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PinCopyResponse.FromString,
                 _registered_method=True)
         self.ExportPages = channel.unary_stream(
                 '/boreal.StoragePages/ExportPages',
@@ -504,16 +519,40 @@ class StoragePagesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PlanCopy(self, request, context):
+        """Decides, durably, what CopyPages will copy, for this node's log process. That records the
+        answer's base in the state file before it calls CopyPages. Idempotent.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CopyPages(self, request, context):
-        """Like ImportPages, from a peer, for a rebuild: all pages as of the oldest readable LSN. Does
-        nothing if the volume already has its pages.
+        """Copies the pages from peers, for a rebuild: as of the oldest LSN that is still needed, and of
+        every pinned point. It goes on where an earlier call stopped. BelowLogStart, CorruptData: it
+        can never be completed, so discard the volume. After any other error, call again.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FetchPages(self, request, context):
+        """The peer's side of CopyPages: those of some pages that differ from the caller's, in order.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PinCopy(self, request, context):
+        """Pins points for ten minutes, in place of the holder's former ones; calling again renews them.
+        A point whose pages are already gone is skipped.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ExportPages(self, request, context):
-        """The peer's side of CopyPages: all pages as of `lsn`, as import messages.
+        """All pages as of `lsn`, as import messages, for a base image.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -590,10 +629,25 @@ def add_StoragePagesServicer_to_server(servicer, server):
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesResponse.SerializeToString,
             ),
+            'PlanCopy': grpc.unary_unary_rpc_method_handler(
+                    servicer.PlanCopy,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PlanCopyRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PlanCopyResponse.SerializeToString,
+            ),
             'CopyPages': grpc.unary_unary_rpc_method_handler(
                     servicer.CopyPages,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.CopyPagesRequest.FromString,
-                    response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesResponse.SerializeToString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.CopyPagesResponse.SerializeToString,
+            ),
+            'FetchPages': grpc.unary_stream_rpc_method_handler(
+                    servicer.FetchPages,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.FetchPagesRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.SerializeToString,
+            ),
+            'PinCopy': grpc.unary_unary_rpc_method_handler(
+                    servicer.PinCopy,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PinCopyRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PinCopyResponse.SerializeToString,
             ),
             'ExportPages': grpc.unary_stream_rpc_method_handler(
                     servicer.ExportPages,
@@ -682,6 +736,33 @@ class StoragePages:
             _registered_method=True)
 
     @staticmethod
+    def PlanCopy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.StoragePages/PlanCopy',
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.PlanCopyRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.PlanCopyResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
     def CopyPages(request,
             target,
             options=(),
@@ -697,7 +778,61 @@ class StoragePages:
             target,
             '/boreal.StoragePages/CopyPages',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.CopyPagesRequest.SerializeToString,
-            boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesResponse.FromString,
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.CopyPagesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FetchPages(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/boreal.StoragePages/FetchPages',
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.FetchPagesRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PinCopy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.StoragePages/PinCopy',
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.PinCopyRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.PinCopyResponse.FromString,
             options,
             channel_credentials,
             insecure,

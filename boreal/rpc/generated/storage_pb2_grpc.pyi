@@ -202,12 +202,23 @@ class StoragePagesStub:
     """Loads a new volume's initial pages, the only pages ever sent to storage. Every message names
     the volume, and all pages are as of `lsn`. Durable when answered.
     """
-    CopyPages: _grpc.UnaryUnaryMultiCallable[_storage_pb2.CopyPagesRequest, _storage_pb2.ImportPagesResponse]
-    """Like ImportPages, from a peer, for a rebuild: all pages as of the oldest readable LSN. Does
-    nothing if the volume already has its pages.
+    PlanCopy: _grpc.UnaryUnaryMultiCallable[_storage_pb2.PlanCopyRequest, _storage_pb2.PlanCopyResponse]
+    """Decides, durably, what CopyPages will copy, for this node's log process. That records the
+    answer's base in the state file before it calls CopyPages. Idempotent.
+    """
+    CopyPages: _grpc.UnaryUnaryMultiCallable[_storage_pb2.CopyPagesRequest, _storage_pb2.CopyPagesResponse]
+    """Copies the pages from peers, for a rebuild: as of the oldest LSN that is still needed, and of
+    every pinned point. It goes on where an earlier call stopped. BelowLogStart, CorruptData: it
+    can never be completed, so discard the volume. After any other error, call again.
+    """
+    FetchPages: _grpc.UnaryStreamMultiCallable[_storage_pb2.FetchPagesRequest, _storage_pb2.ImportPagesRequest]
+    """The peer's side of CopyPages: those of some pages that differ from the caller's, in order."""
+    PinCopy: _grpc.UnaryUnaryMultiCallable[_storage_pb2.PinCopyRequest, _storage_pb2.PinCopyResponse]
+    """Pins points for ten minutes, in place of the holder's former ones; calling again renews them.
+    A point whose pages are already gone is skipped.
     """
     ExportPages: _grpc.UnaryStreamMultiCallable[_storage_pb2.ExportPagesRequest, _storage_pb2.ImportPagesRequest]
-    """The peer's side of CopyPages: all pages as of `lsn`, as import messages."""
+    """All pages as of `lsn`, as import messages, for a base image."""
     TakeOverPages: _grpc.UnaryUnaryMultiCallable[_storage_pb2.TakeOverPagesRequest, _storage_pb2.TakeOverPagesResponse]
     """Copies a branch's initial pages from its parent on this node, which detaches it. Does nothing
     if that would not free enough space.
@@ -250,12 +261,23 @@ class StoragePagesAsyncStub(StoragePagesStub):
     """Loads a new volume's initial pages, the only pages ever sent to storage. Every message names
     the volume, and all pages are as of `lsn`. Durable when answered.
     """
-    CopyPages: _aio.UnaryUnaryMultiCallable[_storage_pb2.CopyPagesRequest, _storage_pb2.ImportPagesResponse]  # type: ignore[assignment]
-    """Like ImportPages, from a peer, for a rebuild: all pages as of the oldest readable LSN. Does
-    nothing if the volume already has its pages.
+    PlanCopy: _aio.UnaryUnaryMultiCallable[_storage_pb2.PlanCopyRequest, _storage_pb2.PlanCopyResponse]  # type: ignore[assignment]
+    """Decides, durably, what CopyPages will copy, for this node's log process. That records the
+    answer's base in the state file before it calls CopyPages. Idempotent.
+    """
+    CopyPages: _aio.UnaryUnaryMultiCallable[_storage_pb2.CopyPagesRequest, _storage_pb2.CopyPagesResponse]  # type: ignore[assignment]
+    """Copies the pages from peers, for a rebuild: as of the oldest LSN that is still needed, and of
+    every pinned point. It goes on where an earlier call stopped. BelowLogStart, CorruptData: it
+    can never be completed, so discard the volume. After any other error, call again.
+    """
+    FetchPages: _aio.UnaryStreamMultiCallable[_storage_pb2.FetchPagesRequest, _storage_pb2.ImportPagesRequest]  # type: ignore[assignment]
+    """The peer's side of CopyPages: those of some pages that differ from the caller's, in order."""
+    PinCopy: _aio.UnaryUnaryMultiCallable[_storage_pb2.PinCopyRequest, _storage_pb2.PinCopyResponse]  # type: ignore[assignment]
+    """Pins points for ten minutes, in place of the holder's former ones; calling again renews them.
+    A point whose pages are already gone is skipped.
     """
     ExportPages: _aio.UnaryStreamMultiCallable[_storage_pb2.ExportPagesRequest, _storage_pb2.ImportPagesRequest]  # type: ignore[assignment]
-    """The peer's side of CopyPages: all pages as of `lsn`, as import messages."""
+    """All pages as of `lsn`, as import messages, for a base image."""
     TakeOverPages: _aio.UnaryUnaryMultiCallable[_storage_pb2.TakeOverPagesRequest, _storage_pb2.TakeOverPagesResponse]  # type: ignore[assignment]
     """Copies a branch's initial pages from its parent on this node, which detaches it. Does nothing
     if that would not free enough space.
@@ -303,13 +325,42 @@ class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
         """
 
     @_abc_1.abstractmethod
+    def PlanCopy(
+        self,
+        request: _storage_pb2.PlanCopyRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_storage_pb2.PlanCopyResponse, _abc.Awaitable[_storage_pb2.PlanCopyResponse]]:
+        """Decides, durably, what CopyPages will copy, for this node's log process. That records the
+        answer's base in the state file before it calls CopyPages. Idempotent.
+        """
+
+    @_abc_1.abstractmethod
     def CopyPages(
         self,
         request: _storage_pb2.CopyPagesRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_storage_pb2.ImportPagesResponse, _abc.Awaitable[_storage_pb2.ImportPagesResponse]]:
-        """Like ImportPages, from a peer, for a rebuild: all pages as of the oldest readable LSN. Does
-        nothing if the volume already has its pages.
+    ) -> _typing.Union[_storage_pb2.CopyPagesResponse, _abc.Awaitable[_storage_pb2.CopyPagesResponse]]:
+        """Copies the pages from peers, for a rebuild: as of the oldest LSN that is still needed, and of
+        every pinned point. It goes on where an earlier call stopped. BelowLogStart, CorruptData: it
+        can never be completed, so discard the volume. After any other error, call again.
+        """
+
+    @_abc_1.abstractmethod
+    def FetchPages(
+        self,
+        request: _storage_pb2.FetchPagesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_storage_pb2.ImportPagesRequest], _abc.AsyncIterator[_storage_pb2.ImportPagesRequest]]:
+        """The peer's side of CopyPages: those of some pages that differ from the caller's, in order."""
+
+    @_abc_1.abstractmethod
+    def PinCopy(
+        self,
+        request: _storage_pb2.PinCopyRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_storage_pb2.PinCopyResponse, _abc.Awaitable[_storage_pb2.PinCopyResponse]]:
+        """Pins points for ten minutes, in place of the holder's former ones; calling again renews them.
+        A point whose pages are already gone is skipped.
         """
 
     @_abc_1.abstractmethod
@@ -318,7 +369,7 @@ class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
         request: _storage_pb2.ExportPagesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_storage_pb2.ImportPagesRequest], _abc.AsyncIterator[_storage_pb2.ImportPagesRequest]]:
-        """The peer's side of CopyPages: all pages as of `lsn`, as import messages."""
+        """All pages as of `lsn`, as import messages, for a base image."""
 
     @_abc_1.abstractmethod
     def TakeOverPages(

@@ -208,7 +208,7 @@ async def test_a_branch_detaches_from_its_parent(
         pages = await volumes.get(BRANCH, Epoch(2))
         assert await content(pages, branch.state.scl) == before
         assert await copy_parent_pages(pages, volumes.opened(VOLUME), held_bytes=0)
-        branch.detach_parent()
+        branch.set_base(None)
         parent.close(dropped=True)
         shutil.rmtree(config.volume(VOLUME).root)
         await volumes.wake()

@@ -222,11 +222,11 @@ async def test_a_copy_goes_on_as_its_source_does(
     async with _serving(storage_config(tmp_path / "copy")) as copy:
         made = Segment.create_joining(copy.config.volume(VOLUME), segment.metadata, segment.state)
         append(made, recorded_run, segment.state.scl)
-        request = storage_pb2.CopyPagesRequest(
-            volume=volume_ref(VOLUME, EPOCH), source=node.address
-        )
+        asked = {"volume": volume_ref(VOLUME, EPOCH), "sources": [node.address]}
         for _ in range(2):  # the second time changes nothing
             with calling("sn-2", "CopyPages"):
+                await copy.stub.PlanCopy(storage_pb2.PlanCopyRequest(**asked), timeout=TIMEOUT_S)
+                request = storage_pb2.CopyPagesRequest(**asked)
                 copied = await copy.stub.CopyPages(request, timeout=TIMEOUT_S)
         append(segment, recorded_run, end)
         append(made, recorded_run, end)
@@ -235,7 +235,7 @@ async def test_a_copy_goes_on_as_its_source_does(
         assert made.rejoin(RejoinBarrier.of(SIX_WAY, [segment.state] * 3))
         sizes = await node.relations(end)
         assert await copy.relations(end) == sizes
-        assert copied.pages > 1000
+        assert copied.lowest_lsn == indexed
         whole = [
             (RelationFork(*key[:3], Fork(key[3])), first, min(1000, blocks - first))
             for key, blocks in sorted(sizes.items())[::4]

@@ -1,0 +1,74 @@
+"""The plan of a copy from peers: a file that exists from before its first page until it is done."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Final
+
+from google_crc32c import value
+
+from boreal.errors import CorruptData
+from boreal.types import Lsn, VolumeId
+from storage_node.disk import sync_directory, write_durably
+
+_FILE: Final = "copy.plan"
+_FORMAT: Final = 1
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CopyPlan:
+    """What to copy. It never changes, so any peer can go on where another stopped."""
+
+    lsn: Lsn
+    """The lowest LSN that will be readable. The WAL is indexed from there on."""
+    pins: Mapping[VolumeId, Lsn]
+    """The points that branches and readers have pinned on the peers."""
+    base: tuple[VolumeId, Lsn, bool] | None
+    """A `storage_node.log.state_file.Base`."""
+    size_bytes: int
+    """Of all pages at `lsn`."""
+    holder: str
+    """The name of this copy's pins on the peers."""
+
+    @property
+    def points(self) -> list[Lsn]:
+        """The LSNs whose pages are copied, ascending. The WAL leads to the later pins."""
+        return [*sorted({lsn for lsn in self.pins.values() if lsn < self.lsn}), self.lsn]
+
+
+def is_being_copied(directory: Path) -> bool:
+    """Whether the pages in a volume's `pages/` are an unfinished copy."""
+    return (directory / _FILE).exists()
+
+
+def write_plan(directory: Path, plan: CopyPlan) -> None:
+    """Store a plan durably."""
+    directory.mkdir(exist_ok=True)
+    sync_directory(directory.parent)
+    body = json.dumps({"format": _FORMAT, "plan": asdict(plan)}).encode()
+    write_durably(directory / _FILE, b"%08x %s" % (value(body), body))
+
+
+def read_plan(directory: Path) -> CopyPlan | None:
+    """The plan of an unfinished copy. CorruptData if it is damaged, or of a later release."""
+    path = directory / _FILE
+    try:
+        crc, _, body = path.read_bytes().partition(b" ")
+    except FileNotFoundError:
+        return None
+    if crc != b"%08x" % value(body):
+        raise CorruptData(f"{path} does not match its checksum")
+    content = json.loads(body)
+    if content["format"] != _FORMAT:
+        raise CorruptData(f"{path} has format {content['format']}, which a later release wrote")
+    fields = content["plan"]
+    return CopyPlan(**fields | {"base": fields["base"] and tuple(fields["base"])})
+
+
+def remove_plan(directory: Path) -> None:
+    """Record durably that the copy is complete."""
+    (directory / _FILE).unlink()
+    sync_directory(directory)
