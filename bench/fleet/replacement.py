@@ -28,33 +28,26 @@ def fill(dsn: str, size_mb: int) -> None:
     digits = " union all ".join(f"select {digit} as d" for digit in range(10))
     thousand = f"({digits}) a, ({digits}) b, ({digits}) c"
     with closing(connect(dsn, _TIMEOUT_S)) as session:
-        session.run(f"create table {_table(dsn)} (id int primary key, pad varchar(1000))")
+        session.run("create table filler (id int primary key, pad varchar(1000))")
         for first in range(0, size_mb * _ROWS_PER_MB, _ROWS_PER_MB):
-            numbers = f"select {first} + 100 * a.d + 10 * b.d + c.d as n from {thousand}"  # noqa: S608
-            session.run(
-                f"insert into {_table(dsn)} select n, concat({pad}) from ({numbers}) t order by n"  # noqa: S608
-            )
-
-
-def _table(dsn: str) -> str:
-    return "lab.filler" if engine_of(dsn) == MYSQL else "filler"
+            numbers = f"select {first} + 100 * a.d + 10 * b.d + c.d as n from {thousand}"
+            session.run(f"insert into filler select n, concat({pad}) from ({numbers}) t order by n")
 
 
 def _checksum(dsn: str) -> list[int]:
     row = "crc32(pad)" if engine_of(dsn) == MYSQL else "hashtext(pad)"
     with closing(connect(dsn, _TIMEOUT_S)) as session:
-        found = session.run(f"select count(*), sum({row}) from {_table(dsn)}")  # noqa: S608
+        found = session.run(f"select count(*), sum({row}) from filler")
     return [int(each) for each in found[0]]
 
 
 def _change(dsn: str, remainder: int) -> None:
     """Change a twentieth of the table, so that no two branches are alike."""
     with closing(connect(dsn, _TIMEOUT_S)) as session:
-        ((rows,),) = session.run(f"select count(*) from {_table(dsn)}")  # noqa: S608
+        ((rows,),) = session.run("select count(*) from filler")
         first, count = remainder * rows // 20, rows // 20
         session.run(
-            f"update {_table(dsn)} set pad = reverse(pad) "  # noqa: S608
-            f"where id >= {first} and id < {first + count}"
+            f"update filler set pad = reverse(pad) where id >= {first} and id < {first + count}"
         )
 
 
@@ -70,9 +63,11 @@ def _replace(boreal: Boreal, name: str) -> dict[str, Any]:
 
     def has_left() -> bool:
         found = listing(boreal)
-        for change in found.changes:
-            if change.step == MembershipChange.COPYING:
-                copying.append((time.monotonic(), change.progress.total_bytes))
+        copying.extend(
+            (time.monotonic(), change.progress.total_bytes)
+            for change in found.changes
+            if change.step == MembershipChange.COPYING
+        )
         return not any(node.groups for node in found.nodes if node.name == name)
 
     wait_for(has_left, f"{name} to be replaced", poll_s=0.1)
@@ -89,8 +84,6 @@ def _replace(boreal: Boreal, name: str) -> dict[str, Any]:
 
 def all_six(boreal: Boreal, size_mb: int, clients: int) -> dict[str, Any]:
     """Replace every node under the ledger's load, beside a paused clone and a snapshot."""
-    with LedgerRun(boreal.dsn, "first") as ledger:  # on MySQL it also creates the schema
-        ledger.progress()
     fill(boreal.dsn, size_mb)
     boreal.command("snapshot", "kept")
     expected = {"restored": _checksum(boreal.dsn)}
