@@ -15,6 +15,7 @@ from compute_node.shipping.eviction_limit import EvictionLimit
 from compute_node.shipping.link import LinkState, LinkTiming
 from compute_node.shipping.shipper import Shipper, storage_addresses
 from compute_node.shipping.wal_buffer import WalBuffer
+from compute_node.storage.volume_client import VolumeClient
 
 EVERY_NODE = QuorumRule(copies=6, write=6, read=1)
 """Creating a volume takes all nodes, because a node cannot get base pages from its peers' WAL."""
@@ -151,11 +152,9 @@ class WalCopy:
             await self._changed.wait()
 
 
-async def ship_initial_wal(
-    volume: VolumeId, lineage: Lineage, wal: bytes, members: Sequence[control_pb2.StorageNode]
-) -> None:
-    """Return once every node has `wal`, which begins at the lineage's start."""
-    copy = WalCopy(volume, lineage.last.start, members, EVERY_NODE)
+async def ship_initial_wal(storage: VolumeClient, lineage: Lineage, wal: bytes) -> None:
+    """Return once every node with the new volume has `wal`, which begins at the lineage's start."""
+    copy = WalCopy(storage.volume, lineage.last.start, storage.nodes, storage.rule)
     try:
         async with asyncio.timeout(_INITIAL_TIMEOUT_S):
             await copy.append(copy.end, wal, lineage)

@@ -75,6 +75,10 @@ class GroupClient:
         self._subscribers: list[Callable[[Nodes], None]] = []
         self._background: set[asyncio.Task[Any]] = set()
 
+    def is_newest(self, name: NodeName) -> bool:
+        """Whether the node has joined by the latest membership change."""
+        return 0 < self.epoch == self.members.get(name)
+
     def subscribe(self, on_members: Callable[[Nodes], None]) -> None:
         """Have `on_members` called with every changed list, before `set_members` returns."""
         self._subscribers.append(on_members)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Any, NamedTuple, TypeVar
 
@@ -14,6 +14,7 @@ from boreal.errors import (
     BelowLogStart,
     MalformedRequest,
     NoBundle,
+    NotNow,
     OversizeRequest,
     StaleEpoch,
     Unreachable,
@@ -124,7 +125,9 @@ class VolumeClient:
         self._on = VolumeEpoch(volume, epoch)
         self.engine = lookup(engine)
         """The volume's WAL and page formats."""
-        self._rule = rule
+        self.rule = rule
+        """Read only."""
+        self._absent_at_creation: set[NodeName] = set()
         self._limits = limits
         self._group = GroupClient(limits.changes, self.engine)
         self.with_pages = self._group.with_pages
@@ -296,7 +299,7 @@ class VolumeClient:
         call_s = max(within_s, self._limits.changes.call_s)
         return await self._group.poll(
             lambda node: node.position(self._on, within_s=call_s),
-            self._rule.read,
+            self.rule.read,
             linger_s=within_s,
         )
 
@@ -332,19 +335,30 @@ class VolumeClient:
     ) -> dict[NodeName, SegmentPosition]:
         """Create the segments of a volume whose WAL begins at `start`, a WAL segment boundary.
 
-        Waits for every node; a write quorum must succeed, or all with `every_node`.
+        Waits for every node; a write quorum must succeed, or all with `every_node`. "All" leaves
+        out a member that is still joining: it refuses new volumes, and copies them from its peers.
         """
-        return await self._ask_all(
-            "CreateVolume",
-            lambda node: node.create_volume(
-                self._on,
-                system_identifier=system_identifier,
-                start=start,
-                encrypted=encrypted,
-                lineage=lineage,
-            ),
-            needed=self._rule.copies if every_node else self._rule.write,
-        )
+        needed = self.rule.copies if every_node else self.rule.write
+
+        async def create(node: StorageClient) -> SegmentPosition | None:
+            try:
+                return await node.create_volume(
+                    self._on,
+                    system_identifier=system_identifier,
+                    start=start,
+                    encrypted=encrypted,
+                    lineage=lineage,
+                )
+            except NotNow:
+                if needed == self.rule.copies and self._group.is_newest(node.name):
+                    return None
+                raise
+
+        answers = await self._ask_all("CreateVolume", create, needed=needed)
+        self._absent_at_creation = {name for name, made in answers.items() if made is None}
+        if self._absent_at_creation and self.rule.write == self.rule.copies:
+            self.rule = replace(self.rule, write=self.rule.write - 1, read=self.rule.read + 1)
+        return {name: made for name, made in answers.items() if made is not None}
 
     async def import_pages(
         self, lsn: Lsn, runs: Runs, *, every_node: bool = False
@@ -353,8 +367,12 @@ class VolumeClient:
 
         Waits for all page nodes, because a node without the base pages can never serve a page.
         """
-        calls = {name: client.begin_import() for name, client in self.with_pages.items()}
-        needed = len(calls) if every_node else min(self._rule.write, len(calls))
+        calls = {
+            name: client.begin_import()
+            for name, client in self.with_pages.items()
+            if name not in self._absent_at_creation
+        }
+        needed = len(calls) if every_node else min(self.rule.write, len(calls))
         return await PageImport(calls, needed).run(
             volume_ref(*self._on), lsn, runs, self.engine.pages.page_bytes
         )
@@ -365,15 +383,13 @@ class VolumeClient:
         """Recovery step 1: act under `epoch`, and have a write quorum refuse every older one."""
         self.raise_epoch(epoch)
         self._check_epoch(epoch)
-        return await self._group.quorum(
-            "Fence", lambda node: node.fence(self._on), self._rule.write
-        )
+        return await self._group.quorum("Fence", lambda node: node.fence(self._on), self.rule.write)
 
     async def adopt(self, lineage: Lineage) -> dict[NodeName, SegmentPosition]:
         """Recovery step 4: a write quorum adopts `lineage`, which ends with this client's epoch."""
         self._check_epoch(lineage.last.epoch)
         return await self._group.quorum(
-            "Adopt", lambda node: node.adopt(self._on, lineage), self._rule.write
+            "Adopt", lambda node: node.adopt(self._on, lineage), self.rule.write
         )
 
     def _check_epoch(self, epoch: Epoch) -> None:
@@ -401,7 +417,7 @@ class VolumeClient:
             await node.put_manifest(self._on, manifest)
             return sent_bytes
 
-        answers = await self._group.quorum("PutBundle", put, self._rule.write)
+        answers = await self._group.quorum("PutBundle", put, self.rule.write)
         return BundlePut(
             nodes=tuple(sorted(answers)),
             bytes_sent=sum(sum(sent) for sent in answers.values()),
@@ -418,12 +434,12 @@ class VolumeClient:
             for sha256 in await node.find_missing(self._on, contents):
                 await node.put_content(self._on, sha256, contents[sha256])
 
-        await self._ask_all("PutContent", put, needed=self._rule.write)
+        await self._ask_all("PutContent", put, needed=self.rule.write)
 
     async def missing_contents(self, hashes: Sequence[bytes]) -> list[frozenset[bytes]]:
         """For each node that answers, at least a write quorum: which of these contents it lacks."""
         answers = await self._ask_all(
-            "FindMissing", lambda node: node.find_missing(self._on, hashes), needed=self._rule.write
+            "FindMissing", lambda node: node.find_missing(self._on, hashes), needed=self.rule.write
         )
         return list(answers.values())
 
@@ -440,7 +456,7 @@ class VolumeClient:
             except NoBundle:
                 return None
 
-        answers = await self._group.quorum("GetManifest", newest, self._rule.read)
+        answers = await self._group.quorum("GetManifest", newest, self.rule.read)
         found = [manifest for manifest in answers.values() if manifest is not None]
         if not found:
             raise NoBundle(f"{', '.join(sorted(answers))} hold no bundle of volume {self.volume}")
@@ -449,7 +465,7 @@ class VolumeClient:
     async def put_slots(self, revision: int, content: bytes) -> None:
         """Store the replication slots on a write quorum. Revisions grow within an epoch."""
         await self._group.quorum(
-            "PutSlots", lambda node: node.put_slots(self._on, revision, content), self._rule.write
+            "PutSlots", lambda node: node.put_slots(self._on, revision, content), self.rule.write
         )
 
     async def latest_slots(self) -> bytes:
@@ -458,7 +474,7 @@ class VolumeClient:
         Those of an earlier term are void: another region's writer has not kept what they need.
         """
         answers = await self._group.quorum(
-            "GetSlots", lambda node: node.get_slots(self._on), self._rule.read
+            "GetSlots", lambda node: node.get_slots(self._on), self.rule.read
         )
         (epoch, _revision), content = max(answers.values())
         return content if term_of(epoch) >= term_of(self.epoch) else b""

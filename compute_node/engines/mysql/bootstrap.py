@@ -66,7 +66,7 @@ async def create_volume(
             system_identifier=system_identifier, start=_WAL_START, encrypted=config.encrypt
         )
         await storage.import_pages(state.end, pages)
-        await ship_initial_wal(volume, Lineage.of([(epoch, _WAL_START)]), wal, members)
+        await ship_initial_wal(storage, Lineage.of([(epoch, _WAL_START)]), wal)
         await Bundle(state).store(storage)
     finally:
         await storage.close()

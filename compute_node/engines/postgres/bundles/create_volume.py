@@ -152,7 +152,7 @@ async def create_volume(
         pages = await asyncio.to_thread(lambda: list(base_pages(cluster.path)))  # some 25 MB
         await storage.import_pages(cluster.end, pages)
         pages.clear()
-        await ship_initial_wal(volume, Lineage.of([(epoch, start)]), cluster.wal, members)
+        await ship_initial_wal(storage, Lineage.of([(epoch, start)]), cluster.wal)
         bundle = Bundle(
             redo=cluster.end,
             end=cluster.end,
