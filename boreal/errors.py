@@ -18,7 +18,7 @@
     │   ├── Moved                  the cluster has switched to another volume
     │   ├── NotNow                 not possible at this moment; retry later
     │   ├── WrongMasterKey         an archived object is encrypted under another master key
-    │   ├── NewerFormat            an archived object was written by a newer release
+    │   ├── NewerFormat            an archived object or a volume is of a newer release
     │   ├── InvalidToken           a token that does not let a role log in
     │   └── BadUsage               a command was given something that can't work; says what would
     ├── Failed                   it was tried and did not happen
@@ -166,7 +166,7 @@ class WrongMasterKey(Refused):
 
 
 class NewerFormat(Refused):
-    """An archived object has a format number that this release does not know."""
+    """An archived object or a volume has a format number that this release does not know."""
 
 
 class BadUsage(Refused):

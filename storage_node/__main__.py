@@ -40,9 +40,11 @@ from storage_node.log.append_stream import append_server
 from storage_node.log.branching import Branching
 from storage_node.log.catch_up import CatchUp
 from storage_node.log.detach_parent import ParentDetacher
+from storage_node.log.epoch_enforcer import EpochEnforcer
 from storage_node.log.garbage_collection import LogTrimmer
-from storage_node.log.heartbeat import Heartbeat, Membership
+from storage_node.log.heartbeat import Heartbeat
 from storage_node.log.log_only_gc import LogOnlyGc
+from storage_node.log.membership import Membership
 from storage_node.log.metrics import log_metrics
 from storage_node.log.page_supervisor import PageProcess, PageSupervisor
 from storage_node.log.rebuild import Rebuild
@@ -92,7 +94,7 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
     news = asyncio.Event()
     branching = Branching(config, volumes, membership, changed, news.set)
     server = make_server()
-    log_service = StorageLogService(config.name, volumes, appends, changed)
+    log_service = StorageLogService(config.name, volumes, membership, appends, changed)
     storage_pb2_grpc.add_StorageLogServicer_to_server(log_service, server)
     storage_pb2_grpc.add_BundlesServicer_to_server(BundlesService(volumes), server)
 
@@ -100,7 +102,7 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
         # A rolling restart stops the next node once this one is ready. An empty disk has no
         # unhealthy copy, so ask the control plane which volumes should be here.
         complete = membership.known and set(membership.volumes) <= dict(volumes).keys()
-        return pages.running and complete and volumes.healthy
+        return pages.running and complete and volumes.healthy(membership.abandoned)
 
     add_health(server, ready)
     stream = append_server(appends)
@@ -124,16 +126,19 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
                 lambda: branching.branch_points,
                 news,
             )
-            rebuild = Rebuild(config, volumes, membership)
+            rebuild = Rebuild(config, volumes, membership, changed)
             detacher = ParentDetacher(config, volumes, membership)
             work = (heartbeat, catch_up, pages, LogTrimmer(volumes), rebuild, branching, detacher)
             jobs = [tasks.create_task(job.run()) for job in work]
+            jobs.append(tasks.create_task(EpochEnforcer(volumes, membership).run()))
             if not config.keeps_pages:
                 jobs.append(tasks.create_task(LogOnlyGc(volumes, membership).run()))
             _log.info("storage node started", volumes=[volume for volume, _ in volumes])
             await finished.wait()
             for job in jobs:
                 job.cancel()
+    except* BadUsage as refusals:  # by the control plane, or of a port
+        raise _first(refusals) from None
     finally:
         await stream.stop()
         await server.stop(_GRACE_SECONDS)
@@ -141,10 +146,15 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
     _log.info("storage node stopped")
 
 
+def _first(errors: BaseException) -> BaseException:
+    """The first error in nested exception groups."""
+    return _first(errors.exceptions[0]) if isinstance(errors, BaseExceptionGroup) else errors
+
+
 def run(
     config: StorageConfig, start_pages: Callable[[], PageProcess] | None, *, insecure: bool
 ) -> None:
-    """Run the log process; exit with a message if it cannot start."""
+    """Run the log process; exit with a message if it cannot start, or is refused."""
     logs.configure(config.name)
     try:
         take_identity(config.tls_dir, insecure=insecure)

@@ -79,6 +79,7 @@ class AppendHandler:
         ref, data = request.volume, request.data
         try:
             segment = self._volumes.find(ref.volume_id)
+            segment.check_membership(ref.membership_epoch)
             segment.stage(ref.epoch, request.start_lsn, data, request.vdl)
         except BorealError as error:
             return error

@@ -26,7 +26,7 @@ struct request
 {
 	const uint8_t *volume, *data;
 	size_t volume_bytes, data_bytes;
-	uint64_t epoch, start, vdl, pgmrpl;
+	uint64_t epoch, membership_epoch, start, vdl, pgmrpl;
 };
 
 /* Field numbers with their wire types, of proto/storage.proto and proto/common.proto. */
@@ -39,6 +39,7 @@ enum {
 	REQUEST_PGMRPL = 5 << 3 | VARINT,
 	VOLUME_ID = 1 << 3 | BYTES,
 	VOLUME_EPOCH = 2 << 3 | VARINT,
+	VOLUME_MEMBERSHIP_EPOCH = 3 << 3 | VARINT,
 	RESPONSE_ACK = 1 << 3 | BYTES,
 	ACK_SCL = 1 << 3 | VARINT,
 };
@@ -86,6 +87,8 @@ read_volume(const uint8_t *at, const uint8_t *end, struct request *request)
 		}
 		else if (tag == VOLUME_EPOCH)
 			request->epoch = value;
+		else if (tag == VOLUME_MEMBERSHIP_EPOCH)
+			request->membership_epoch = value;
 		else
 			return false;
 	}
@@ -217,7 +220,7 @@ write_answer(uint8_t *answer, uint64_t scl)
 	return length;
 }
 
-/* Whether the frame is one AppendRequest of the current writer, starting at the SCL. */
+/* Whether the frame is one AppendRequest of the current writer and members, starting at the SCL. */
 static bool
 is_next_append(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
 			   const struct append_state *append, struct request *request)
@@ -227,6 +230,7 @@ is_next_append(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame,
 		   read_request(frame + LENGTH_BYTES, frame + frame_bytes, request) &&
 		   request->volume_bytes == volume_bytes &&
 		   memcmp(request->volume, volume, volume_bytes) == 0 && request->epoch == append->epoch &&
+		   request->membership_epoch >= append->membership_epoch &&
 		   request->start == append->begin + append->filled;
 }
 

@@ -11,6 +11,7 @@ struct append_state
 	uint64_t begin; /* the LSN of its first byte */
 	uint64_t *sidecar, *shared;
 	uint64_t epoch;
+	uint64_t membership_epoch;			   /* the oldest that is accepted */
 	uint64_t vdl;						   /* in and out: the segment's VDL */
 	uint64_t max_lag;					   /* the index lag in bytes at which backpressure starts */
 	uint64_t filled, written, zeroed, crc; /* as in SegmentFile; changed with the file */

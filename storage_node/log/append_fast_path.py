@@ -11,11 +11,12 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from boreal import libraries
-from boreal.types import Epoch, Lsn
+from boreal.quorum import SegmentState
+from boreal.types import Lsn
 from storage_node.log.segment_file import SegmentFile
 from storage_node.shared_state import SharedState
 
-_APPEND_STATE: Final = struct.Struct("=qQQQQQQQQQQQQ32sQQ")
+_APPEND_STATE: Final = struct.Struct("=qQQQQQQQQQQQQQ32sQQ")
 """`struct append_state` (append_fast_path.h)."""
 _DISK_FAILED: Final = -1
 
@@ -51,9 +52,7 @@ class FastAppend:
         frame: bytes,
         file: SegmentFile,
         shared: SharedState,
-        *,
-        epoch: Epoch,
-        vdl: Lsn,
+        segment: SegmentState,
         max_lag_bytes: int,
     ) -> AppendResult | None:
         """Durably append a framed AppendRequest to `file`, the last of the WAL, and update
@@ -65,7 +64,8 @@ class FastAppend:
         state, before = self._state, file.progress
         _APPEND_STATE.pack_into(
             *(state, 0, file.descriptor, file.start, file.sidecar.address, shared.address),
-            *(epoch, vdl, max_lag_bytes, *before, 0, 0, b"", 0, 0),
+            *(segment.promised, segment.membership_epoch, segment.vdl, max_lag_bytes),
+            *(*before, 0, 0, b"", 0, 0),
         )
         length = self._append(volume, len(volume), frame, len(frame), self._address)
         if length == 0:
@@ -85,21 +85,19 @@ class FastAppend:
         frame: bytes,
         begin: Lsn,
         shared: SharedState,
-        *,
-        scl: Lsn,
-        epoch: Epoch,
-        vdl: Lsn,
+        segment: SegmentState,
         max_lag_bytes: int,
     ) -> tuple[bytes, AppendResult] | None:
         """Parse a framed AppendRequest; return its WAL and the result for when that is durable.
 
-        For an encrypted volume whose WAL ends at `scl`, in the file that starts at `begin`. None if
+        For an encrypted volume whose WAL ends in the file that starts at `begin`. None if
         the request is not the common case, or the index lags by more than `max_lag_bytes`.
         """
         state = self._state
         _APPEND_STATE.pack_into(
-            *(state, 0, -1, begin, 0, shared.address, epoch, vdl, max_lag_bytes),
-            *(scl - begin, 0, 0, 0, 0, 0, b"", 0, 0),
+            *(state, 0, -1, begin, 0, shared.address),
+            *(segment.promised, segment.membership_epoch, segment.vdl, max_lag_bytes),
+            *(segment.scl - begin, 0, 0, 0, 0, 0, b"", 0, 0),
         )
         length = self._parse(volume, len(volume), frame, len(frame), self._address)
         if length == 0:

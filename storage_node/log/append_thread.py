@@ -16,7 +16,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from boreal.types import Epoch, Lsn
+from boreal.quorum import SegmentState
+from boreal.types import Lsn
 from storage_node.log.segment_file import Progress, SegmentFile
 from storage_node.shared_state import SharedState
 
@@ -33,6 +34,7 @@ class _AppendState(ctypes.Structure):
         ("sidecar", ctypes.c_uint64),
         ("shared", ctypes.c_uint64),
         ("epoch", ctypes.c_uint64),
+        ("membership_epoch", ctypes.c_uint64),
         ("vdl", ctypes.c_uint64),
         ("max_lag", ctypes.c_uint64),
         ("filled", ctypes.c_uint64),
@@ -120,9 +122,7 @@ class AppendThread:
         volume: bytes,
         file: SegmentFile,
         shared: SharedState,
-        *,
-        epoch: Epoch,
-        vdl: Lsn,
+        segment: SegmentState,
         max_lag_bytes: int,
     ) -> bool:
         """Start the thread on the connection and on `file`. False if it cannot be started."""
@@ -131,7 +131,8 @@ class AppendThread:
         state.ended = state.watched = 0
         append.file, append.begin = file.descriptor, file.start
         append.sidecar, append.shared = file.sidecar.address, shared.address
-        append.epoch, append.vdl, append.max_lag = epoch, vdl, max_lag_bytes
+        append.epoch, append.membership_epoch = segment.promised, segment.membership_epoch
+        append.vdl, append.max_lag = segment.vdl, max_lag_bytes
         append.filled, append.written, append.zeroed, append.crc = progress
         return not self.owns_socket or bool(self._start(ctypes.byref(state)))
 

@@ -77,7 +77,7 @@ class BranchDirectory:
             self._take_log(start)
         base = Base(self._parent_id, pages_from) if parent.metadata.pages else None
         metadata = replace(parent.metadata, start=lineage.entries[0].start, base=base)
-        state = SegmentState.branched(lineage, start)
+        state = SegmentState.branched(lineage, start, parent.state.membership_epoch)
         content = encode_state(metadata, state, joining=False, encrypted=self._cipher.encrypted)
         write_durably(scratch.state, content)
         scratch.root.rename(self._layout.root)

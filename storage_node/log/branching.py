@@ -1,8 +1,8 @@
 """Branch management on one node: resolves branch points, creates branches, deletes old volumes.
 
 The control plane lists branches in its heartbeat responses and advances them from the heartbeats
-(proto/control.proto). A node that is down meanwhile, or cannot share the parent's pages, rebuilds
-its copy from its peers once the branch is complete (`storage_node.log.rebuild`).
+(proto/control.proto). A node that is down meanwhile, is joining the group, or cannot share the
+parent's pages, rebuilds its copy once the branch is complete (`storage_node.log.rebuild`).
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from boreal.types import Lsn, VolumeId, format_lsn
 from storage_node.config import StorageConfig
 from storage_node.log.branch import BranchDirectory
 from storage_node.log.branch_point import RecoveryTarget, find_point
-from storage_node.log.heartbeat import Membership
+from storage_node.log.membership import Membership
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 
@@ -52,8 +52,8 @@ class Branching:
         on_made: Callable[[], None],
         on_news: Callable[[], None],
     ) -> None:
-        """`on_made` is called when a volume is added or removed; `on_news` then and when
-        `branch_points` changes. Neither may block.
+        """`on_made` is called when a volume is added or removed; `on_news` when one is added and
+        when `branch_points` changes. Neither may block.
         """
         self._volumes = volumes
         self._membership = membership
@@ -77,15 +77,13 @@ class Branching:
             before = self._answers
             self._answers = {v: a for v, a in before.items() if v in branches}
             for volume, branch in branches.items():
-                if branch.HasField("point"):
-                    await self._attempt_to_make(volume, branch)
-                else:
+                if not branch.HasField("point"):
                     self._answers[volume] = await self._answer(branch)
+                elif membership.may_create(volume):
+                    await self._attempt_to_make(volume, branch)
             if self._answers != before:
                 self._on_news()
-            unneeded = [v for v in membership.abandoned if not self._volumes.branches_of(v)]
-            deleted = [await self._delete(volume) for volume in unneeded]
-            again_s = None if all(deleted) else _DELETE_AGAIN_S
+            again_s = None if await self._delete_abandoned() else _DELETE_AGAIN_S
             with suppress(TimeoutError):
                 async with asyncio.timeout(_AGAIN_S if branches else again_s):
                     await membership.changed.wait()
@@ -167,13 +165,22 @@ class Branching:
 
     # --- deleting --------------------------------------------------------------------------------
 
+    async def _delete_abandoned(self) -> bool:
+        """Delete the abandoned volumes that no other reads, branches first; False if one failed."""
+        succeeded = True
+        for root in self._membership.abandoned:
+            for volume in self._volumes.with_dependents(root):
+                # A later heartbeat may have made this node the learner of the same group.
+                if volume in self._membership.abandoned and not self._volumes.branches_of(volume):
+                    succeeded &= await self._delete(volume)
+        return succeeded
+
     async def _delete(self, volume: VolumeId) -> bool:
         """Delete an abandoned volume; return whether it is gone."""
         try:
             rest = self._volumes.discard(volume)
             if rest is not None:
                 self._on_made()
-                self._on_news()
                 await asyncio.to_thread(shutil.rmtree, rest)
                 _log.info("abandoned volume deleted", volume=volume)
         except (BorealError, OSError) as error:

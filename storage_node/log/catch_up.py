@@ -14,12 +14,12 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from itertools import count
 
-from boreal.errors import BorealError, UnknownCall
+from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.quorum import Lineage, SegmentState
 from boreal.types import Lsn, NodeName, VolumeId
-from storage_node.log.heartbeat import Membership
-from storage_node.log.peers import Peers
+from storage_node.log.membership import Membership
+from storage_node.log.peers import Peers, states_of
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 
@@ -38,8 +38,14 @@ _CONTACT_CHECK_SECONDS = 30.0
 """The poll interval while the writer is idle: there may be a newer writer."""
 MAX_PULL_BYTES = 64 * 1024 * 1024
 """Per volume and tick, so that other volumes are not starved."""
+_PULLS = 4
+"""How many volumes catch up at a time."""
+_JOINING_CHECK_SECONDS = 1.0
+"""The poll interval of a joining copy that lacked nothing at the last poll."""
 
 _log = logs.Log()
+
+Positions = Mapping[NodeName, SegmentState]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -118,6 +124,8 @@ class _Watch:
 
     checked_at: float = float("-inf")
     appends: int = -1
+    pulled: bool = False
+    """Whether the last poll found something to do."""
     avoid: set[NodeName] = field(default_factory=set)
 
     def urgency(self, segment: Segment, now: float) -> float:
@@ -127,8 +135,10 @@ class _Watch:
         if fed:
             self.checked_at = now
             return 0.0
-        if segment.behind or segment.joining or self.checked_at < 0:
+        if segment.behind or self.checked_at < 0 or (segment.joining and self.pulled):
             return math.inf
+        if segment.joining:
+            return (now - self.checked_at) / _JOINING_CHECK_SECONDS
         silent_s, pause_s = segment.writer_silent_s, _CONTACT_CHECK_SECONDS
         if silent_s >= _IDLE_CHECK_SECONDS:
             pause_s = min(max(_IDLE_CHECK_SECONDS, silent_s / _BACKOFF_DIVISOR), _MAX_CHECK_SECONDS)
@@ -143,7 +153,9 @@ class CatchUp:
     ) -> None:
         """`on_advance` is called when WAL was appended; it must not block."""
         self._volumes = volumes
+        self._membership = membership
         self._peers = Peers(membership)
+        self._pulls = asyncio.Semaphore(_PULLS)
         self._on_advance = on_advance
         self._watches: dict[VolumeId, _Watch] = {}
         self._awake = asyncio.Event()
@@ -174,12 +186,11 @@ class CatchUp:
             await self._peers.close()
 
     async def _tick(self, segments: dict[VolumeId, Segment]) -> None:
-        if not self._peers:
-            return
-        now = asyncio.get_running_loop().time()
+        now, abandoned = asyncio.get_running_loop().time(), set(self._membership.abandoned)
         urgencies = {
             volume: self._watches.setdefault(volume, _Watch()).urgency(segment, now)
             for volume, segment in segments.items()
+            if self._membership.peers_of(volume) and volume not in abandoned
         }
         if max(urgencies.values(), default=0.0) < 1:
             return
@@ -188,37 +199,36 @@ class CatchUp:
         }
         for volume in due:
             self._watches[volume].checked_at = now
-        for volume, segment in (await self._needing_work(due)).items():
-            await self._catch_up(volume, segment, self._watches[volume])
+        positions = await self._peers.all_positions(due)
+        async with asyncio.TaskGroup() as tasks:
+            for volume, segment in due.items():
+                found = states_of(positions[volume])
+                if self._needs_step(volume, segment, found):
+                    tasks.create_task(self._catch_up(volume, segment, found))
 
-    async def _needing_work(self, due: dict[VolumeId, Segment]) -> dict[VolumeId, Segment]:
-        """Filter the segments to those that may need a step, with one call per peer."""
-        if len(due) < 2:
-            return due
-        try:
-            positions = await self._peers.all_positions(due)
-        except UnknownCall:
-            return due
-        needing_work = {}
-        for volume, segment in due.items():
-            found = positions[volume]
-            if not found or decide(segment.state, found) is not None:
-                needing_work[volume] = segment
-            elif not segment.closed:
-                _note_caught_up(segment, found)
-        return needing_work
-
-    async def _catch_up(self, volume: VolumeId, segment: Segment, watch: _Watch) -> None:
-        positions = await self._peers.positions(volume, segment.state.promised)
+    def _needs_step(self, volume: VolumeId, segment: Segment, positions: Positions) -> bool:
+        """Whether there is something to fetch. Otherwise record what the positions show."""
         if segment.closed:
-            return
-        step = decide(segment.state, positions, watch.avoid)
+            return False
+        step = decide(segment.state, positions)
         if step is None:
             _note_caught_up(segment, positions)
-            return
-        if isinstance(step, Stranded):
+        elif isinstance(step, Stranded):
             segment.stranded(step.start)
-            return
+        self._watches[volume].pulled = isinstance(step, Pull | TakeLineage)
+        return self._watches[volume].pulled
+
+    async def _catch_up(self, volume: VolumeId, segment: Segment, positions: Positions) -> None:
+        async with self._pulls:
+            watch = self._watches[volume]
+            step = None if segment.closed else decide(segment.state, positions, watch.avoid)
+            if isinstance(step, Pull | TakeLineage):
+                await self._take(volume, segment, step, positions)
+
+    async def _take(
+        self, volume: VolumeId, segment: Segment, step: Pull | TakeLineage, positions: Positions
+    ) -> None:
+        watch = self._watches[volume]
         try:
             if isinstance(step, TakeLineage):
                 segment.adopt(step.lineage.last.epoch, step.lineage)
@@ -246,7 +256,7 @@ class CatchUp:
                     return  # the writer is appending again, or the volume is gone
                 segment.fill(peer.lineage, Lsn(chunk.start_lsn), chunk.data, peer.vdl)
                 self._on_advance()
-        if segment.behind:
+        if not segment.closed and segment.behind:
             self.wake()
 
 

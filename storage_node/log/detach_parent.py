@@ -8,10 +8,7 @@ itself. `storage_node.log.branching` then deletes the parent.
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Collection
-from contextlib import suppress
-from pathlib import Path
 from typing import Final, NoReturn
 
 from boreal.errors import BorealError
@@ -20,11 +17,11 @@ from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import VolumeId
 from storage_node.config import StorageConfig
-from storage_node.log.heartbeat import Membership
+from storage_node.log.disk_usage import own_bytes
+from storage_node.log.membership import Membership
 from storage_node.log.volumes import Volumes
 
 POLL_S: Final = 10.0
-_STAT_BLOCK_BYTES: Final = 512
 
 _log = logs.Log()
 
@@ -63,7 +60,7 @@ class ParentDetacher:
     async def _attempt(self, branch: VolumeId, ancestors: tuple[VolumeId, ...]) -> None:
         segment = self._volumes.find(branch)
         roots = [self._config.volume(volume).root for volume in ancestors]
-        held_bytes = await asyncio.to_thread(lambda: sum(map(_own_bytes, roots)))
+        held_bytes = await asyncio.to_thread(lambda: sum(map(own_bytes, roots)))
         request = storage_pb2.TakeOverPagesRequest(
             volume=volume_ref(branch, segment.state.promised), held_bytes=held_bytes
         )
@@ -107,14 +104,3 @@ def detachable_branches(
         if ancestors:
             found[branch] = tuple(ancestors)
     return found
-
-
-def _own_bytes(directory: Path) -> int:
-    """A directory's disk usage. A hard-linked file counts for its share."""
-    total = 0
-    for folder, _, names in os.walk(directory):
-        for name in names:
-            with suppress(FileNotFoundError):  # the volume is still in use
-                found = Path(folder, name).stat()
-                total += found.st_blocks * _STAT_BLOCK_BYTES // found.st_nlink
-    return total

@@ -1,4 +1,4 @@
-"""Heartbeats to the control plane, and the cluster membership learned from its responses."""
+"""Heartbeats to the control plane: this node's reports, and the responses to them."""
 
 from __future__ import annotations
 
@@ -7,18 +7,21 @@ import os
 import time
 import uuid
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from typing import NoReturn
 
-from boreal.errors import BorealError
+from boreal.errors import BadUsage, BorealError
 from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
-from boreal.rpc.generated import control_pb2, control_pb2_grpc
-from boreal.types import NodeName, VolumeId
+from boreal.rpc.generated import control_pb2, control_pb2_grpc, fleet_pb2
+from boreal.types import VolumeId
 from storage_node.config import StorageConfig
+from storage_node.log.disk_usage import DiskUsage
 from storage_node.log.heartbeat_delta import HeartbeatDelta
+from storage_node.log.membership import Membership
+from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
+from storage_node.node_id import node_id
 
 INTERVAL_SECONDS = 1.0
 """Half the silence after which the control plane suspects the node."""
@@ -27,54 +30,6 @@ _SHORT_PAUSE_SECONDS = 0.05
 _TIMEOUT_SECONDS = 5.0
 
 _log = logs.Log()
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Peer:
-    """Another storage node."""
-
-    name: NodeName
-    log_address: str
-    pages_address: str
-    """Empty for a log-only node."""
-
-
-class Membership:
-    """The last known storage nodes and volumes. It stays valid while the control plane is down."""
-
-    def __init__(self) -> None:
-        self.known = False
-        """Whether the control plane has answered since this process started."""
-        self.peers: tuple[Peer, ...] = ()
-        """Every other storage node. Read only, as is `volumes`."""
-        self.volumes: tuple[VolumeId, ...] = ()
-        """The volumes of which every storage node must hold a copy."""
-        self.branches: tuple[control_pb2.Branch, ...] = ()
-        """The branches to create or to resolve a branch point for."""
-        self.abandoned: tuple[VolumeId, ...] = ()
-        """Local volumes that will never be used again."""
-        self.changed = asyncio.Event()
-        """Set when `branches` or `abandoned` changes; the consumer clears it."""
-
-    def learn(self, own: NodeName, answer: control_pb2.StorageHeartbeatResponse) -> None:
-        """Apply a heartbeat response."""
-        self.known = True
-        self.peers = tuple(
-            Peer(
-                name=NodeName(member.name),
-                log_address=member.addresses.log,
-                pages_address=member.addresses.pages,
-            )
-            for member in answer.members
-            if member.name != own and member.addresses.log
-        )
-        being_made = {branch.volume_id for branch in answer.branches}
-        self.volumes = tuple(VolumeId(v) for v in answer.volume_ids if v not in being_made)
-        branches = tuple(answer.branches)
-        abandoned = tuple(VolumeId(volume) for volume in answer.given_up)
-        if (branches, abandoned) != (self.branches, self.abandoned):
-            self.branches, self.abandoned = branches, abandoned
-            self.changed.set()
 
 
 class Heartbeat:
@@ -98,18 +53,22 @@ class Heartbeat:
         self._volumes = volumes
         self._membership = membership
         self._news = news
+        self._id = node_id(config.data_dir)
+        self._disk = DiskUsage(config, volumes)
+        self._told_space: fleet_pb2.DiskSpace | None = None
         self._incarnation = uuid.uuid4().hex
         self._delta = HeartbeatDelta()
         self._turns = 0
         self._heard = True
 
     async def run(self) -> NoReturn:
-        """Send heartbeats until cancelled."""
+        """Send heartbeats until cancelled. BadUsage if the control plane refuses this node."""
         async with open_channel(self._config.control, bulk=False) as channel:
             await self._beat_on(control_pb2_grpc.ControlStub(channel))
 
     async def _beat_on(self, control: control_pb2_grpc.ControlAsyncStub) -> NoReturn:
         async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._disk.run())
             while True:
                 self._news.clear()
                 beat = tasks.create_task(self._beat(control))
@@ -121,8 +80,8 @@ class Heartbeat:
 
     async def _beat(self, control: control_pb2_grpc.ControlAsyncStub) -> None:
         """Send one heartbeat, apply the response, and pause."""
-        again_at = time.monotonic() + INTERVAL_SECONDS
-        about = self._volumes.names, self._pages_served()
+        sent_at = time.monotonic()
+        about = self._volumes.names, self._volumes.changes, self._pages_served()
         report = self._report(full=self._delta.full_due(about))
         try:
             with calling("control", "StorageHeartbeat"):
@@ -133,13 +92,17 @@ class Heartbeat:
             self._delta.reset()
             if report.rest_as_told:
                 return  # another control plane may lead now: send a full report at once
+            if isinstance(error, BadUsage):
+                raise BadUsage(f"the control plane refuses this node: {error.message}") from error
             self._changed(heard=False, why=error.message)
-            await asyncio.sleep(max(0.0, again_at - time.monotonic()))
+            await asyncio.sleep(max(0.0, sent_at + INTERVAL_SECONDS - time.monotonic()))
         else:
             if answer.remembers:
                 full_about = None if report.rest_as_told else about
                 self._delta.answered(report.segments, full_about=full_about)
-            self._membership.learn(self._config.name, answer)
+            if report.HasField("disk"):
+                self._told_space = report.disk
+            self._membership.learn(self._config.name, answer, sent_at)
             self._volumes.retain_for_backups(dict(answer.backup_lsn))
             self._changed(heard=True, why="it answered")
             await asyncio.sleep(_SHORT_PAUSE_SECONDS)
@@ -150,18 +113,20 @@ class Heartbeat:
         self._heard = heard
 
     def _report(self, *, full: bool) -> control_pb2.StorageHeartbeatRequest:
-        name = self._config.name
+        name, space = self._config.name, self._disk.space
         segments = [*self._segments(full=full), *self._broken()]
         return control_pb2.StorageHeartbeatRequest(
-            node=self._node() if full else control_pb2.StorageNode(name=name),
+            node=self._node() if full else control_pb2.StorageNode(name=name, id=self._id),
             incarnation=self._incarnation,
             pid=os.getpid() if full else 0,
             segments=segments if full else self._delta.changes(segments),
             rest_as_told=not full,
             points=self._branch_points(),
-            wait_ms=round(INTERVAL_SECONDS * 1000) if self._membership.peers else 0,
+            wait_ms=round(INTERVAL_SECONDS * 1000) if self._membership.has_peers else 0,
             known=control_pb2.Branches(branches=self._membership.branches),
             coming=self._coming(),
+            groups_version=self._membership.groups_version,
+            disk=space if full or space != self._told_space else None,
         )
 
     def _node(self) -> control_pb2.StorageNode:
@@ -169,6 +134,7 @@ class Heartbeat:
         return control_pb2.StorageNode(
             name=config.name,
             zone=config.zone,
+            id=self._id,
             addresses=control_pb2.StorageAddresses(
                 log=config.address(config.log_port),
                 frames=config.address(config.frames_port),
@@ -196,19 +162,37 @@ class Heartbeat:
                 history_lsn=segment.bundles.oldest.end,
                 history_unix_ms=round(segment.bundles.oldest.unix_s * 1000),
                 must_encrypt=segment.metadata.must_encrypt or encrypts_all,
+                membership_epoch=segment.state.membership_epoch,
+                copy=_progress(segment) if segment.joining else None,
             )
             for volume, segment in looked_at
         ]
 
     def _coming(self) -> set[str]:
         """The volumes being created here. The control plane must know of them even if abandoned."""
-        announced = {each.volume_id for each in self._membership.branches if each.HasField("point")}
+        announced = {
+            branch.volume_id
+            for branch in self._membership.branches
+            if branch.HasField("point") and self._membership.may_create(VolumeId(branch.volume_id))
+        }
         return announced | self._volumes.coming
 
     def _broken(self) -> list[control_pb2.SegmentReport]:
-        failures = dict(self._volumes.absent)
-        failures |= {volume: error.message for volume, error in self._volumes.broken.items()}
-        return [
-            control_pb2.SegmentReport(volume_id=volume, failure=why)
-            for volume, why in failures.items()
+        absent = [
+            control_pb2.SegmentReport(volume_id=volume, failure=why, copy=fleet_pb2.CopyProgress())
+            for volume, why in self._volumes.absent.items()
         ]
+        return absent + [
+            control_pb2.SegmentReport(volume_id=volume, failure=error.message)
+            for volume, error in self._volumes.broken.items()
+        ]
+
+
+def _progress(segment: Segment) -> fleet_pb2.CopyProgress:
+    """The progress of a joining copy, in bytes of pages and WAL."""
+    state, shared = segment.state, segment.shared
+    return fleet_pb2.CopyProgress(
+        copied_bytes=shared.copied_bytes + state.scl - state.start,
+        total_bytes=shared.copy_total_bytes + max(segment.known_end, state.scl) - state.start,
+        caught_up=segment.caught_up,
+    )

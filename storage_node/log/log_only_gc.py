@@ -8,7 +8,7 @@ from typing import Final, NoReturn
 from boreal.errors import UnknownCall
 from boreal.observability import logs
 from boreal.types import wal_segment_start
-from storage_node.log.heartbeat import Membership
+from storage_node.log.membership import Membership
 from storage_node.log.peers import Peers
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes

@@ -1,115 +1,117 @@
-"""The client for the other storage nodes."""
+"""The client for the other members of this node's protection groups."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Collection, Iterable, Mapping
+import time
+from collections.abc import AsyncGenerator, Collection, Mapping
+from contextlib import suppress
 
 from grpc import aio
 
 from boreal.errors import (
     BorealError,
-    IngestStopped,
-    NotIndexedYet,
-    StaleEpoch,
     UnknownCall,
+    UnknownOutcome,
     Unreachable,
 )
+from boreal.load_aware_timeout import stretched_s
 from boreal.quorum import SegmentState
 from boreal.rpc.edge import calling, lineage_from_wire, open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
+from boreal.rpc.generated.common_pb2 import VolumeRef
 from boreal.types import Epoch, Lsn, NodeName, VolumeId
-from storage_node.log.heartbeat import Membership
+from storage_node.log.membership import Membership
 
 _POSITION_TIMEOUT_SECONDS = 1.0
 _LOG_TIMEOUT_SECONDS = 30.0
 _BUNDLE_TIMEOUT_SECONDS = 30.0
+_SILENT_SECONDS = 2.0
+"""A peer that timed out is not asked for this long, or each of many volumes would wait for it."""
+_ANY_EPOCH = Epoch((1 << 63) - 1)
+
+Positions = dict[NodeName, storage_pb2.Position]
 
 
 class Peers:
-    """Keeps one connection to each other node in the membership."""
+    """Calls the other members of a volume's group. It connects to a node when it first calls it."""
 
     def __init__(self, membership: Membership) -> None:
         self._membership = membership
-        self._addresses: dict[NodeName, str] = {}
-        self._channels: dict[NodeName, aio.Channel] = {}
-        self._read: dict[tuple[NodeName, str], tuple[storage_pb2.Position, SegmentState]] = {}
-        """The last result of `all_positions`, so that unchanged positions are not parsed again."""
+        self._channels: dict[str, aio.Channel] = {}
+        """By address."""
+        self._callees: dict[str, NodeName] = {}
+        self._silent_until: dict[NodeName, float] = {}
 
-    def __bool__(self) -> bool:
-        """Whether there are any."""
-        return bool(self._membership.peers)
-
-    @property
-    def with_pages(self) -> frozenset[NodeName]:
-        """The peers that materialize pages."""
-        return frozenset(peer.name for peer in self._membership.peers if peer.pages_address)
+    def with_pages(self, volume: VolumeId) -> frozenset[NodeName]:
+        """The peers that materialize a volume's pages."""
+        peers = self._membership.peers_of(volume)
+        return frozenset(peer.name for peer in peers if peer.pages_address)
 
     def pages_address(self, name: NodeName) -> str:
         """The address of a peer's page service. Unreachable if it has none."""
-        for peer in self._membership.peers:
-            if peer.name == name and peer.pages_address:
-                return peer.pages_address
-        raise Unreachable(f"{name} is not a storage node with pages")
+        peer = self._membership.peer(name)
+        if peer is None or not peer.pages_address:
+            raise Unreachable(f"{name} is not a storage node with pages")
+        return peer.pages_address
 
     async def close(self) -> None:
         """Close the connections."""
+        self._callees.clear()
         while self._channels:
             await self._channels.popitem()[1].close(None)
 
-    async def positions(self, volume: VolumeId, epoch: Epoch) -> dict[NodeName, SegmentState]:
-        """The positions of the peers that respond and hold the volume."""
-        await self._connect()
-        names = list(self._channels)
-        answers = await asyncio.gather(*(self._state(name, volume, epoch) for name in names))
-        return {name: answer for name, answer in zip(names, answers, strict=True) if answer}
+    async def positions(self, volume: VolumeId) -> dict[NodeName, SegmentState]:
+        """The states of the peers that respond and whose copies of the volume count."""
+        return states_of((await self.all_positions((volume,)))[volume])
 
-    async def all_positions(
-        self, volumes: Collection[VolumeId]
-    ) -> dict[VolumeId, dict[NodeName, SegmentState]]:
-        """`positions` for several volumes, one call per peer. UnknownCall from an old release."""
-        await self._connect()
-        names = list(self._channels)
-        answers = await asyncio.gather(*(self._positions(name, volumes) for name in names))
-        before, self._read = self._read, {}
-        for name, answer in zip(names, answers, strict=True):
-            for volume, position in answer.items():
-                known = before.get((name, volume))
-                if known is None or known[0] != position:
-                    known = position, _state_of(position)
-                self._read[name, volume] = known
-        return {
-            volume: {
-                name: self._read[name, volume][1] for name in names if (name, volume) in self._read
-            }
-            for volume in volumes
-        }
+    async def all_positions(self, volumes: Collection[VolumeId]) -> dict[VolumeId, Positions]:
+        """The positions of several volumes, with one call to each peer."""
+        await self._close_outdated()
+        asked: dict[NodeName, list[VolumeId]] = {}
+        for volume in volumes:
+            for peer in self._membership.peers_of(volume):
+                asked.setdefault(peer.name, []).append(volume)
+        answers = await asyncio.gather(*(self._positions(*each) for each in asked.items()))
+        found: dict[VolumeId, Positions] = {volume: {} for volume in volumes}
+        for (name, its_volumes), answer in zip(asked.items(), answers, strict=True):
+            for volume in its_volumes:
+                # Another node may have taken over the address of one that is gone.
+                if volume in answer and answer[volume].node == name:
+                    found[volume][name] = answer[volume]
+        return found
 
     async def gc_cutoff(self, volumes: Collection[VolumeId]) -> dict[VolumeId, Lsn]:
-        """The lowest GC cutoff among the page nodes, for each volume that all of them report."""
-        await self._connect()
-        names = self.with_pages
-        answers = await asyncio.gather(*(self._positions(name, volumes) for name in names))
-        return {
-            volume: Lsn(min(answer[volume].retired_lsn for answer in answers))
-            for volume in volumes
-            if answers and all(volume in answer for answer in answers)
+        """The GC cutoff that two page nodes have reached, for each volume that two report."""
+        cutoffs = {
+            volume: sorted(
+                found[name].retired_lsn for name in found.keys() & self.with_pages(volume)
+            )
+            for volume, found in (await self.all_positions(volumes)).items()
         }
+        return {volume: Lsn(each[-2]) for volume, each in cutoffs.items() if len(each) > 1}
 
     async def _positions(
-        self, name: NodeName, volumes: Iterable[VolumeId]
+        self, name: NodeName, volumes: Collection[VolumeId]
     ) -> Mapping[str, storage_pb2.Position]:
+        """One peer's positions; none if it does not answer."""
+        if time.monotonic() < self._silent_until.get(name, 0.0):
+            return {}
         request = storage_pb2.GetPositionsRequest(volume_ids=volumes)
+        found: dict[str, storage_pb2.Position] = {}
         try:
             with calling(name, "GetPositions"):
-                stub = self._stub(name)
-                return (
-                    await stub.GetPositions(request, timeout=_POSITION_TIMEOUT_SECONDS)
-                ).positions
-        except UnknownCall:
-            raise
+                timeout_s = stretched_s(_POSITION_TIMEOUT_SECONDS)
+                return (await self._stub(name).GetPositions(request, timeout=timeout_s)).positions
+        except UnknownCall:  # an earlier release
+            for volume in volumes:
+                with suppress(BorealError):
+                    found[volume] = await self.position(name, volume, _ANY_EPOCH)
+        except UnknownOutcome:
+            self._silent_until[name] = time.monotonic() + _SILENT_SECONDS
         except BorealError:
             return {}
+        return found
 
     async def log(
         self, name: NodeName, volume: VolumeId, epoch: Epoch, start: Lsn, end: Lsn
@@ -131,7 +133,7 @@ class Peers:
     ) -> storage_pb2.BundleManifest:
         """The newest bundle of a peer that ends at or below `max_end` (0: no bound); NoBundle."""
         request = storage_pb2.GetManifestRequest(
-            volume=volume_ref(volume, epoch), max_end_lsn=max_end
+            volume=self._counted_ref(volume, epoch), max_end_lsn=max_end
         )
         with calling(name, "GetManifest"):
             return await self._bundles(name).GetManifest(request, timeout=_BUNDLE_TIMEOUT_SECONDS)
@@ -140,7 +142,7 @@ class Peers:
         self, name: NodeName, volume: VolumeId, epoch: Epoch
     ) -> storage_pb2.ReplicationSlots:
         """A peer's replication slots; empty if its release does not store them."""
-        request = storage_pb2.GetSlotsRequest(volume=volume_ref(volume, epoch))
+        request = storage_pb2.GetSlotsRequest(volume=self._counted_ref(volume, epoch))
         try:
             with calling(name, "GetSlots"):
                 return await self._bundles(name).GetSlots(request, timeout=_BUNDLE_TIMEOUT_SECONDS)
@@ -157,42 +159,45 @@ class Peers:
             async for chunk in call:
                 yield chunk.data
 
-    def _bundles(self, name: NodeName) -> storage_pb2_grpc.BundlesAsyncStub:
-        return storage_pb2_grpc.BundlesStub(self._channels[name])
-
-    async def _connect(self) -> None:
-        wanted = {peer.name: peer.log_address for peer in self._membership.peers}
-        before, self._addresses = self._addresses, wanted
-        gone = [name for name, address in before.items() if wanted.get(name) != address]
-        closed = [self._channels.pop(name) for name in gone]
-        for name, address in wanted.items():
-            if name not in self._channels:
-                self._channels[name] = open_channel(address)
-        for channel in closed:
-            await channel.close(None)
-
-    async def _state(self, name: NodeName, volume: VolumeId, epoch: Epoch) -> SegmentState | None:
-        try:
-            try:
-                position = await self.position(name, volume, epoch)
-            except StaleEpoch as stale:
-                # This node has missed epochs: ask again under the newer one.
-                newer = Epoch(stale.details.get("promised_epoch", epoch))
-                position = await self.position(name, volume, newer)
-            return _state_of(position)
-        except BorealError:
-            return None  # down, or without the volume
-
     async def position(
         self, name: NodeName, volume: VolumeId, epoch: Epoch
     ) -> storage_pb2.Position:
         """One peer's position in a volume."""
-        request = storage_pb2.GetPositionRequest(volume=volume_ref(volume, epoch))
+        request = storage_pb2.GetPositionRequest(volume=self._counted_ref(volume, epoch))
         with calling(name, "GetPosition"):
             return await self._stub(name).GetPosition(request, timeout=_POSITION_TIMEOUT_SECONDS)
 
+    def _counted_ref(self, volume: VolumeId, epoch: Epoch) -> VolumeRef:
+        group = self._membership.group_of(volume)
+        return volume_ref(volume, epoch, group.epoch if group else 0)
+
     def _stub(self, name: NodeName) -> storage_pb2_grpc.StorageLogAsyncStub:
-        return storage_pb2_grpc.StorageLogStub(self._channels[name])
+        return storage_pb2_grpc.StorageLogStub(self._channel(name))
+
+    def _bundles(self, name: NodeName) -> storage_pb2_grpc.BundlesAsyncStub:
+        return storage_pb2_grpc.BundlesStub(self._channel(name))
+
+    def _channel(self, name: NodeName) -> aio.Channel:
+        peer = self._membership.peer(name)
+        if peer is None:
+            raise Unreachable(f"{name} shares no protection group with this node")
+        if peer.log_address not in self._channels:
+            self._channels[peer.log_address] = open_channel(peer.log_address)
+        self._callees[peer.log_address] = name
+        return self._channels[peer.log_address]
+
+    async def _close_outdated(self) -> None:
+        """Close the connections to nodes that have moved or are no longer peers."""
+        for address, name in list(self._callees.items()):
+            peer = self._membership.peer(name)
+            if (peer is None or peer.log_address != address) and self._callees.pop(address, None):
+                # Without a grace period, closing would cancel the tasks that are in a call.
+                await self._channels.pop(address).close(_POSITION_TIMEOUT_SECONDS)
+
+
+def states_of(positions: Positions) -> dict[NodeName, SegmentState]:
+    """The segment states that some peers have reported."""
+    return {name: _state_of(position) for name, position in positions.items()}
 
 
 def _state_of(position: storage_pb2.Position) -> SegmentState:
@@ -202,17 +207,5 @@ def _state_of(position: storage_pb2.Position) -> SegmentState:
         start=Lsn(position.start_lsn),
         scl=Lsn(position.scl),
         vdl=Lsn(position.vdl),
+        membership_epoch=position.membership_epoch,
     )
-
-
-def oldest_needed_lsn(state: storage_pb2.IndexState) -> Lsn:
-    """The oldest LSN at which pages may still be read from the node with this index.
-
-    It does not move while a copy is missing, because no GC horizon advances then. NotIndexedYet or
-    IngestStopped if the index cannot be copied.
-    """
-    if not state.indexed_lsn:
-        raise NotIndexedYet("there are no pages yet", indexed_lsn=0)
-    if state.failure:
-        raise IngestStopped(state.failure, lsn=state.indexed_lsn)
-    return Lsn(max(state.floor_lsn, state.lowest_lsn))

@@ -1,213 +1,212 @@
-"""Rebuilds a lost copy of a volume from the other storage nodes (segment repair).
+"""Makes the copies that this node lacks, from the other members (Aurora's segment repair).
 
-A node with an empty disk learns from the control plane which volumes it should hold. For each it
-copies from its peers all pages as of the oldest readable LSN, the WAL from there on, and the
-bundles. It refuses all requests until the copy holds everything that the lost one may have
-acknowledged (boreal.quorum.rejoin). The writer therefore sees it as down and does not advance the
-GC horizon, so the source data stays available.
-
-After a restart in between, the WAL copy continues and the page copy starts over.
+The control plane says which volumes the node must hold. It lacks one if it lost its disk, missed
+the creation of a branch, is the learner of a group, or has discarded its copy. Each such volume
+gets a task that runs the steps of `storage_node.log.joining`, so one that is stuck delays no other.
 """
 
 from __future__ import annotations
 
 import asyncio
-import shutil
-from collections.abc import Awaitable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, field
 from typing import Final
 
-from boreal import engines
-from boreal.errors import BorealError, NoBundle, NotIndexedYet, UnknownOutcome, Unreachable
+from boreal.errors import BorealError
 from boreal.observability import logs
-from boreal.quorum import SIX_WAY, RejoinBarrier, SegmentState
-from boreal.rpc.edge import calling, open_channel, volume_ref
-from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
-from boreal.types import KEPT_BUNDLES, Epoch, NodeName, VolumeId, format_lsn, wal_segment_start
+from boreal.types import VolumeId
 from storage_node.config import StorageConfig
-from storage_node.log.heartbeat import Membership
-from storage_node.log.page_copy import copy_pages
-from storage_node.log.peers import Peers, oldest_needed_lsn
-from storage_node.log.segment import Segment
-from storage_node.log.state_file import VolumeMetadata
+from storage_node.log.discard import FOR_DAMAGED, FOR_STRANDED, discard_copy
+from storage_node.log.joining import JoiningCopy, NodeParts
+from storage_node.log.membership import Membership
+from storage_node.log.peers import Peers
 from storage_node.log.volumes import Volumes
 
-TICK_SECONDS: Final = 1.0
-PAUSE_SECONDS: Final = 5.0
-"""The pause after a failure; the next attempt may copy all pages again."""
-QUARANTINE_SECONDS: Final = 3.0
-"""How long the node refuses requests before it starts to rebuild. By then no message from the lost
-copy is in flight, and every writer that counted on it has seen the refusal.
-"""
-_FIRST_EPOCH: Final = Epoch(1)
-_STATE_TIMEOUT_SECONDS: Final = 5.0
+TICK_S: Final = 1.0
+_FIRST_PAUSE_S: Final = 0.25
+_LONGEST_PAUSE_S: Final = 5.0
+"""The pause after a failure doubles up to this."""
+_PAGE_COPIES: Final = 3
+"""How many volumes copy their pages at a time."""
+_SHORT_STEPS: Final = 8
+"""How many volumes are created or take their barrier at a time."""
+_STUCK_AFTER: Final = 4
+"""A volume stops waiting for an earlier one of its family that has failed this many times."""
 
 _log = logs.Log()
 
-Others = Mapping[NodeName, SegmentState]
+
+@dataclass(slots=True)
+class _Job:
+    """The rebuild of one volume."""
+
+    copy: JoiningCopy
+    task: asyncio.Task[None] = field(init=False)
+    failures: int = 0
 
 
 class Rebuild:
-    """Rebuilds this node's missing copies, one at a time."""
+    """Discards useless copies and rebuilds missing ones.
 
-    def __init__(self, config: StorageConfig, volumes: Volumes, membership: Membership) -> None:
+    Invariant: a job's task is cancelled before its segment is closed.
+    """
+
+    def __init__(
+        self,
+        config: StorageConfig,
+        volumes: Volumes,
+        membership: Membership,
+        on_change: Callable[[], None],
+    ) -> None:
+        """`on_change` is called when a volume is added or removed; it must not block."""
         self._volumes = volumes
         self._membership = membership
-        self._peers = Peers(membership)
-        self._config = config
-        self._barriers: dict[VolumeId, RejoinBarrier] = {}
-        self._quarantined_since: dict[VolumeId, float] = {}
-        """Since when, at the latest, each volume has been refused."""
-        self._sources: dict[VolumeId, NodeName] = {}
-        """The peer whose pages are copied."""
-        self._asked: set[NodeName] = set()
-        """Recent sources, so that a retry picks another."""
-        self._why = ""
+        self._node = NodeParts(
+            config=config,
+            volumes=volumes,
+            membership=membership,
+            peers=Peers(membership),
+            on_change=on_change,
+        )
+        self._jobs: dict[VolumeId, _Job] = {}
+        self._page_copies = asyncio.Semaphore(_PAGE_COPIES)
+        self._short_steps = asyncio.Semaphore(_SHORT_STEPS)
+        self._job_advanced = asyncio.Event()
+        self._logged: dict[VolumeId, str] = {}
+        volumes.on_drop = self._cancel
+
+    async def discard(self, volume: VolumeId, why: str) -> None:
+        """Have a damaged or broken copy rebuilt, with the local branches that read its pages.
+
+        QuorumUnavailable unless the other five members are sound.
+        """
+        await discard_copy(self._node, volume, why, sound_peers=FOR_DAMAGED)
 
     async def run(self) -> None:
         """Work until cancelled. What fails is tried again."""
         try:
-            while True:
-                for volume in self._volumes.lost(self._membership.volumes):
-                    self._volumes.absent.setdefault(volume, "it is lost and will be rebuilt")
-                    if self._quarantine_over(volume):
-                        await self._step(volume, self._begin(volume))
-                for volume, segment in self._volumes.joining:
-                    if self._quarantine_over(volume):
-                        await self._step(volume, self._resume(volume, segment))
-                await asyncio.sleep(TICK_SECONDS)
+            async with asyncio.TaskGroup() as tasks:
+                while True:
+                    await self._discard_useless()
+                    self._assign_jobs(tasks)
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(TICK_S):
+                            await self._membership.next_answer()
         finally:
-            await self._peers.close()
+            await self._node.peers.close()
 
-    def _quarantine_over(self, volume: VolumeId) -> bool:
-        now = asyncio.get_running_loop().time()
-        return now - self._quarantined_since.setdefault(volume, now) >= QUARANTINE_SECONDS
+    # --- deciding --------------------------------------------------------------------------------
 
-    async def _step(self, volume: VolumeId, work: Awaitable[None]) -> None:
-        try:
-            await work
-        except (BorealError, OSError) as error:
-            if str(error) != self._why:
-                _log.warning("lost copy cannot be rebuilt yet", volume=volume, why=str(error))
-            self._why = str(error)
-            if volume in self._volumes.absent:
-                self._sources.pop(volume, None)
-                self._volumes.absent[volume] = f"it is lost and not rebuilt yet: {error}"
-            await asyncio.sleep(PAUSE_SECONDS)
-
-    async def _begin(self, volume: VolumeId) -> None:
-        """Create the empty segment, with its WAL starting where the source's pages will."""
-        others = await self._peers.positions(volume, _FIRST_EPOCH)
-        RejoinBarrier.of(SIX_WAY, others.values())  # raises if too few peers respond
-        source = self._source(volume, others)
-        epoch = max(other.promised for other in others.values())
-        async with open_channel(self._peers.pages_address(source)) as channel:
-            pages: storage_pb2_grpc.StoragePagesAsyncStub = storage_pb2_grpc.StoragePagesStub(
-                channel
-            )
-            with calling(source, "GetIndexState"):
-                index = await pages.GetIndexState(
-                    storage_pb2.GetIndexStateRequest(volume=volume_ref(volume, epoch)),
-                    timeout=_STATE_TIMEOUT_SECONDS,
-                )
-        start = wal_segment_start(oldest_needed_lsn(index))
-        newest = max(others.values(), key=lambda other: other.position)
-        origin = await self._peers.position(source, volume, epoch)
-        metadata = VolumeMetadata(
-            system_identifier=origin.system_identifier,
-            must_encrypt=origin.encrypted,
-            engine=engines.lookup(origin.engine).name,
-            start=newest.lineage.entries[0].start,
-        )
-        own = replace(newest, promised=newest.lineage.last.epoch, start=start, scl=start, vdl=start)
-        self._volumes.begin_rebuild(volume, metadata, own)
-        _log.info("rebuilding a lost copy", volume=volume, log_from=format_lsn(start))
-
-    async def _resume(self, volume: VolumeId, segment: Segment) -> None:
-        """Copy pages and bundles, and rejoin once `CatchUp` has fetched enough WAL.
-
-        A copy that cannot be completed is discarded and restarted from another peer.
-        """
-        if segment.is_stranded:
-            await self._discard(volume, segment)
-            return
-        barrier = self._barriers.get(volume)
-        if barrier is None:
-            others = await self._peers.positions(volume, segment.state.promised)
-            RejoinBarrier.of(SIX_WAY, others.values())
-            if segment.metadata.pages:
+    async def _discard_useless(self) -> None:
+        for volume in self._membership.volumes:
+            if why := self._why_useless(volume):
                 try:
-                    await self._copy_pages(volume, segment, others)
-                except (Unreachable, UnknownOutcome, NotIndexedYet):
-                    raise  # a process is down: keep what was copied
-                except BorealError:
-                    await self._discard(volume, segment)
-                    raise
-            await self._copy_bundles(volume, segment, others)
-            for name, other in others.items():  # the lost copy may have acknowledged the newest
-                slots = await self._peers.slots(name, volume, other.promised)
-                await asyncio.to_thread(segment.bundles.put_slots, slots)
-            others = await self._peers.positions(volume, segment.state.promised)
-            barrier = self._barriers[volume] = RejoinBarrier.of(SIX_WAY, others.values())
-        if segment.rejoin(barrier):
-            del self._barriers[volume]
-            scl = format_lsn(segment.state.scl)
-            _log.info("lost copy rebuilt", volume=volume, scl=scl)
-            return
-        # Any barrier taken after the loss is valid, and WAL that only one node had may be gone.
-        others = await self._peers.positions(volume, segment.state.promised)
-        fresh = RejoinBarrier.of(SIX_WAY, others.values())
-        if fresh.position < barrier.position:
-            self._barriers[volume] = fresh
+                    await discard_copy(self._node, volume, why, sound_peers=FOR_STRANDED)
+                except (BorealError, OSError) as error:
+                    self._log_once("a useless copy cannot be discarded yet", volume, error)
 
-    async def _discard(self, volume: VolumeId, segment: Segment) -> None:
-        self._barriers.pop(volume, None)
-        self._sources.pop(volume, None)
-        rest = self._volumes.drop(volume, segment.state.promised)
-        if rest is not None:
-            await asyncio.to_thread(shutil.rmtree, rest)
+    def _why_useless(self, volume: VolumeId) -> str:
+        """Why a volume's copy must be made again; empty if it need not."""
+        segment, group = self._volumes.get(volume), self._membership.group_of(volume)
+        if group is not None and group.learning:
+            # A copy that has joined under a later epoch proves the view of the group outdated.
+            if segment and not segment.joining and segment.state.membership_epoch <= group.epoch:
+                return "it is left from an earlier membership"
+            if volume in self._volumes.broken:
+                return "it is left from an earlier membership, and does not open"
+        if segment is not None and segment.is_stranded:
+            return "no peer has the WAL that it lacks"
+        job = self._jobs.get(volume)
+        return job.copy.useless if job and job.task.done() else ""
 
-    def _source(self, volume: VolumeId, others: Others) -> NodeName:
-        source = self._sources.get(volume)
-        if source is None or source not in others:
-            able = others.keys() & self._peers.with_pages
-            if not able:
-                raise Unreachable("no storage node with pages responds")
-            if self._asked.issuperset(able):
-                self._asked.clear()
-            source = self._sources[volume] = min(able - self._asked)
-            self._asked.add(source)
-        return source
+    def _assign_jobs(self, tasks: asyncio.TaskGroup) -> None:
+        wanted = self._membership.volumes
+        for volume in (self._jobs.keys() | self._volumes.absent.keys()) - set(wanted):
+            self._cancel(VolumeId(volume))
+        lost = set(self._volumes.lost(wanted))
+        for volume in wanted:
+            segment = self._volumes.get(volume)
+            if volume not in self._jobs and (volume in lost or (segment and segment.joining)):
+                if volume in lost:
+                    self._volumes.absent[volume] = "it is lost and will be rebuilt"
+                job = self._jobs[volume] = _Job(JoiningCopy(volume, self._node))
+                job.task = tasks.create_task(self._work(volume, job), name=f"rebuild {volume}")
 
-    async def _copy_pages(self, volume: VolumeId, segment: Segment, others: Others) -> None:
-        """Ask the page process to copy the pages. Idempotent."""
-        sources = [self._peers.pages_address(n) for n in others.keys() & self._peers.with_pages]
-        family = self._membership.volumes
-        await copy_pages(self._config, self._volumes, volume, segment, sources, family)
-        _log.info("pages copied", volume=volume)
+    def _cancel(self, volume: VolumeId) -> None:
+        self._volumes.absent.pop(volume, None)
+        if (job := self._jobs.pop(volume, None)) is not None:
+            job.task.cancel()
+            self._note_advance()
 
-    async def _copy_bundles(self, volume: VolumeId, segment: Segment, others: Others) -> None:
-        """Copy the bundles of the peer that has the newest one."""
-        newest = {}
-        for name, other in others.items():
-            with suppress(BorealError):  # it has none, or a damaged one
-                newest[name] = await self._peers.bundle(name, volume, other.promised)
-        if not newest:
-            return
-        source = max(newest, key=lambda name: newest[name].end_lsn)
-        epoch = others[source].promised
-        kept = [newest[source]]
-        with suppress(NoBundle):
-            while len(kept) < KEPT_BUNDLES:
-                before = kept[-1].end_lsn - 1
-                kept.append(await self._peers.bundle(source, volume, epoch, before))
-        store = segment.bundles
-        for manifest in reversed(kept):
-            hashes = {file.sha256 for file in manifest.files if file.sha256}
-            for sha256 in await asyncio.to_thread(store.missing, hashes):
-                incoming = store.receive(sha256)
-                async for data in self._peers.bundle_content(source, volume, epoch, sha256):
-                    incoming.add(data)
-                await asyncio.to_thread(incoming.finish)
-            await asyncio.to_thread(store.put_manifest, manifest)
+    # --- one volume's task -----------------------------------------------------------------------
+
+    async def _work(self, volume: VolumeId, job: _Job) -> None:
+        pause_s = _FIRST_PAUSE_S
+        while True:
+            try:
+                await self._attempt(volume, job)
+            except (BorealError, OSError) as error:
+                self._log_once("a copy cannot be rebuilt yet", volume, error)
+                if volume in self._volumes.absent:
+                    self._volumes.absent[volume] = f"it is lost and not rebuilt yet: {error}"
+                job.failures += 1
+                self._note_advance()
+                if job.copy.useless:
+                    await asyncio.sleep(_LONGEST_PAUSE_S)  # the next copy may fail the same way
+                    return
+                await asyncio.sleep(pause_s)
+                pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+            else:
+                del self._jobs[volume]
+                self._logged.pop(volume, None)
+                self._note_advance()
+                return
+
+    async def _attempt(self, volume: VolumeId, job: _Job) -> None:
+        copy = job.copy
+        async with self._short_steps:
+            segment = await copy.begin()
+        self._note_advance()
+        if segment.joining and not segment.copied:
+            await self._until_turn(volume)
+            async with self._page_copies:
+                await copy.fill(segment)
+            self._note_advance()
+        while segment.joining:
+            await copy.until_member()
+            async with self._short_steps:
+                barrier = await copy.take_barrier(segment)
+            await copy.clear(segment, barrier)
+
+    async def _until_turn(self, volume: VolumeId) -> None:
+        """Wait until the whole family has segments, and the earlier volumes have their pages.
+
+        A branch shares the pages of an earlier volume, and a parent keeps the branch points of the
+        segments that exist.
+        """
+        family = self._membership.family(volume)
+        earlier = set(family[: family.index(volume)]) if volume in family else set()
+        failure_limits = {
+            each: job.failures + (_STUCK_AFTER if each in earlier else 1)
+            for each in family
+            if (job := self._jobs.get(each)) and each != volume
+        }
+
+        def is_awaited(other: VolumeId) -> bool:
+            job, segment = self._jobs.get(other), self._volumes.get(other)
+            if job is None or job.copy.useless or job.failures >= failure_limits[other]:
+                return False
+            return segment is None or (other in earlier and not segment.copied)
+
+        while any(map(is_awaited, failure_limits)):
+            await self._job_advanced.wait()
+
+    def _note_advance(self) -> None:
+        self._job_advanced.set()
+        self._job_advanced.clear()
+
+    def _log_once(self, what: str, volume: VolumeId, error: Exception) -> None:
+        if self._logged.get(volume) != str(error):
+            _log.warning(what, volume=volume, why=str(error))
+        self._logged[volume] = str(error)

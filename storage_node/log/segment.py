@@ -6,8 +6,6 @@ process does little else, and an fsync of 70 µs is not worth a thread switch.
 
 from __future__ import annotations
 
-import shutil
-import struct
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -27,7 +25,6 @@ from boreal.frames import MAX_APPEND_BYTES
 from boreal.observability.histogram import Durations
 from boreal.quorum import Accepted, Lineage, RejoinBarrier, SegmentState
 from boreal.types import (
-    PAGE_BYTES,
     WAL_SEGMENT_BYTES,
     Epoch,
     Lsn,
@@ -36,50 +33,21 @@ from boreal.types import (
 )
 from storage_node.backpressure import Backpressure
 from storage_node.config import VolumeLayout
-from storage_node.disk import disk_error, raising_disk_full, sync_directory, write_durably
+from storage_node.disk import disk_error, write_durably
 from storage_node.log.append_fast_path import AppendResult, fast_append
 from storage_node.log.append_thread import AppendThread
 from storage_node.log.bundles import BundleStore
 from storage_node.log.encrypted_reader import open_log
 from storage_node.log.state_file import Base, VolumeMetadata, encode_state, read_state
+from storage_node.log.volume_directory import create_directory, sync_names
 from storage_node.log.volume_log import LogReader, VolumeLog
+from storage_node.log.wal_page_headers import check_wal_pages
 from storage_node.shared_state import SharedState
 
-_WAL_PAGE_START = struct.Struct("<HHIQ")
-"""xlp_magic, xlp_info, xlp_tli, xlp_pageaddr (access/xlog_internal.h)."""
-_WAL_PAGE_MAGIC = 0xD113
 _HEALTHY_LAG_BYTES = WAL_SEGMENT_BYTES
 """A lag that catch-up closes in a fraction of a second."""
 _MAX_START = 1 << 62
 """Far above any real LSN, and low enough that all positions fit a signed 64-bit word."""
-
-
-def check_wal_pages(at: Lsn, data: bytes) -> None:
-    """Raise MalformedRequest unless every WAL page that begins in `data` says it belongs there.
-
-    All-zero headers are right too: PostgreSQL leaves them behind an XLOG_SWITCH
-    (CopyXLogRecordToWAL, access/transam/xlog.c).
-    """
-    first = -at % PAGE_BYTES
-    for offset in range(first, len(data) - _WAL_PAGE_START.size + 1, PAGE_BYTES):
-        magic, _, _, address = _WAL_PAGE_START.unpack_from(data, offset)
-        if magic == _WAL_PAGE_MAGIC and address == at + offset:
-            continue
-        if magic or address:
-            raise MalformedRequest(
-                f"the bytes for {format_lsn(at + offset)} are not that WAL page: it has magic "
-                f"{magic:#06x} and says it is {format_lsn(address)}"
-            )
-
-
-def sync_names(layout: VolumeLayout) -> None:
-    """Fsync a volume's directories before anything read from them is reported.
-
-    A node killed between creating a file and syncing its directory leaves a file that a power
-    failure can still remove.
-    """
-    for directory in (layout.root.parent, layout.root, layout.log, *layout.bundles.iterdir()):
-        sync_directory(directory)
 
 
 class Segment:
@@ -112,6 +80,7 @@ class Segment:
             start=stored.kept_from,
             scl=self._log.end,
             vdl=min(stored.vdl, self._log.end),
+            membership_epoch=stored.membership_epoch,
         )
         self._staged = self._state
         """The state once the staged appends are durable."""
@@ -119,6 +88,8 @@ class Segment:
         self.joining = stored.joining
         """True while it is being rebuilt (boreal.quorum.rejoin); other nodes' requests are refused.
         """
+        self.copied = False
+        """Whether a joining copy has its pages and bundles, and only follows the WAL."""
         if stored.outdated:  # before the page process stores anything
             write_durably(layout.state, self._encode_state(self.metadata, self._state))
         self.known_end = max(self._log.end, lineage.last.start)
@@ -170,7 +141,8 @@ class Segment:
                     f"the lineage must end with epoch {epoch}, at or below {format_lsn(start)}"
                 )
             state = replace(state, lineage=lineage)
-        return cls._make(layout, metadata, state, joining=False)
+        create_directory(layout, metadata, state, joining=False)
+        return cls(layout)
 
     @classmethod
     def create_joining(
@@ -178,23 +150,7 @@ class Segment:
     ) -> Self:
         """Like `create`, for a rebuild: the WAL starts out empty at `state.start`."""
         empty = replace(state, scl=state.start, vdl=state.start)
-        return cls._make(layout, metadata, empty, joining=True)
-
-    @classmethod
-    def _make(
-        cls, layout: VolumeLayout, metadata: VolumeMetadata, state: SegmentState, *, joining: bool
-    ) -> Self:
-        scratch = layout.scratch
-        with raising_disk_full():
-            shutil.rmtree(scratch.root, ignore_errors=True)
-            scratch.log.mkdir(parents=True)
-            BundleStore.create(scratch.bundles)
-        encrypted = scratch.new_cipher(required=metadata.must_encrypt).encrypted
-        write_durably(
-            scratch.state, encode_state(metadata, state, joining=joining, encrypted=encrypted)
-        )
-        scratch.root.rename(layout.root)
-        sync_directory(layout.root.parent)
+        create_directory(layout, metadata, empty, joining=True)
         return cls(layout)
 
     def open_reader(self) -> LogReader:
@@ -214,14 +170,7 @@ class Segment:
         file, state = self._log.last_file, self.state
         if file is None or self._thread or self.closed or self.joining or state.fenced:
             return False
-        if not thread.attach(
-            self._volume,
-            file,
-            self.shared,
-            epoch=state.promised,
-            vdl=state.vdl,
-            max_lag_bytes=max_lag_bytes,
-        ):
+        if not thread.attach(self._volume, file, self.shared, state, max_lag_bytes):
             return False
         self._thread = thread
         return True
@@ -259,6 +208,20 @@ class Segment:
     def check_epoch(self, epoch: int) -> None:
         """Raise StaleEpoch for a caller that was superseded."""
         self.state.check_epoch(Epoch(epoch))
+
+    def check_membership(self, membership_epoch: int) -> None:
+        """Raise StaleMembership for a caller that may count a node which has left the group."""
+        self._state.check_membership(membership_epoch)
+
+    def enforce(self, membership_epoch: int) -> None:
+        """Refuse older membership epochs from now on; durable on return.
+
+        The append thread stops first, so the state includes all that it has acknowledged.
+        """
+        self.detach_thread()
+        enforcing = self.state.enforce(membership_epoch)
+        if enforcing != self.state:
+            self._make_durable(enforcing)
 
     def fence(self, epoch: Epoch) -> None:
         """Promise `epoch`; durable on return."""
@@ -303,12 +266,18 @@ class Segment:
         except (DiskFull, OSError):
             self.joining = True
             raise
+        self._heard_at = self._clock()  # the former copy may have renewed a lease until now
         return True
 
     @property
     def is_stranded(self) -> bool:
         """Whether no peer still has the WAL that this segment needs next."""
         return self._stranded_below > self.state.scl
+
+    @property
+    def needed_of_peers(self) -> Lsn:
+        """How far a peer's WAL must reach to replace this segment's."""
+        return max(self.state.vdl, self._stranded_below)
 
     def stage(self, epoch: int, at: int, data: bytes, vdl: int) -> None:
         """Write an append, which is durable after `flush`. See SegmentState.append for errors.
@@ -362,15 +331,7 @@ class Segment:
                 if self.cipher.encrypted
                 else None
             )
-        result = self._fast_append(
-            self._volume,
-            frame,
-            file,
-            self.shared,
-            epoch=state.promised,
-            vdl=state.vdl,
-            max_lag_bytes=max_lag_bytes,
-        )
+        result = self._fast_append(self._volume, frame, file, self.shared, state, max_lag_bytes)
         if result is None:
             return None
         scl = file.end
@@ -382,16 +343,8 @@ class Segment:
         state, log, shared = self.state, self._log, self.shared
         if log.written != state.scl:
             return None
-        found = self._fast_append.parse(
-            self._volume,
-            frame,
-            wal_segment_start(state.scl),
-            shared,
-            scl=state.scl,
-            epoch=state.promised,
-            vdl=state.vdl,
-            max_lag_bytes=max_lag_bytes,
-        )
+        begin = wal_segment_start(state.scl)
+        found = self._fast_append.parse(self._volume, frame, begin, shared, state, max_lag_bytes)
         if found is None:
             return None
         data, result = found
@@ -413,6 +366,7 @@ class Segment:
             start=state.start,
             scl=scl,
             vdl=result.vdl,
+            membership_epoch=state.membership_epoch,
         )
         self.known_end = max(self.known_end, result.writer_vdl)
         self.appended_bytes += scl - state.scl
@@ -510,14 +464,25 @@ class Segment:
         if self.is_stranded:
             gap = f"{format_lsn(self.state.scl)} to {format_lsn(self._stranded_below)}"
             return (
-                f"the WAL from {gap} is kept by no "
-                "storage node that responds; start those that are down"
+                f"the WAL from {gap} is kept by no storage node that responds; "
+                "the copy is rebuilt once three others are sound"
             )
         damaged = self._log.damaged
         if damaged:
             pages = ", ".join(format_lsn(lsn) for lsn in damaged[:8])
             return f"{len(damaged)} damaged WAL pages, not served: {pages}"
         return self.shared.failure
+
+    @property
+    def caught_up(self) -> bool:
+        """Whether a joining copy is complete, and its WAL and index follow the volume closely."""
+        state = self.state
+        lags = self.known_end - state.scl, state.vdl - self.shared.indexed
+        return self.copied and not self.is_stranded and max(lags) <= _HEALTHY_LAG_BYTES
+
+    def note_end(self, lsn: Lsn) -> None:
+        """Record that a peer has WAL up to `lsn`."""
+        self.known_end = max(self.known_end, lsn)
 
     def note_caught_up(self) -> None:
         """Record that no peer has more WAL."""

@@ -19,7 +19,8 @@ from boreal.rpc.generated.common_pb2 import VolumeRef
 from boreal.types import Lsn, NodeName, format_lsn
 from storage_node.config import check_volume_id
 from storage_node.log.append import AppendHandler
-from storage_node.log.bundles import IncomingContent
+from storage_node.log.bundles import BundleStore, IncomingContent
+from storage_node.log.membership import Membership
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
 from storage_node.log.volumes import Volumes
@@ -46,6 +47,8 @@ def position_of(node: NodeName, segment: Segment) -> storage_pb2.Position:
         retired_lsn=segment.shared.gc_cutoff if segment.metadata.pages else 0,
         encrypted=segment.metadata.must_encrypt,
         engine=segment.metadata.engine,
+        membership_epoch=state.membership_epoch,
+        failure=segment.failure,
     )
 
 
@@ -56,6 +59,26 @@ def _find(volumes: Volumes, ref: VolumeRef) -> Segment:
     return segment
 
 
+def _find_counted(volumes: Volumes, ref: VolumeRef) -> Segment:
+    """Like `_find`, for a call whose answer counts towards a quorum. Also StaleMembership."""
+    segment = _find(volumes, ref)
+    segment.check_membership(ref.membership_epoch)
+    return segment
+
+
+async def _store_counted(
+    volumes: Volumes, ref: VolumeRef, put: Callable[[BundleStore], None]
+) -> None:
+    """Change a volume's bundle store, in a worker thread, for a caller that counts the answer.
+
+    The membership epoch is checked again afterwards: if it rose meanwhile, a new member may have
+    copied the store without this change.
+    """
+    segment = _find_counted(volumes, ref)
+    await asyncio.to_thread(put, segment.bundles)
+    segment.check_membership(ref.membership_epoch)
+
+
 class StorageLogService(storage_pb2_grpc.StorageLogServicer):
     """The WAL of every volume on this node."""
 
@@ -63,12 +86,14 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
         self,
         node: NodeName,
         volumes: Volumes,
+        membership: Membership,
         appends: AppendHandler,
         on_change: Callable[[], None],
     ) -> None:
         """`on_change` is called when volumes or lineages change; it must not block."""
         self._node = node
         self._volumes = volumes
+        self._membership = membership
         self._appends = appends
         self._on_change = on_change
 
@@ -84,7 +109,10 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
         )
         volume = check_volume_id(request.volume.volume_id)
         lineage = lineage_from_wire(request.lineage) if request.lineage else None
+        if self._volumes.get(volume) is None:
+            await self._membership.check_creation(volume, request.volume.membership_epoch)
         segment = self._volumes.create(volume, epoch_of(request.volume), metadata, lineage)
+        segment.check_membership(request.volume.membership_epoch)
         self._on_change()
         return position_of(self._node, segment)
 
@@ -104,6 +132,7 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
     ) -> storage_pb2.Position:
         """Promise an epoch."""
         segment = self._volumes.find(request.volume.volume_id)
+        segment.check_membership(request.volume.membership_epoch)
         segment.fence(epoch_of(request.volume))
         position = position_of(self._node, segment)
         position.writer_silent_ms = int(segment.writer_silent_s * 1000)
@@ -114,6 +143,7 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
     ) -> storage_pb2.Position:
         """Adopt a lineage."""
         segment = self._volumes.find(request.volume.volume_id)
+        segment.check_membership(request.volume.membership_epoch)
         segment.adopt(epoch_of(request.volume), lineage_from_wire(request.lineage))
         self._on_change()
         return position_of(self._node, segment)
@@ -133,7 +163,7 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
         self, request: storage_pb2.GetPositionRequest, _context: Context
     ) -> storage_pb2.Position:
         """Report a segment's position."""
-        return position_of(self._node, _find(self._volumes, request.volume))
+        return position_of(self._node, _find_counted(self._volumes, request.volume))
 
     async def GetPositions(
         self, request: storage_pb2.GetPositionsRequest, _context: Context
@@ -205,30 +235,32 @@ class BundlesService(storage_pb2_grpc.BundlesServicer):
         self, request: storage_pb2.PutManifestRequest, _context: Context
     ) -> storage_pb2.PutManifestResponse:
         """Publish a bundle."""
-        store = _find(self._volumes, request.volume).bundles
-        await asyncio.to_thread(store.put_manifest, request.manifest)
+        await _store_counted(
+            self._volumes, request.volume, lambda store: store.put_manifest(request.manifest)
+        )
         return storage_pb2.PutManifestResponse()
 
     async def GetManifest(
         self, request: storage_pb2.GetManifestRequest, _context: Context
     ) -> storage_pb2.BundleManifest:
         """The newest bundle."""
-        store = _find(self._volumes, request.volume).bundles
+        store = _find_counted(self._volumes, request.volume).bundles
         return await asyncio.to_thread(store.manifest, Lsn(request.max_end_lsn))
 
     async def PutSlots(
         self, request: storage_pb2.PutSlotsRequest, _context: Context
     ) -> storage_pb2.PutSlotsResponse:
         """Store the writer's replication slots."""
-        store = _find(self._volumes, request.volume).bundles
-        await asyncio.to_thread(store.put_slots, request.slots)
+        await _store_counted(
+            self._volumes, request.volume, lambda store: store.put_slots(request.slots)
+        )
         return storage_pb2.PutSlotsResponse()
 
     async def GetSlots(
         self, request: storage_pb2.GetSlotsRequest, _context: Context
     ) -> storage_pb2.ReplicationSlots:
         """Return the stored replication slots."""
-        store = _find(self._volumes, request.volume).bundles
+        store = _find_counted(self._volumes, request.volume).bundles
         return await asyncio.to_thread(store.slots)
 
     async def GetContent(

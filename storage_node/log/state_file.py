@@ -1,4 +1,4 @@
-"""A volume's state file: its metadata, promised epoch and lineage.
+"""A volume's state file: its metadata, promised epoch, membership epoch and lineage.
 
 The file has a checksum and is replaced atomically on each change.
 """
@@ -13,7 +13,7 @@ from typing import NamedTuple
 from google_crc32c import value
 
 from boreal.engines import POSTGRES
-from boreal.errors import CorruptData
+from boreal.errors import CorruptData, NewerFormat
 from boreal.quorum import Lineage, SegmentState
 from boreal.types import Epoch, Lsn, VolumeId
 
@@ -22,7 +22,9 @@ _ENCRYPTED_FORMAT = 2
 _ENGINE_FORMAT = 3
 """A volume of another engine than PostgreSQL: an older release must not apply its own redo."""
 _IMAGE_FILES_FORMAT = 4
-"""Every volume now: an older release must not mistake its compressed pages for damaged ones."""
+"""An older release must not mistake its compressed pages for damaged ones."""
+_MEMBERSHIP_FORMAT = 5
+"""Every volume now: an older release would not enforce its membership epoch."""
 
 
 class Base(NamedTuple):
@@ -64,6 +66,7 @@ class StoredState(NamedTuple):
     lineage: Lineage
     kept_from: Lsn
     vdl: Lsn
+    membership_epoch: int
     joining: bool
     """Whether the copy is still being rebuilt."""
     encrypted: bool
@@ -83,19 +86,20 @@ def encode_state(
         "promised": state.promised,
         "lineage": state.lineage.entries,
         "vdl": state.vdl,
+        "membership_epoch": state.membership_epoch,
         "joining": joining,
         "base": metadata.base,
         "pages": metadata.pages,
         **({"encrypted": True} if metadata.must_encrypt else {}),
     }
     content: object = {"format": _ENCRYPTED_FORMAT, "sealed": fields} if encrypted else fields
-    content = {"format": _IMAGE_FILES_FORMAT, "engine": metadata.engine, "volume": content}
+    content = {"format": _MEMBERSHIP_FORMAT, "engine": metadata.engine, "volume": content}
     body = json.dumps(content).encode()
     return b"%08x %s\n" % (value(body), body)
 
 
 def read_state(path: Path) -> StoredState:
-    """Read a state file. CorruptData if it is damaged or of an unknown format, OSError."""
+    """Read a state file. CorruptData if it is damaged, NewerFormat, OSError."""
     crc, _, body = path.read_bytes().rstrip(b"\n").partition(b" ")
     if crc != b"%08x" % value(body):
         raise CorruptData(
@@ -105,7 +109,12 @@ def read_state(path: Path) -> StoredState:
     try:
         content, engine = json.loads(body), POSTGRES
         number = content.get("format")
-        if number in {_ENGINE_FORMAT, _IMAGE_FILES_FORMAT}:
+        if number is not None and number > _MEMBERSHIP_FORMAT:
+            raise NewerFormat(
+                f"{path} has volume format {number}, and this release reads formats up to "
+                f"{_MEMBERSHIP_FORMAT}; run the newer release on this node"
+            )
+        if number in {_ENGINE_FORMAT, _IMAGE_FILES_FORMAT, _MEMBERSHIP_FORMAT}:
             content, engine = content["volume"], content["engine"]
         encrypted = content.get("format") == _ENCRYPTED_FORMAT
         fields = content["sealed"] if encrypted else content
@@ -123,9 +132,10 @@ def read_state(path: Path) -> StoredState:
             lineage=Lineage.of(fields["lineage"]),
             kept_from=Lsn(fields["kept_from"]),
             vdl=Lsn(fields["vdl"]),
+            membership_epoch=fields.get("membership_epoch", 0),
             joining=fields.get("joining", False),
             encrypted=encrypted,
-            outdated=number != _IMAGE_FILES_FORMAT,
+            outdated=number != _MEMBERSHIP_FORMAT,
         )
     except (ValueError, LookupError, TypeError) as error:
         raise CorruptData(f"{path} is intact, but of an unknown format: {error!r}") from error

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterable, Iterator, Mapping
+import uuid
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 
 from boreal.errors import (
     BorealError,
     CorruptData,
-    Internal,
     Refused,
     UnknownVolume,
     VolumeMismatch,
@@ -46,6 +46,10 @@ class Volumes:
         """For each lost volume, why it is not rebuilt yet."""
         self.coming: set[VolumeId] = set()
         """Branches that are being created; they do not count as lost."""
+        self.changes = 0
+        """A counter of the changes that the control plane must hear of even for an idle volume."""
+        self.on_drop: Callable[[VolumeId], None] = lambda _: None
+        """Called before a volume is removed; it must not block."""
         self._backup_lsn: Mapping[str, int] | None = None
         """None until the control plane has answered: any volume may have a backup."""
         config.volumes_dir.mkdir(parents=True, exist_ok=True)
@@ -64,7 +68,12 @@ class Volumes:
         self._segments[volume] = segment
         self._active.add(volume)
         self.absent.pop(volume, None)
+        self.note_change()
         return segment
+
+    def note_change(self) -> None:
+        """Have the next heartbeat report every volume."""
+        self.changes += 1
 
     def retain_for_backups(self, backup_lsn: Mapping[str, int]) -> None:
         """Set the WAL retention of all volumes (StorageHeartbeatResponse.backup_lsn)."""
@@ -122,10 +131,14 @@ class Volumes:
         """The ids of all served, broken and lost volumes."""
         return frozenset((*self._segments, *self.broken, *self.absent))
 
-    @property
-    def healthy(self) -> bool:
-        """Whether every copy on this node is healthy."""
-        return not self.broken and all(segment.healthy for segment in self._segments.values())
+    def healthy(self, abandoned: Collection[VolumeId] = ()) -> bool:
+        """Whether every copy on this node that is still used is healthy."""
+        failing = {volume for volume, segment in self if not segment.healthy}
+        return failing.union(self.broken).issubset(abandoned)
+
+    def get(self, volume: VolumeId) -> Segment | None:
+        """The segment of a volume, also a joining one; None if there is none or it is broken."""
+        return self._segments.get(volume)
 
     def find(self, volume: str) -> Segment:
         """The segment of a volume; UnknownVolume, or why it is broken."""
@@ -143,18 +156,13 @@ class Volumes:
         present = self._segments.keys() | self.broken.keys() | self.coming
         return [volume for volume in wanted if volume not in present]
 
-    @property
-    def joining(self) -> list[tuple[VolumeId, Segment]]:
-        """The segments that are being rebuilt."""
-        return [(volume, segment) for volume, segment in self if segment.joining]
-
     def begin_rebuild(
         self, volume: VolumeId, metadata: VolumeMetadata, state: SegmentState
-    ) -> None:
+    ) -> Segment:
         """Create the empty segment for a rebuild."""
         layout = self._config.volume(volume)
         metadata = replace(metadata, pages=self._config.keeps_pages)
-        self.add(volume, Segment.create_joining(layout, metadata, state))
+        return self.add(volume, Segment.create_joining(layout, metadata, state))
 
     def create(
         self,
@@ -188,14 +196,16 @@ class Volumes:
             raise Refused(f"{', '.join(sorted(branches))} begins with pages of volume {volume}")
         if segment is not None:
             segment.check_epoch(epoch)
-            segment.close(dropped=True)
-            del self._segments[volume]
-        elif self.broken.pop(volume, None) is None:
+        elif volume not in self.broken:
             return None
-        gone = layout.root.with_name(f".dropped-{volume}")
-        if gone.exists():
-            raise Internal(f"{gone} is still being deleted; try again in a moment")
+        gone = layout.root.with_name(f".dropped-{volume}-{uuid.uuid4().hex[:8]}")
         layout.root.rename(gone)
+        self.on_drop(volume)
+        self.note_change()
+        self.broken.pop(volume, None)
+        if segment is not None:
+            del self._segments[volume]
+            segment.close(dropped=True)
         sync_directory(gone.parent)
         return gone
 
@@ -206,6 +216,11 @@ class Volumes:
             for name, each in self
             if each.metadata.base and each.metadata.base.volume == volume
         ]
+
+    def with_dependents(self, volume: VolumeId) -> list[VolumeId]:
+        """All local volumes that depend on `volume`, then itself: the order for dropping them."""
+        found = [each for name in self.branches_of(volume) for each in self.with_dependents(name)]
+        return [*found, volume]
 
     def discard(self, volume: VolumeId) -> Path | None:
         """`drop` on behalf of the control plane, which needs no epoch."""

@@ -248,6 +248,7 @@ class Position(_message.Message):
     ENCRYPTED_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
     MEMBERSHIP_EPOCH_FIELD_NUMBER: _builtins.int
+    FAILURE_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     promised_epoch: _builtins.int
     start_lsn: _builtins.int
@@ -269,6 +270,8 @@ class Position(_message.Message):
     """as in CreateVolumeRequest"""
     membership_epoch: _builtins.int
     """the one that this node has stored, and enforces"""
+    failure: _builtins.str
+    """what is wrong with this copy; empty if it is sound"""
     @_builtins.property
     def lineage(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.EpochStart]: ...
     def __init__(
@@ -286,10 +289,11 @@ class Position(_message.Message):
         encrypted: _builtins.bool = ...,
         engine: _builtins.str = ...,
         membership_epoch: _builtins.int = ...,
+        failure: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["encrypted", b"encrypted", "engine", b"engine", "lineage", b"lineage", "membership_epoch", b"membership_epoch", "node", b"node", "promised_epoch", b"promised_epoch", "retired_lsn", b"retired_lsn", "scl", b"scl", "start_lsn", b"start_lsn", "system_identifier", b"system_identifier", "vdl", b"vdl", "writer_silent_ms", b"writer_silent_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["encrypted", b"encrypted", "engine", b"engine", "failure", b"failure", "lineage", b"lineage", "membership_epoch", b"membership_epoch", "node", b"node", "promised_epoch", b"promised_epoch", "retired_lsn", b"retired_lsn", "scl", b"scl", "start_lsn", b"start_lsn", "system_identifier", b"system_identifier", "vdl", b"vdl", "writer_silent_ms", b"writer_silent_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -10,7 +10,7 @@ import pytest
 
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, VolumeId
 from storage_node.log import log_only_gc
-from storage_node.log.heartbeat import Membership
+from storage_node.log.membership import Membership
 from storage_node.log.log_only_gc import LogOnlyGc
 from storage_node.log.state_file import VolumeMetadata
 from storage_node.log.volumes import Volumes

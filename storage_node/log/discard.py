@@ -1,0 +1,77 @@
+"""Discards a copy that is of no more use, with the local branches on it, so that it is rebuilt.
+
+For the quorum this is a lost disk (boreal.quorum.rejoin). So a copy that counts is discarded only
+while enough of its peers are sound.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Mapping
+from typing import Final
+
+from boreal.errors import NotNow, QuorumUnavailable
+from boreal.observability import logs
+from boreal.quorum import SIX_WAY
+from boreal.rpc.generated.storage_pb2 import Position
+from boreal.types import NodeName, VolumeId
+from storage_node.log.joining import NodeParts
+
+FOR_DAMAGED: Final = SIX_WAY.copies - 1
+"""A damaged copy still acknowledges WAL and serves most pages, so it waits for all the others."""
+FOR_STRANDED: Final = SIX_WAY.read
+"""A stranded copy is useless, and its barrier needs no more (boreal.quorum.may_discard)."""
+
+_log = logs.Log()
+
+
+async def discard_copy(node: NodeParts, volume: VolumeId, why: str, *, sound_peers: int) -> None:
+    """Delete a volume's copy and those that read its pages.
+
+    QuorumUnavailable unless the same `sound_peers` nodes are sound for each of them that counts.
+    """
+    volumes = node.volumes
+    before = {each: volumes.get(each) for each in volumes.with_dependents(volume)}
+    if counting := [each for each in before if _counts(node, each)]:
+        await _check_peers(node, counting, sound_peers)
+        now = {each: volumes.get(each) for each in volumes.with_dependents(volume)}
+        if now != before or counting != [each for each in before if _counts(node, each)]:
+            raise NotNow(f"the copy of {volume} or its branches changed meanwhile")
+    _log.warning("discarding a copy", volume=volume, branches=list(before)[:-1], why=why)
+    try:
+        directories = [volumes.discard(each) for each in before]
+    finally:
+        node.on_change()
+    for directory in filter(None, directories):
+        await asyncio.to_thread(shutil.rmtree, directory)
+
+
+def _counts(node: NodeParts, volume: VolumeId) -> bool:
+    """Whether this node's copy may be part of a quorum."""
+    segment = node.volumes.get(volume)
+    if segment is not None and segment.joining:
+        return False
+    return not (volume in node.membership.abandoned or node.membership.is_learner(volume))
+
+
+async def _check_peers(node: NodeParts, volumes: list[VolumeId], needed: int) -> None:
+    needed_lsns = {
+        volume: segment.needed_of_peers if (segment := node.volumes.get(volume)) else 0
+        for volume in volumes
+    }
+    positions = await node.peers.all_positions(volumes)
+    sound = set.intersection(*(_sound(positions[each], needed_lsns[each]) for each in volumes))
+    with_pages = sound & node.peers.with_pages(volumes[-1])
+    if len(sound) < needed or not with_pages:
+        raise QuorumUnavailable(
+            f"{len(sound)} other storage nodes hold sound copies of {', '.join(volumes)}, "
+            f"{len(with_pages)} of them with pages; rebuilding takes {needed}, one with pages",
+            answered=len(sound),
+            needed=needed,
+        )
+
+
+def _sound(positions: Mapping[NodeName, Position], lsn: int) -> set[NodeName]:
+    """The peers whose copies have no failure and hold the WAL up to `lsn`."""
+    return {name for name, each in positions.items() if not each.failure and each.scl >= lsn}

@@ -1,0 +1,212 @@
+"""The steps that make one joining copy of a volume, and let it count.
+
+1. `begin` creates the empty segment. `CatchUp` fetches its WAL from then on.
+2. `fill` copies the pages as of the peers' oldest readable LSN, and the bundles.
+3. Once this node is a member, it takes the rejoin barrier (boreal.quorum.rejoin) and clears it.
+   Until then the copy refuses all requests.
+
+Each step can be repeated, also after a crash. `storage_node.log.rebuild` runs them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from typing import Final
+
+from boreal import engines
+from boreal.errors import BelowLogStart, CorruptData, NotNow, UnknownOutcome, Unreachable
+from boreal.load_aware_timeout import stretched_s
+from boreal.observability import logs
+from boreal.quorum import SIX_WAY, RejoinBarrier, SegmentState
+from boreal.types import Lsn, NodeName, VolumeId, format_lsn, wal_segment_start
+from storage_node.config import StorageConfig
+from storage_node.log.bundle_copy import BundleCopy
+from storage_node.log.membership import Group, Membership
+from storage_node.log.page_copy import copy_pages, oldest_lsn
+from storage_node.log.peers import Peers, states_of
+from storage_node.log.segment import Segment
+from storage_node.log.state_file import VolumeMetadata
+from storage_node.log.volumes import Volumes
+
+QUARANTINE_S: Final = 3.0
+"""How long the node refuses requests before it takes a barrier. By then no message from the lost
+copy is in flight, and every writer that counted on it has seen the refusal.
+"""
+_STALLED_S: Final = 60.0
+"""A page copy that makes no progress for this long is started again."""
+_POLL_S: Final = 0.05
+_NEW_BARRIER_S: Final = 2.0
+
+_log = logs.Log()
+
+Others = Mapping[NodeName, SegmentState]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeParts:
+    """The parts of the log process that a joining copy works with."""
+
+    config: StorageConfig
+    volumes: Volumes
+    membership: Membership
+    peers: Peers
+    on_change: Callable[[], None]
+    """Wakes catch-up and the page process; it must not block."""
+
+
+class JoiningCopy:
+    """One volume's copy, from its loss until it counts. Create it after the loss."""
+
+    def __init__(self, volume: VolumeId, node: NodeParts) -> None:
+        self.useless = ""
+        """Why the copy cannot be completed and must be discarded; empty if it can."""
+        self._volume = volume
+        self._node = node
+        self._refused_since = time.monotonic()
+        self._lowest = Lsn(0)
+        """The lowest LSN at which the copy has pages and WAL."""
+
+    async def begin(self) -> Segment:
+        """The joining segment. A new one's WAL starts where its pages will."""
+        volume, node = self._volume, self._node
+        if (segment := node.volumes.get(volume)) is not None:
+            return segment
+        positions = (await node.peers.all_positions((volume,)))[volume]
+        others = states_of(positions)
+        RejoinBarrier.of(SIX_WAY, others.values())  # raises if too few peers respond
+        epoch = max(other.promised for other in others.values())
+        start = wal_segment_start(await oldest_lsn(volume, epoch, self._sources(others)))
+        name = max(others, key=lambda name: others[name].position)
+        newest, origin = others[name], positions[name]
+        metadata = VolumeMetadata(
+            system_identifier=origin.system_identifier,
+            must_encrypt=origin.encrypted,
+            engine=engines.lookup(origin.engine).name,
+            start=newest.lineage.entries[0].start,
+        )
+        if not node.volumes.lost((volume,)):
+            raise NotNow(f"volume {volume} was created here meanwhile")
+        own = replace(newest, promised=newest.lineage.last.epoch, start=start, scl=start, vdl=start)
+        segment = node.volumes.begin_rebuild(volume, metadata, own)
+        segment.note_end(newest.scl)
+        node.on_change()
+        _log.info("copying a volume from its peers", volume=volume, log_from=format_lsn(start))
+        return segment
+
+    async def _others(self) -> Others:
+        """The peers' states. QuorumUnavailable if too few of them respond."""
+        others = await self._node.peers.positions(self._volume)
+        RejoinBarrier.of(SIX_WAY, others.values())
+        return others
+
+    async def fill(self, segment: Segment) -> None:
+        """Copy the pages and the bundles."""
+        self._lowest = segment.state.start
+        if segment.metadata.pages:
+            self._lowest = await self._copy_pages(segment, await self._others())
+        others = await self._others()
+        segment.note_end(max(other.vdl for other in others.values()))
+        await self._copy_bundles(segment, others)
+        segment.copied = True
+
+    def _sources(self, others: Others) -> list[str]:
+        """The page services of the peers that responded."""
+        peers = self._node.peers
+        names = sorted(others.keys() & peers.with_pages(self._volume))
+        if not names:
+            raise Unreachable("no storage node with pages responds")
+        return [peers.pages_address(name) for name in names]
+
+    async def _copy_pages(self, segment: Segment, others: Others) -> Lsn:
+        """Have the page process copy the pages; return the lowest readable LSN."""
+        volume, node = self._volume, self._node
+        family = node.membership.family(volume)
+        copying = asyncio.create_task(
+            copy_pages(node.config, node.volumes, volume, segment, self._sources(others), family)
+        )
+        try:
+            while True:
+                before = segment.shared.copied_bytes
+                await asyncio.wait({copying}, timeout=stretched_s(_STALLED_S))
+                if copying.done():
+                    return copying.result()
+                if segment.shared.copied_bytes == before:
+                    raise UnknownOutcome(f"no page has arrived for {_STALLED_S:.0f} seconds")
+        except (BelowLogStart, CorruptData) as error:
+            self.useless = error.message
+            raise
+        finally:
+            copying.cancel()
+            await asyncio.gather(copying, return_exceptions=True)
+
+    async def _copy_bundles(self, segment: Segment, others: Others) -> Others:
+        copy = BundleCopy(self._node.peers, self._volume, segment.bundles, others)
+        return await copy.run(self._lowest)
+
+    # --- joining ---------------------------------------------------------------------------------
+
+    async def until_member(self) -> None:
+        """Wait until a barrier may be taken.
+
+        That needs a group which was learned after the loss. An older one could list nodes that have
+        left, whose answers say nothing about what the lost copy acknowledged since.
+        """
+        membership = self._node.membership
+        await asyncio.sleep(self._refused_since + QUARANTINE_S - time.monotonic())
+        while membership.as_of <= self._refused_since or self._own_group() is None:
+            await membership.next_answer()
+
+    def _own_group(self) -> Group | None:
+        """The volume's group, if this node is a member and its epoch is being enforced."""
+        group = self._node.membership.group_of(self._volume)
+        if group is None or group.learning or group.enforced_epoch < group.since_epoch:
+            return None
+        return group
+
+    async def take_barrier(self, segment: Segment) -> RejoinBarrier:
+        """After `until_member`: copy the newest bundles and slots, then take the barrier."""
+        others = await self._node.peers.positions(self._volume)
+        since_epoch = self._barrier(others).since_epoch
+        # The former copy may have acknowledged a bundle or slots, so the barrier's rules apply.
+        enforcing = {name: s for name, s in others.items() if s.membership_epoch >= since_epoch}
+        self._barrier(await self._copy_bundles(segment, enforcing))
+        # Ask again: the WAL must reach the end of the newest bundle.
+        barrier = self._barrier(await self._node.peers.positions(self._volume))
+        if barrier.since_epoch != since_epoch:
+            raise NotNow("the protection group has changed")
+        return barrier
+
+    def _barrier(self, others: Others) -> RejoinBarrier:
+        group = self._own_group()
+        if group is None:
+            raise NotNow("this node is no longer a member of the protection group")
+        return RejoinBarrier.of(
+            SIX_WAY,
+            [state for name, state in others.items() if name in group.members],
+            since_epoch=group.since_epoch,
+            replacing=group.replacing,
+        )
+
+    async def clear(self, segment: Segment, barrier: RejoinBarrier) -> None:
+        """Let the copy count once it has the barrier's WAL, unless the barrier becomes void."""
+        renew_at = time.monotonic() + _NEW_BARRIER_S
+        if segment.state.position < barrier.position:
+            segment.note_end(barrier.position[1])
+            self._node.on_change()
+        while (group := self._own_group()) and group.since_epoch == barrier.since_epoch:
+            segment.enforce(group.enforced_epoch)
+            if segment.rejoin(barrier):
+                self._node.volumes.note_change()
+                _log.info("copy rebuilt", volume=self._volume, scl=format_lsn(segment.state.scl))
+                return
+            await asyncio.sleep(_POLL_S)
+            if time.monotonic() >= renew_at:
+                # Any barrier taken after the loss is valid, and WAL that only one node had may be
+                # gone. A higher one is ignored, or a busy volume would never be caught.
+                fresh = self._barrier(await self._node.peers.positions(self._volume))
+                if fresh.since_epoch == barrier.since_epoch and fresh.position < barrier.position:
+                    barrier = fresh
+                renew_at = time.monotonic() + _NEW_BARRIER_S

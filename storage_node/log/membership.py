@@ -1,0 +1,187 @@
+"""What a node knows of the fleet: its protection groups, their volumes, and its peers."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, Self
+
+from boreal.errors import NotNow
+from boreal.quorum import SIX_WAY, Members, epoch_of
+from boreal.rpc.generated import control_pb2, fleet_pb2
+from boreal.types import NodeName, VolumeId
+
+_ANNOUNCEMENT_S: Final = 3.0
+"""How long a new volume's creator may be ahead of this node's heartbeats."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Peer:
+    """Another storage node."""
+
+    name: NodeName
+    log_address: str
+    pages_address: str
+    """Empty for a log-only node."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Group:
+    """A protection group, as one of its nodes sees it (ProtectionGroup, proto/fleet.proto)."""
+
+    members: Members
+    volumes: tuple[VolumeId, ...] = ()
+    """A parent before its branches."""
+    enforced_epoch: int = 0
+    learning: bool = False
+    """This node is the learner, and not a member."""
+    since_epoch: int = 0
+    """The membership epoch at which this node became a member."""
+    replacing: bool = False
+    """This node's predecessor may still answer."""
+
+    @classmethod
+    def from_wire(cls, own: NodeName, group: fleet_pb2.ProtectionGroup) -> Self:
+        """The group as the node `own` sees it."""
+        members = {NodeName(member.name): member.since_epoch for member in group.members}
+        return cls(
+            members=members,
+            volumes=tuple(map(VolumeId, group.volume_ids)),
+            enforced_epoch=group.enforced_epoch,
+            learning=group.learner == own or own not in members,
+            since_epoch=members.get(own, 0),
+            replacing=any(member.replacing for member in group.members if member.name == own),
+        )
+
+    @property
+    def epoch(self) -> int:
+        """The membership epoch of `members`."""
+        return epoch_of(self.members)
+
+
+class Membership:
+    """The control plane's last answer. It stays valid while the control plane is down."""
+
+    def __init__(self) -> None:
+        self.as_of = -math.inf
+        """When the answered heartbeat was sent, on the monotonic clock."""
+        self.groups_version = ""
+        self.volumes: tuple[VolumeId, ...] = ()
+        """The volumes of which this node must hold a copy."""
+        self.branches: tuple[control_pb2.Branch, ...] = ()
+        """The branches to create or to resolve a branch point for."""
+        self.abandoned: tuple[VolumeId, ...] = ()
+        """Local volumes that are no longer used, or whose group this node has left."""
+        self.changed = asyncio.Event()
+        """Set when `branches` or `abandoned` changes; the consumer clears it."""
+        self._fleet: dict[NodeName, Peer] = {}
+        self._groups: dict[VolumeId, Group] = {}
+        self._in_groups: set[str] = set()
+        self._whole_fleet: Group | None = None
+        """The group of a volume that no group lists; None in a fleet of more than six."""
+        self._answered = asyncio.Event()
+
+    @property
+    def known(self) -> bool:
+        """Whether the control plane has answered since this process started."""
+        return self.as_of > -math.inf
+
+    @property
+    def has_peers(self) -> bool:
+        """Whether the fleet has another node."""
+        return bool(self._fleet)
+
+    def peer(self, name: NodeName) -> Peer | None:
+        """Another node, if it shares a group with this one."""
+        return self._fleet.get(name) if self._whole_fleet or name in self._in_groups else None
+
+    def group_of(self, volume: VolumeId) -> Group | None:
+        """A volume's group; None unless this node is a member or the learner."""
+        return self._groups.get(volume, self._whole_fleet)
+
+    def peers_of(self, volume: VolumeId) -> tuple[Peer, ...]:
+        """The other members of a volume's group."""
+        group = self.group_of(volume)
+        names = group.members if group else ()
+        return tuple(self._fleet[name] for name in names if name in self._fleet)
+
+    def family(self, volume: VolumeId) -> tuple[VolumeId, ...]:
+        """The volumes that may share pages with this one, a parent before its branches."""
+        group = self._groups.get(volume)
+        return group.volumes if group else self.volumes
+
+    def is_learner(self, volume: VolumeId) -> bool:
+        """Whether this node copies the volume in order to become a member of its group."""
+        group = self.group_of(volume)
+        return group is not None and group.learning
+
+    def may_create(self, volume: VolumeId) -> bool:
+        """Whether this node may make a copy that counts at once, without a rejoin barrier.
+
+        A new member may not: its predecessor may have acknowledged something on that volume.
+        """
+        group = self.group_of(volume)
+        return group is not None and not (group.learning or group.replacing)
+
+    async def check_creation(self, volume: VolumeId, membership_epoch: int) -> None:
+        """Raise NotNow unless a caller of this membership epoch may create the volume here."""
+        if not self.known and not membership_epoch:
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_ANNOUNCEMENT_S):
+                while not (group := self.group_of(volume)) or group.epoch < membership_epoch:
+                    await self.next_answer()
+        group = self.group_of(volume)
+        if group is None or group.epoch < membership_epoch or not self.may_create(volume):
+            raise NotNow(
+                f"this storage node is not a full member of the protection group of {volume}; "
+                "if it is joining that group, it copies the volume once that is complete"
+            )
+
+    async def next_answer(self) -> None:
+        """Wait for the control plane's next answer."""
+        await self._answered.wait()
+
+    def learn(
+        self, own: NodeName, answer: control_pb2.StorageHeartbeatResponse, sent_at: float = 0.0
+    ) -> None:
+        """Apply the response to a heartbeat that was sent at `sent_at`."""
+        self.as_of = sent_at
+        self._learn_fleet(own, answer)
+        if answer.groups_version != self.groups_version or answer.groups:
+            self.groups_version = answer.groups_version
+            self._groups = {}
+            for wire in answer.groups:
+                # A parent that is gone stays on its branches' nodes, for as long as they read it.
+                volumes = map(VolumeId, (*wire.parents.values(), *wire.volume_ids))
+                self._groups |= dict.fromkeys(volumes, Group.from_wire(own, wire))
+            self._in_groups = {each.name for wire in answer.groups for each in wire.members}
+        being_made = {branch.volume_id for branch in answer.branches}
+        self.volumes = tuple(
+            volume
+            for volume in map(VolumeId, answer.volume_ids)
+            if volume not in being_made and self.group_of(volume)
+        )
+        branches = tuple(answer.branches)
+        abandoned = tuple(VolumeId(volume) for volume in answer.given_up)
+        if (branches, abandoned) != (self.branches, self.abandoned):
+            self.branches, self.abandoned = branches, abandoned
+            self.changed.set()
+        self._answered.set()
+        self._answered.clear()
+
+    def _learn_fleet(self, own: NodeName, answer: control_pb2.StorageHeartbeatResponse) -> None:
+        self._fleet = {
+            NodeName(member.name): Peer(
+                name=NodeName(member.name),
+                log_address=member.addresses.log,
+                pages_address=member.addresses.pages,
+            )
+            for member in answer.members
+            if member.name != own and member.addresses.log
+        }
+        names = {NodeName(member.name) for member in answer.members}
+        is_one_group = own in names and len(names) <= SIX_WAY.copies
+        self._whole_fleet = Group(members=dict.fromkeys(sorted(names), 0)) if is_one_group else None

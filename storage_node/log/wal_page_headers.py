@@ -1,0 +1,30 @@
+"""Checks that appended bytes are the WAL pages that belong at their position."""
+
+from __future__ import annotations
+
+import struct
+
+from boreal.errors import MalformedRequest
+from boreal.types import PAGE_BYTES, Lsn, format_lsn
+
+_WAL_PAGE_START = struct.Struct("<HHIQ")
+"""xlp_magic, xlp_info, xlp_tli, xlp_pageaddr (access/xlog_internal.h)."""
+_WAL_PAGE_MAGIC = 0xD113
+
+
+def check_wal_pages(at: Lsn, data: bytes) -> None:
+    """Raise MalformedRequest unless every WAL page that begins in `data` says it belongs there.
+
+    All-zero headers are right too: PostgreSQL leaves them behind an XLOG_SWITCH
+    (CopyXLogRecordToWAL, access/transam/xlog.c).
+    """
+    first = -at % PAGE_BYTES
+    for offset in range(first, len(data) - _WAL_PAGE_START.size + 1, PAGE_BYTES):
+        magic, _, _, address = _WAL_PAGE_START.unpack_from(data, offset)
+        if magic == _WAL_PAGE_MAGIC and address == at + offset:
+            continue
+        if magic or address:
+            raise MalformedRequest(
+                f"the bytes for {format_lsn(at + offset)} are not that WAL page: it has magic "
+                f"{magic:#06x} and says it is {format_lsn(address)}"
+            )
