@@ -187,6 +187,8 @@ class StorageLink:
         self._backoff_s = timing.backoff_first_s
         self._retry_now = asyncio.Event()
         self._departed = False
+        self._always_lost = True
+        """Whether the node has never said anything but that it has no copy."""
         self._ack_latency_s = 0.0
         self._latencies = Latencies()
         self.contact_at: float | None = None
@@ -319,7 +321,10 @@ class StorageLink:
             self._stream.end(Unreachable(f"{self.address.name} is no longer a member"))
 
     def _lost(self, error: BorealError) -> None:
-        if isinstance(error, UnknownVolume) and not self._departed:
+        # A loss restarts the node's eviction limit. That must not happen with every new writer.
+        if not isinstance(error, UnknownVolume) or self.heard_at is not None:
+            self._always_lost = False
+        if isinstance(error, UnknownVolume) and not (self._always_lost or self._departed):
             self._outbox.lost(self.address.name)
         if self.state is not LinkState.CONNECTING:
             self._transition(LinkState.CONNECTING, f"{error.code}: {error.message}")

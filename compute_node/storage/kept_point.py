@@ -18,8 +18,8 @@ _NEEDED_COPIES: Final = 3
 class KeptPoint:
     """Keeps `lsn` readable on the storage nodes without holding back garbage collection.
 
-    A node that was away pins it at the next renewal if it still can. One that cannot, such as a
-    rebuilt node or a new member, refuses reads at `lsn`.
+    A node that was away pins it at the next renewal if it still can. One that cannot refuses
+    reads at `lsn`.
     """
 
     def __init__(self, storage: VolumeClient, reader: InstanceName, lsn: Lsn) -> None:

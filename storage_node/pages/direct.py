@@ -14,7 +14,7 @@ from contextlib import asynccontextmanager
 from functools import lru_cache
 from typing import Final, NamedTuple, cast
 
-from boreal.errors import BorealError, MalformedRequest, StaleEpoch
+from boreal.errors import BorealError, MalformedRequest, StaleEpoch, UnknownVolume
 from boreal.observability import logs
 from boreal.rpc import framed_streams
 from boreal.rpc.direct import (
@@ -109,6 +109,7 @@ class _DirectConnection(asyncio.Protocol):
         self._server = direct
         self._tcp = tcp
         self._grant: _Grant | None = None
+        self._has_served = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
@@ -162,7 +163,7 @@ class _DirectConnection(asyncio.Protocol):
     def _answer(self, grant: _Grant, request: bytes) -> None:
         try:
             pages = self._pages(grant, request)
-        except (MalformedRequest, StaleEpoch) as error:
+        except (MalformedRequest, StaleEpoch, UnknownVolume) as error:
             _log.debug("direct connection aborted", why=error.message)
             self.abort()
             return
@@ -178,7 +179,10 @@ class _DirectConnection(asyncio.Protocol):
         fork, blocks, lsn = _read(request)
         volume = self._server.volumes.ready(*grant, lsn)
         if volume is None:
+            if self._has_served and grant.volume not in self._server.volumes:
+                raise UnknownVolume("the copy was deleted, so the backend needs another node")
             return None
+        self._has_served = True
         if len(blocks) == 1:
             return volume.page(fork, blocks[0], lsn) or bytes(volume.page_bytes)
         if not isinstance(blocks, range):

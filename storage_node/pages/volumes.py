@@ -38,6 +38,10 @@ class PageVolumes:
         """Those that are open at this moment."""
         return iter(list(self._open.values()))
 
+    def __contains__(self, volume: str) -> bool:
+        """Whether the volume is open."""
+        return volume in self._open
+
     async def get(self, volume: str, epoch: Epoch) -> PageVolume:
         """The volume, opened if it is new here. UnknownVolume, StaleEpoch, CorruptData."""
         layout = self._config.volume(VolumeId(volume))
