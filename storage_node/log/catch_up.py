@@ -17,7 +17,7 @@ from itertools import count
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.quorum import Lineage, SegmentState
-from boreal.types import Lsn, NodeName, VolumeId
+from boreal.types import WAL_SEGMENT_BYTES, Lsn, NodeName, VolumeId
 from storage_node.log.membership import Membership
 from storage_node.log.peers import Peers, states_of
 from storage_node.log.segment import Segment
@@ -76,6 +76,8 @@ def decide(
     own: SegmentState,
     peers: Mapping[NodeName, SegmentState],
     avoid: Collection[NodeName] = (),
+    *,
+    joining: bool = False,
 ) -> Pull | TakeLineage | Stranded | None:
     """Choose the next catch-up step. Pure.
 
@@ -85,6 +87,9 @@ def decide(
     Then pull WAL from a peer with the same lineage, if neither is fenced. A fenced peer could adopt
     another lineage between reporting its position and sending the bytes. An unfenced one must first
     promise a newer epoch, and then refuses the read.
+
+    A `joining` segment pulls from a fenced peer too, and checks its lineage again afterwards: the
+    writer that fenced it may be waiting for this very segment.
     """
     followed = max(
         (
@@ -104,7 +109,7 @@ def decide(
         name
         for name, peer in peers.items()
         if peer.lineage == own.lineage
-        and peer.promised == own.lineage.last.epoch
+        and (joining or not peer.fenced)
         and peer.scl > own.scl
     ]
     if not ahead:
@@ -210,7 +215,7 @@ class CatchUp:
         """Whether there is something to fetch. Otherwise record what the positions show."""
         if segment.closed:
             return False
-        step = decide(segment.state, positions)
+        step = decide(segment.state, positions, joining=segment.joining)
         if step is None:
             _note_caught_up(segment, positions)
         elif isinstance(step, Stranded):
@@ -220,8 +225,10 @@ class CatchUp:
 
     async def _catch_up(self, volume: VolumeId, segment: Segment, positions: Positions) -> None:
         async with self._pulls:
-            watch = self._watches[volume]
-            step = None if segment.closed else decide(segment.state, positions, watch.avoid)
+            if segment.closed:
+                return
+            avoid = self._watches[volume].avoid
+            step = decide(segment.state, positions, avoid, joining=segment.joining)
             if isinstance(step, Pull | TakeLineage):
                 await self._take(volume, segment, step, positions)
 
@@ -235,7 +242,8 @@ class CatchUp:
                 _log.info("lineage adopted from a peer", volume=volume, step=str(step))
                 self.wake()
             else:
-                await self._pull(volume, segment, step, positions[step.peer])
+                peer = positions[step.peer]
+                await (self._pull_fenced if peer.fenced else self._pull)(volume, segment, step, peer)
                 watch.avoid.clear()
         except (BorealError, OSError) as error:
             watch.avoid.add(step.peer)
@@ -258,6 +266,21 @@ class CatchUp:
                 self._on_advance()
         if not segment.closed and segment.behind:
             self.wake()
+
+    async def _pull_fenced(
+        self, volume: VolumeId, segment: Segment, pull: Pull, peer: SegmentState
+    ) -> None:
+        """Append a fenced peer's WAL, if it has adopted no other lineage while that was read."""
+        end = Lsn(min(pull.end, pull.start + WAL_SEGMENT_BYTES))
+        read = self._peers.log(pull.peer, volume, peer.promised, pull.start, end)
+        chunks = [chunk async for chunk in read]
+        after = (await self._peers.positions(volume)).get(pull.peer)
+        for chunk in chunks if after and after.lineage == peer.lineage else ():
+            if segment.closed or not segment.joining:
+                return
+            segment.fill(peer.lineage, Lsn(chunk.start_lsn), chunk.data, peer.vdl)
+            self._on_advance()
+            await asyncio.sleep(0)  # other volumes' appends are waiting
 
 
 def _note_caught_up(segment: Segment, positions: Mapping[NodeName, SegmentState]) -> None:

@@ -167,9 +167,11 @@ class JoiningCopy:
         return group
 
     async def take_barrier(self, segment: Segment) -> RejoinBarrier:
-        """After `until_member`: copy the newest bundles and slots, then take the barrier."""
+        """After `until_member`: copy what is new besides the WAL, then take the barrier."""
         others = await self._node.peers.positions(self._volume)
         since_epoch = self._barrier(others).since_epoch
+        if segment.metadata.pages and others.keys() & self._node.peers.with_pages(self._volume):
+            await self._copy_pages(segment, others)  # takes over the points that readers pinned
         # The former copy may have acknowledged a bundle or slots, so the barrier's rules apply.
         enforcing = {name: s for name, s in others.items() if s.membership_epoch >= since_epoch}
         self._barrier(await self._copy_bundles(segment, enforcing))
