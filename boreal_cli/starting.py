@@ -257,7 +257,7 @@ class Start:
             alive = await if_reachable(_reporting(remote))
             if status is None or alive is None:
                 return None
-            dead = [name for name in everyone if not self._processes.status(name).alive]
+            dead: list[str] = [name for name in everyone if not self._processes.status(name).alive]
             present = load(self._config.fleet).storage_names  # drained nodes are removed
             dead = [name for name in dead if name in present]
             lost = [each.node.name for each in status.storage if each.node.name in dead]

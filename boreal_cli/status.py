@@ -20,8 +20,16 @@ from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import UnknownCall
 from boreal.local.cluster import ClusterConfig
 from boreal.local.process_record import ProcessState, ProcessStatus, look
-from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE, by_number, is_storage_node
-from boreal.quorum import SIX_WAY
+from boreal.names import (
+    CONTROL,
+    ENDPOINTS,
+    HOST,
+    REPLICATOR,
+    WAREHOUSE,
+    ZONES,
+    by_number,
+    is_storage_node,
+)
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn
@@ -150,7 +158,7 @@ async def _from_here(config: ClusterConfig, remote: ControlClient) -> Gathered:
     return Gathered(
         place=config,
         nodes=_zones(cluster)
-        if cluster and len(cluster.storage) >= SIX_WAY.copies
+        if cluster and len(cluster.storage) >= len(ZONES)
         else {entry.name: entry.zone for entry in config.storage},
         members=[
             InstancePlace(
