@@ -11,14 +11,20 @@ changes.
 from __future__ import annotations
 
 import errno
+import fcntl
+import mmap
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from boreal.errors import DiskFull
 
 _NO_SPACE = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
+_DIRECT_ALIGNMENT_BYTES = 4096
+
+Pread = Callable[[int, int, int], bytes]
+"""`os.pread` or `pread_direct`."""
 
 
 def disk_error(error: OSError) -> OSError | DiskFull:
@@ -35,6 +41,40 @@ def raising_disk_full() -> Iterator[None]:
         yield
     except OSError as error:
         raise disk_error(error) from error
+
+
+def pread_direct(descriptor: int, length: int, offset: int) -> bytes:
+    """`os.pread` from the disk itself: it neither uses the page cache nor displaces anything in it.
+
+    The descriptor must not be shared. A file system without O_DIRECT is read through the cache.
+    """
+    skip = offset % _DIRECT_ALIGNMENT_BYTES
+    aligned = skip + length + -(skip + length) % _DIRECT_ALIGNMENT_BYTES
+    flags = fcntl.fcntl(descriptor, fcntl.F_GETFL)
+    try:
+        fcntl.fcntl(descriptor, fcntl.F_SETFL, flags | os.O_DIRECT)
+        with mmap.mmap(-1, aligned, flags=mmap.MAP_PRIVATE) as buffer:  # it is page-aligned
+            count = os.preadv(descriptor, [buffer], offset - skip)
+            return buffer[skip : min(count, skip + length)]
+    except OSError as error:
+        if error.errno != errno.EINVAL:
+            raise
+    finally:
+        fcntl.fcntl(descriptor, fcntl.F_SETFL, flags)
+    return os.pread(descriptor, length, offset)
+
+
+def read_direct(path: Path) -> bytes:
+    """A whole file, by `pread_direct`."""
+    with path.open("rb", buffering=0) as file:
+        return pread_direct(file.fileno(), os.fstat(file.fileno()).st_size, 0)
+
+
+def is_damage(error: OSError) -> bool:
+    """Whether an error of a read means that stored data is lost, and not that the node is short of
+    something, such as descriptors or permissions.
+    """
+    return error.errno in {errno.ENOENT, errno.EIO, errno.EBADMSG, errno.EUCLEAN}
 
 
 def write_all(descriptor: int, data: bytes, offset: int) -> None:

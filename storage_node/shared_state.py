@@ -30,6 +30,8 @@ _GENERATION, _DROPPED, _LINEAGE_EPOCH, _GC_HORIZON, _JOINING = range(7, 12)
 _INDEXED, _FAILURE_SEQUENCE, _FAILURE_BYTES, _GC_CUTOFF = range(16, 20)
 _COPIED_BYTES, _COPY_TOTAL_BYTES = range(20, 22)
 _PAGE_SUSPECTS = 24
+# Written by both:
+_SUSPECT_WAL = 28
 
 
 def mapped_address(file: mmap.mmap) -> int:
@@ -145,7 +147,7 @@ class SharedState:
 
     @property
     def generation(self) -> int:
-        """Incremented by each truncation of the WAL, after `scl` was lowered.
+        """Incremented by each truncation of the WAL, after `scl` was lowered, and by each repair.
 
         Complete records at or below a VDL are never truncated. Any other bytes read under an older
         generation, such as the start of an unfinished record, must be read again.
@@ -173,6 +175,20 @@ class SharedState:
     @joining.setter
     def joining(self, joining: bool) -> None:
         self._words[_JOINING] = joining
+
+    # --- written by both -----------------------------------------------------------------------
+
+    @property
+    def suspect_wal(self) -> Lsn:
+        """Where a read of the WAL last met damage; 0 once the scrubber has taken note.
+
+        It is a hint: one that is overwritten is set again by the next read that fails.
+        """
+        return Lsn(self._words[_SUSPECT_WAL])
+
+    @suspect_wal.setter
+    def suspect_wal(self, lsn: Lsn) -> None:
+        self._words[_SUSPECT_WAL] = lsn
 
     # --- written by the page process -----------------------------------------------------------
 

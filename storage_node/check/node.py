@@ -23,15 +23,14 @@ from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeElapsedColumn
 
 from boreal import engines
-from boreal.encryption import NO_CIPHER, Keys, VolumeCipher
-from boreal.errors import BadUsage, BorealError, CorruptData, MalformedRequest, VolumeLocked
+from boreal.encryption import Keys
+from boreal.errors import BadUsage, BorealError, MalformedRequest, VolumeLocked
 from boreal.key_options import key_options, keys_of
-from boreal.types import Lsn, format_lsn
+from storage_node.check.bundles import check_bundles
 from storage_node.check.log import check_log
 from storage_node.check.pages import check_pages
 from storage_node.check.report import Damage, Report, Watcher
 from storage_node.config import VolumeLayout
-from storage_node.log.bundles import BundleStore
 from storage_node.log.state_file import read_state
 
 _DAMAGED, _NOT_CHECKED = 1, 2
@@ -87,50 +86,6 @@ def check_volume(layout: VolumeLayout, watcher: Watcher) -> Report:
     check_bundles(layout.bundles, log.start, report, cipher)
     check_pages(layout, stored.metadata.base, log, report, engine.pages, cipher)
     return report
-
-
-def check_bundles(
-    directory: Path, log_start: Lsn, report: Report, cipher: VolumeCipher = NO_CIPHER
-) -> None:
-    """Check that each bundle's contents are intact and that its WAL is still there."""
-    store = BundleStore(directory, cipher)
-    try:
-        store.slots()
-    except CorruptData as error:
-        report.damage(error.message)
-    seen: set[bytes] = set()
-    for path in store.manifest_files():
-        try:
-            manifest = store.read_manifest(path)
-        except CorruptData as error:
-            report.damage(error.message)
-            continue
-        report.count("bundles")
-        if manifest.redo_lsn < log_start:
-            report.damage(
-                f"the bundle {path.name} is replayed from {format_lsn(manifest.redo_lsn)}, but the "
-                f"WAL begins at {format_lsn(log_start)}",
-                "nothing on this node: a compute node takes that log from its peers, if any has it",
-            )
-        for file in manifest.files:
-            if file.sha256 and file.sha256 not in seen:
-                seen.add(file.sha256)
-                _check_content(store, file.path, file.sha256, file.size_bytes, report)
-
-
-def _check_content(
-    store: BundleStore, path: str, sha256: bytes, size_bytes: int, report: Report
-) -> None:
-    try:
-        content = store.read(sha256)
-    except BorealError as error:
-        what = error.message
-    else:
-        report.count("bundle contents", size_bytes=len(content))
-        if len(content) == size_bytes:
-            return
-        what = f"the content {sha256.hex()} has {len(content)} bytes, not {size_bytes}"
-    report.damage(f"{what} (it is {path})")
 
 
 # --- the command ---------------------------------------------------------------------------------

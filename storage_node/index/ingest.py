@@ -14,7 +14,14 @@ from typing import Protocol
 import lmdb
 
 from boreal.engines.interface import LogFormat, Redo, ScanBatch
-from boreal.errors import BeyondLog, BorealError, IngestStopped, NotIndexedYet, UnknownVolume
+from boreal.errors import (
+    BeyondLog,
+    BorealError,
+    CorruptWal,
+    IngestStopped,
+    NotIndexedYet,
+    UnknownVolume,
+)
 from boreal.observability import logs
 from boreal.types import Lsn, VolumeId, format_lsn
 from storage_node.index.page_index import PageIndex
@@ -31,7 +38,7 @@ _log = logs.Log()
 
 
 class Log(Protocol):
-    """The volume's WAL: storage_node.log.volume_log.LogReader."""
+    """The volume's WAL: storage_node.log.log_reader.LogReader."""
 
     def read(self, start: Lsn, end: Lsn) -> bytes:
         """The verified bytes [start, end). CorruptWal or BeyondLog."""
@@ -46,8 +53,8 @@ class Ingest:
     Memory is bounded: if the open layer is full while the previous one is being sealed, ingest
     waits, and backpressure eventually throttles the writer.
 
-    It stops permanently at a record that it cannot index. `failure` names the record, everything
-    below stays readable, and the next process start tries again.
+    It stops at a record that it cannot read or index. `failure` names the record, and everything
+    below stays readable. It tries again once the WAL was repaired, and at the next process start.
     """
 
     def __init__(
@@ -73,6 +80,8 @@ class Ingest:
         self._awake = asyncio.Event()
         self._waiters: list[tuple[Lsn, asyncio.Future[None]]] = []
         self._failure: IngestStopped | None = None
+        self._wal_too_short = False
+        """Whether it stopped because the WAL lost a damaged tail that was already indexed."""
         self._reader_vdl = Lsn(0)
         self._restart()
 
@@ -117,12 +126,13 @@ class Ingest:
                 self._waiters.remove(waiter)
 
     async def run(self) -> None:
-        """Follow the WAL until cancelled or stopped."""
+        """Follow the WAL until cancelled."""
         self._shared.failure = ""
         self._restart()
         self._publish()
-        while self._failure is None:
+        while True:
             self._awake.clear()
+            self._resume_if_repaired()
             try:
                 await self._catch_up()
             except (lmdb.Error, OSError) as error:
@@ -147,6 +157,16 @@ class Ingest:
                 waiter.set_exception(UnknownVolume(f"{self._volume} was closed"))
         self._waiters.clear()
 
+    def _resume_if_repaired(self) -> None:
+        if self._failure is None:
+            return
+        refilled = self._wal_too_short and self._shared.scl >= self._index.indexed
+        if refilled or self._shared.generation != self._generation:
+            _log.info("index resumed", volume=self._volume, lsn=format_lsn(self._index.indexed))
+            self._failure, self._wal_too_short = None, False
+            self._shared.failure = ""
+            self._restart()
+
     def _restart(self) -> None:
         """Forget all bytes read but not indexed."""
         self._generation = self._shared.generation
@@ -164,6 +184,7 @@ class Ingest:
             scl = self._shared.scl
             # Imported or copied pages may arrive before the WAL up to their LSN.
             if scl < self._index.indexed != self._index.imported_lsn and not self._shared.joining:
+                self._wal_too_short = True
                 self._stop(
                     f"the WAL ends at {format_lsn(scl)}, below what is already indexed",
                     self._index.indexed,
@@ -217,7 +238,10 @@ class Ingest:
         except BorealError as error:
             self._index.layer.end = self._decoder.position
             self._index.layer.roll_back()
-            self._stop(error.message, Lsn(error.details.get("lsn", self._index.indexed)))
+            lsn = Lsn(error.details.get("lsn", self._index.indexed))
+            if isinstance(error, CorruptWal):  # its checksums hold, but the peers' WAL may differ
+                self._shared.suspect_wal = lsn
+            self._stop(error.message, lsn)
             return False
         return True
 

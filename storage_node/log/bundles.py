@@ -17,7 +17,8 @@ import os
 import re
 import shutil
 import threading
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -30,7 +31,7 @@ from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.errors import CorruptData, MalformedRequest, NoBundle, OversizeRequest
 from boreal.rpc.generated import storage_pb2
 from boreal.types import KEPT_BUNDLES, Lsn, format_lsn
-from storage_node.disk import sync_directory, write_durably
+from storage_node.disk import is_damage, sync_directory, write_durably
 
 MAX_CONTENT_BYTES = 64 * 1024 * 1024
 """A content is held in memory while it is stored or read. Larger files are sent in pieces."""
@@ -40,7 +41,7 @@ _FREE_BYTES = 2 * 1024**3
 """With less room on the disk, and less than a tenth of it, nothing is kept for a backup."""
 _HASH_BYTES = 32
 _CRC_BYTES = 4
-_MANIFEST = re.compile(r"([0-9A-F]{16})-([0-9A-F]{16})")
+_MANIFEST = re.compile(r"[0-9A-F]{16}-[0-9A-F]{16}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,8 +66,16 @@ class BundleStore:
     unlisted contents, so bundles must be stored one at a time, as a volume's only writer does.
     """
 
-    def __init__(self, directory: Path, cipher: VolumeCipher = NO_CIPHER) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        cipher: VolumeCipher = NO_CIPHER,
+        read_file: Callable[[Path], bytes] = Path.read_bytes,
+    ) -> None:
         self._cipher = cipher
+        self._read_file = read_file
+        self.suspect = False
+        """Set when a read meets damage; the scrubber clears it."""
         self._contents = directory / "contents"
         self._manifests = directory / "manifests"
         self._slots = directory / "slots" / "newest"
@@ -118,11 +127,11 @@ class BundleStore:
         """One content. NoBundle if it is not stored, CorruptData if it does not match."""
         path = self._content(digest)
         try:
-            data = self._cipher.try_decrypt(path.read_bytes(), _content_aad(digest))
+            data = self._cipher.try_decrypt(self._stored(path), _content_aad(digest))
         except FileNotFoundError as error:
             raise NoBundle(f"no content {digest.hex()} is stored here") from error
         if data is None or hashlib.sha256(data).digest() != digest:
-            raise CorruptData(f"{path} does not match its hash; take it from another storage node")
+            raise self._damaged(path, "does not match its hash")
         return data
 
     def put_manifest(self, manifest: storage_pb2.BundleManifest) -> None:
@@ -198,6 +207,38 @@ class BundleStore:
             return storage_pb2.ReplicationSlots()
         return storage_pb2.ReplicationSlots.FromString(body)
 
+    def restore_slots(self, slots: storage_pb2.ReplicationSlots) -> None:
+        """Durably replace damaged slots, unless newer ones were stored meanwhile."""
+        with self._changing:
+            with suppress(CorruptData):
+                slots = max(self.slots(), slots, key=lambda each: (each.epoch, each.revision))
+            body = slots.SerializeToString(deterministic=True)
+            write_durably(self._slots, self._checked(body, self._slots.name))
+
+    def restore_manifest(self, path: Path, manifest: storage_pb2.BundleManifest) -> None:
+        """Durably replace a damaged manifest, unless its bundle was deleted meanwhile."""
+        with self._changing:
+            if path.exists():
+                body = manifest.SerializeToString(deterministic=True)
+                write_durably(path, self._checked(body, path.name))
+                self._oldest = None
+
+    def restore_content(self, digest: bytes, chunks: Iterable[bytes]) -> None:
+        """Durably replace a damaged content. MalformedRequest if it does not match its hash."""
+        incoming = self.receive(digest)
+        for chunk in chunks:
+            incoming.add(chunk)
+        with self._changing:  # or `_collect` might delete the temporary file
+            incoming.finish()
+
+    def delete(self, paths: Iterable[Path]) -> None:
+        """Durably delete bundles, given their manifests. Their contents go with the next bundle."""
+        with self._changing:
+            for path in paths:
+                path.unlink(missing_ok=True)
+            sync_directory(self._manifests)
+            self._oldest = None
+
     def _content(self, digest: bytes) -> Path:
         if len(digest) != _HASH_BYTES:
             raise MalformedRequest(f"a SHA-256 has {_HASH_BYTES} bytes, not {len(digest)}")
@@ -209,25 +250,35 @@ class BundleStore:
         try:
             return storage_pb2.BundleManifest.FromString(body)
         except DecodeError as error:
-            raise CorruptData(f"{path} is not a manifest") from error
+            raise self._damaged(path, "is not a manifest") from error
 
     def _checked(self, body: bytes, name: str) -> bytes:
         return self._cipher.encrypt(_checked(body), b"bundles/" + name.encode())
 
     def _body(self, path: Path) -> bytes:
-        data = self._cipher.try_decrypt(path.read_bytes(), b"bundles/" + path.name.encode())
+        data = self._cipher.try_decrypt(self._stored(path), b"bundles/" + path.name.encode())
         body = data[_CRC_BYTES:] if data else b""
         if data != _checked(body):
-            raise CorruptData(
-                f"{path} does not match its checksum; take it from another storage node"
-            )
+            raise self._damaged(path, "does not match its checksum")
         return body
+
+    def _stored(self, path: Path) -> bytes:
+        try:
+            return self._read_file(path)
+        except OSError as error:
+            if isinstance(error, FileNotFoundError) or not is_damage(error):
+                raise
+            raise self._damaged(path, f"cannot be read ({error.strerror})") from error
+
+    def _damaged(self, path: Path, what: str) -> CorruptData:
+        self.suspect = True
+        return CorruptData(f"{path} {what}; take it from another storage node")
 
     def _newest_first(self) -> list[tuple[int, Path]]:
         found = [
-            (int(match[1], 16), int(match[2], 16), path)
+            (*end_and_epoch(path), path)
             for path in self._manifests.iterdir()
-            if (match := _MANIFEST.fullmatch(path.name))
+            if _MANIFEST.fullmatch(path.name)
         ]
         return [(end, path) for end, _, path in sorted(found, reverse=True)]
 
@@ -297,6 +348,12 @@ class IncomingContent:
             )
         data = self._cipher.encrypt(b"".join(self._chunks), _content_aad(self._digest))
         write_durably(self._path, data)
+
+
+def end_and_epoch(manifest_file: Path) -> tuple[int, int]:
+    """The end LSN and the writer's epoch of a bundle, from the name of its manifest."""
+    end, epoch = manifest_file.name.split("-")
+    return int(end, 16), int(epoch, 16)
 
 
 def bundles_to_keep(ends: Sequence[int], history_bytes: int) -> set[int]:

@@ -28,7 +28,7 @@ from typing import Final, NamedTuple, Self
 from boreal.encryption import OVERHEAD_BYTES, TAG_BYTES, VolumeCipher
 from boreal.errors import CorruptData, CorruptWal
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
-from storage_node.disk import sync_directory, write_all
+from storage_node.disk import Pread, sync_directory, write_all
 from storage_node.log.segment_file import SEGMENT_PAGES, ZEROS_AHEAD_BYTES
 
 ENCRYPTED_PAGE_BYTES: Final = PAGE_BYTES + OVERHEAD_BYTES
@@ -67,17 +67,20 @@ class Tail(NamedTuple):
 class EncryptedPages:
     """Decrypts pages and tails from an open segment file. It caches nothing."""
 
-    def __init__(self, descriptor: int, start: Lsn, cipher: VolumeCipher) -> None:
+    def __init__(
+        self, descriptor: int, start: Lsn, cipher: VolumeCipher, pread: Pread = os.pread
+    ) -> None:
         """CorruptData if the file is not the encrypted segment at `start`."""
-        if os.pread(descriptor, _HEAD.size, 0) != _HEAD.pack(_MAGIC, start):
+        if pread(descriptor, _HEAD.size, 0) != _HEAD.pack(_MAGIC, start):
             raise CorruptData(f"the WAL file of {format_lsn(start)} is not encrypted")
         self.start = start
         self._descriptor = descriptor
+        self._pread = pread
         self._cipher = cipher
 
     def pages(self, first: int, count: int) -> list[bytes]:
         """Decrypt full pages. CorruptWal names the first damaged one."""
-        data = os.pread(
+        data = self._pread(
             self._descriptor, TAG_BYTES + count * ENCRYPTED_PAGE_BYTES, offset_of(first) - TAG_BYTES
         )
         pages = []
@@ -97,7 +100,7 @@ class EncryptedPages:
 
     def tag_before(self, number: int) -> bytes:
         """The tag with which page `number` is authenticated."""
-        return os.pread(self._descriptor, TAG_BYTES, offset_of(number) - TAG_BYTES)
+        return self._pread(self._descriptor, TAG_BYTES, offset_of(number) - TAG_BYTES)
 
     def page_aad(self, number: int, tag: bytes) -> bytes:
         """The associated data of a page."""
@@ -109,7 +112,7 @@ class EncryptedPages:
 
     def tails(self) -> Iterator[Tail]:
         """The valid tails, newest first."""
-        data = os.pread(self._descriptor, 2 * TAIL_SLOT_BYTES, TAILS_AT)
+        data = self._pread(self._descriptor, 2 * TAIL_SLOT_BYTES, TAILS_AT)
         slots = [data[at : at + TAIL_SLOT_BYTES] for at in (0, TAIL_SLOT_BYTES)]
         found = [(*_TAIL_HEAD.unpack_from(s), s) for s in slots if len(s) == TAIL_SLOT_BYTES]
         for sequence, filled_bytes, slot in sorted(found, reverse=True):
@@ -140,9 +143,7 @@ class EncryptedPages:
                 continue
             return tail, durable
         raise CorruptData(
-            f"the tail of the WAL file of {format_lsn(self.start)} cannot be read: it was "
-            "altered. Delete this copy of the volume and start the node again: it rebuilds its "
-            "copy from the others"
+            f"the tail of the WAL file of {format_lsn(self.start)} cannot be read: it was altered"
         )
 
 

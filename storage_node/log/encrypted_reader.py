@@ -18,9 +18,10 @@ from boreal.engines.interface import LogFormat, Record
 from boreal.errors import CorruptData, CorruptWal
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.config import VolumeLayout
+from storage_node.disk import Pread
 from storage_node.log.encrypted_file import EncryptedPages
+from storage_node.log.log_reader import LogReader, ReadSegment
 from storage_node.log.segment_file import SEGMENT_PAGES
-from storage_node.log.volume_log import LogReader, ReadSegment
 from storage_node.shared_state import SharedState
 
 _ATTEMPTS: Final = 100
@@ -33,23 +34,27 @@ _OPENED_SEGMENTS: Final = 2
 """The number of segments with a memfd: at most 32 MiB per volume."""
 
 
-def open_log(layout: VolumeLayout, log_format: LogFormat, cipher: VolumeCipher) -> LogReader:
+def open_log(
+    layout: VolumeLayout, log_format: LogFormat, cipher: VolumeCipher, pread: Pread = os.pread
+) -> LogReader:
     """Open a reader of the volume's WAL."""
     if cipher.encrypted:
-        return EncryptedLogReader(layout.root, log_format, cipher)
-    return LogReader(layout.root, log_format)
+        return EncryptedLogReader(layout.root, log_format, cipher, pread)
+    return LogReader(layout.root, log_format, pread)
 
 
 class _EncryptedSegment:
     """An encrypted segment file open for reading, and its decrypted copy for C."""
 
-    def __init__(self, path: Path, start: Lsn, cipher: VolumeCipher, shared: SharedState) -> None:
+    def __init__(
+        self, path: Path, start: Lsn, cipher: VolumeCipher, shared: SharedState, pread: Pread
+    ) -> None:
         self.start = start
         self._shared = shared
         self._file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
-            self._encrypted = EncryptedPages(self._file, start, cipher)
-        except CorruptData:
+            self._encrypted = EncryptedPages(self._file, start, cipher, pread)
+        except (CorruptData, OSError):
             os.close(self._file)
             raise
         self.descriptor = -1
@@ -128,8 +133,10 @@ class _EncryptedSegment:
 class EncryptedLogReader(LogReader):
     """As LogReader, for an encrypted volume."""
 
-    def __init__(self, volume_dir: Path, log_format: LogFormat, cipher: VolumeCipher) -> None:
-        super().__init__(volume_dir, log_format)
+    def __init__(
+        self, volume_dir: Path, log_format: LogFormat, cipher: VolumeCipher, pread: Pread = os.pread
+    ) -> None:
+        super().__init__(volume_dir, log_format, pread)
         self._cipher = cipher
         self._in_memory: list[_EncryptedSegment] = []
         """The segments with a memfd, least recently used first."""
@@ -160,4 +167,4 @@ class EncryptedLogReader(LogReader):
         return segment.start, segment.descriptor
 
     def _opened(self, path: Path, start: Lsn) -> ReadSegment:
-        return _EncryptedSegment(path, start, self._cipher, self._shared)
+        return _EncryptedSegment(path, start, self._cipher, self._shared, self._pread)

@@ -38,9 +38,10 @@ from storage_node.log.append_fast_path import AppendResult, fast_append
 from storage_node.log.append_thread import AppendThread
 from storage_node.log.bundles import BundleStore
 from storage_node.log.encrypted_reader import open_log
+from storage_node.log.log_reader import LogReader
 from storage_node.log.state_file import Base, VolumeMetadata, encode_state, read_state
 from storage_node.log.volume_directory import create_directory, sync_names
-from storage_node.log.volume_log import LogReader, VolumeLog
+from storage_node.log.volume_log import VolumeLog
 from storage_node.log.wal_page_headers import check_wal_pages
 from storage_node.shared_state import SharedState
 
@@ -469,7 +470,7 @@ class Segment:
                 f"the WAL from {gap} is kept by no storage node that responds; "
                 "the copy is rebuilt once three others are sound"
             )
-        damaged = self._log.damaged
+        damaged = sorted(self._log.damaged)
         if damaged:
             pages = ", ".join(format_lsn(lsn) for lsn in damaged[:8])
             return f"{len(damaged)} damaged WAL pages, not served: {pages}"

@@ -1,4 +1,4 @@
-"""A volume's WAL on disk, with one writer (`VolumeLog`) and any number of readers (`LogReader`).
+"""A volume's WAL on disk, and its single writer. storage_node.log.log_reader reads it.
 
 It is a directory of segment files (storage_node.log.segment_file) that `pg_waldump` can read. As in
 PostgreSQL, a file is named after the newest timeline that begins before its end.
@@ -6,41 +6,39 @@ PostgreSQL, a file is named after the newest timeline that begins before its end
 
 from __future__ import annotations
 
-import os
 import re
-from collections.abc import Sequence
+import shutil
 from pathlib import Path
 from typing import Any, Protocol
 
 from boreal.encryption import NO_CIPHER, VolumeCipher
-from boreal.engines.interface import LogFormat, Record
-from boreal.errors import BelowLogStart, BeyondLog, CorruptData, CorruptWal
+from boreal.engines.interface import LogFormat
+from boreal.errors import CorruptData
 from boreal.observability import logs
 from boreal.quorum import Lineage
-from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_segment_start
-from storage_node.config import VolumeLayout
+from boreal.types import (
+    PAGE_BYTES,
+    WAL_SEGMENT_BYTES,
+    Lsn,
+    Timeline,
+    format_lsn,
+    wal_file_name,
+    wal_segment_start,
+)
 from storage_node.disk import sync_directory
 from storage_node.log.encrypted_file import EncryptedSegmentFile
 from storage_node.log.segment_file import (
-    SEGMENT_PAGES,
     SegmentFile,
-    Sidecar,
-    page_is_intact,
     segment_suffix,
     sidecar_path,
 )
 from storage_node.log.tail import SegmentImage, prove_tail
-from storage_node.shared_state import SharedState
 
+REPAIR_DIRECTORY = "repair"
+"""Within the WAL directory: where a damaged file's replacement is written."""
 _WAL_FILE = re.compile(r"[0-9A-F]{24}")
 _SIDECAR = re.compile(r"[0-9A-F]{16}\.crc")
 _SEGMENTS_PER_ID = 0x1_0000_0000 // WAL_SEGMENT_BYTES
-_CACHED_PAGES = 1024
-_OPEN_SEGMENTS = 64
-"""More than are normally kept: a page's records are spread over them, and opening one is slow."""
-_BULK_PAGES = 8
-"""Longer reads bypass the cache, because they are not repeated."""
-_READ_ATTEMPTS = 3
 
 _log = logs.Log()
 
@@ -158,13 +156,14 @@ class VolumeLog:
         self._directory = directory
         self._lineage = lineage
         _remove_below(directory, start)
+        shutil.rmtree(directory / REPAIR_DIRECTORY, ignore_errors=True)
         self._paths = find_segments(directory)
         self._cipher = cipher
         self._files: dict[Lsn, LogFile] = {}
         """The files open for writing: those written since the last sync, and the one it ended in.
         """
-        self.damaged: tuple[Lsn, ...] = ()
-        """Pages found damaged at open."""
+        self.damaged: set[Lsn] = set()
+        """Pages that are known to be damaged, until their file is replaced or deleted."""
         self.end = self.written = start
         self._truncating = False
         """True while a truncation that the disk failed is unfinished."""
@@ -253,20 +252,44 @@ class VolumeLog:
         """
         self.end = self.written = end
         self._truncating = True
+        self.damaged = {lsn for lsn in self.damaged if lsn < end}
         for start in sorted((at for at in self._paths if at >= end), reverse=True):
             self._writable(start).remove()
             del self._files[start], self._paths[start]
         sync_directory(self._directory)
         last = wal_segment_start(end)
         if last in self._paths:
-            self._writable(last).truncate(end - last)
+            try:
+                self._writable(last).truncate(end - last)
+            except CorruptData:  # an encrypted page is cut only if it decrypts
+                self.damaged.add(Lsn(end - end % PAGE_BYTES))
+                raise
         self._truncating = False
+
+    def replace(self, start: Lsn, replacement: Path) -> None:
+        """Durably put a synced file with the same WAL in the place of the segment at `start`.
+
+        A crash between the two renames leaves the right bytes with the former checksums.
+        """
+        if start in self._files:
+            self._files.pop(start).close()
+        name = wal_file_name(timeline_of(self._lineage, start), start)
+        self._paths[start] = replacement.replace(self._paths.get(start, self._directory / name))
+        if not self._cipher.encrypted:
+            sidecar_path(replacement.parent, start).replace(sidecar_path(self._directory, start))
+        sync_directory(self._directory)
+        self.forget_damage(start)
+
+    def forget_damage(self, start: Lsn) -> None:
+        """Record that the segment at `start` is intact."""
+        self.damaged = {lsn for lsn in self.damaged if wal_segment_start(lsn) != start}
 
     def forget_below(self, start: Lsn) -> list[Path]:
         """Forget the segments that end at or below `start`, and return their files.
 
         The caller deletes them; if it is interrupted, the next open does.
         """
+        self.damaged = {lsn for lsn in self.damaged if lsn >= start}
         files = []
         for at in [at for at in self._paths if at < start]:
             files.append(self._paths.pop(at))
@@ -340,7 +363,7 @@ class VolumeLog:
                     image.data, proven.sound - image.start, proven.end - image.start
                 )
         self.truncate(proven.end)
-        self.damaged = proven.damaged
+        self.damaged = set(proven.damaged)
         if proven.torn or proven.damaged:
             _log.error(
                 "the WAL did not match its checksums",
@@ -358,236 +381,3 @@ def _image(file: SegmentFile) -> SegmentImage:
         crcs=file.sidecar.crcs,
         tail=file.sidecar.tail,
     )
-
-
-class ReadSegment(Protocol):
-    """A segment file open for reading."""
-
-    start: Lsn
-    descriptor: int
-
-    def pages(self, first: int, count: int) -> list[bytes]:
-        """Verified pages, the last one as far as it is filled. CorruptWal names the bad one."""
-
-    def close(self) -> None:
-        """Close it."""
-
-
-class _ReadSegment:
-    """A segment file open for reading, with its checksums."""
-
-    def __init__(self, path: Path, start: Lsn) -> None:
-        self.start = start
-        self.sidecar = Sidecar(sidecar_path(path.parent, start), start, writable=False)
-        try:
-            self.descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        except OSError:
-            self.sidecar.close()
-            raise
-
-    def pages(self, first: int, count: int) -> list[bytes]:
-        """Verified pages, the last one as far as it is filled. CorruptWal names the bad one."""
-        # Read the tail before the bytes: below it, only a truncation changes them.
-        tail = self.sidecar.tail
-        data = os.pread(self.descriptor, count * PAGE_BYTES, first * PAGE_BYTES)
-        pages = []
-        for number in range(first, first + count):
-            at = (number - first) * PAGE_BYTES
-            filled = tail.filled_bytes - number * PAGE_BYTES
-            page = data[at : at + min(PAGE_BYTES, max(filled, 0))]
-            if filled <= 0 or not page_is_intact(page, number, self.sidecar.crcs, tail):
-                lsn = self.start + number * PAGE_BYTES
-                raise CorruptWal(
-                    f"the WAL page at {format_lsn(lsn)} does not match its checksum; it is not "
-                    "served. Read it from another storage node",
-                    lsn=lsn,
-                )
-            pages.append(page)
-        return pages
-
-    def close(self) -> None:
-        os.close(self.descriptor)
-        self.sidecar.close()
-
-
-class LogReader:
-    """Reads and verifies a volume's WAL, from any process. Not thread-safe.
-
-    The bytes returned were all in the WAL at one moment during the call. Recent pages and open
-    files are cached, so small reads are cheap.
-    """
-
-    def __init__(self, volume_dir: Path, log_format: LogFormat) -> None:
-        """`volume_dir` is `<data-dir>/volumes/<volume id>`."""
-        self._format = log_format
-        layout = VolumeLayout(root=volume_dir)
-        self._directory = layout.log
-        self._shared = SharedState(layout.shared)
-        self._generation = self._shared.generation
-        self._start = self._shared.start
-        self._segments: dict[Lsn, ReadSegment] = {}
-        self._paths: dict[Lsn, Path] = {}
-        """The last listing of the directory, which takes far longer than opening a file."""
-        self._pages: dict[int, bytes] = {}
-        """Full pages by number since LSN 0. Only a truncation changes them."""
-
-    def read(self, start: Lsn, end: Lsn) -> bytes:
-        """The bytes [start, end).
-
-        BelowLogStart or BeyondLog outside the WAL; BeyondLog also during a truncation (retry).
-        CorruptWal if they do not match their checksums.
-        """
-        shared = self._shared
-        page = self._pages.get(start // PAGE_BYTES)
-        if page is not None:
-            # Fast path: a cached, verified page. Check the generation last: if no truncation has
-            # completed by then, the check against `scl` was valid.
-            skip = start % PAGE_BYTES
-            stop = skip + end - start
-            if (
-                skip < stop <= PAGE_BYTES
-                and end <= shared.scl
-                and start >= self._start == shared.start
-                and shared.generation == self._generation
-            ):
-                return page[skip:stop]
-        for _ in range(_READ_ATTEMPTS):
-            generation = self._shared.generation
-            self.release_dropped()
-            self._check_bounds(start, end)
-            if generation != self._generation:
-                self._forget(generation)
-            try:
-                data = self._read(start, end)
-            except CorruptData:
-                self._check_bounds(start, end)  # it may have been dropped meanwhile
-                if generation % 2 == 0 and generation == self._shared.generation:
-                    raise
-                continue
-            if generation == self._shared.generation:
-                return data
-        raise BeyondLog("the WAL is being truncated; try again", scl=self._shared.scl)
-
-    def record(self, start: Lsn, limit: Lsn) -> Record:
-        """The record at `start`. The WAL must be complete up to `limit`, which lies past it.
-
-        Most records are verified by their own CRC, without reading the whole page. Raises as `read`
-        does, and CorruptWal if there is no such record.
-        """
-        if self._start != self._shared.start:
-            self.release_dropped()
-        segment = self._segments.get(wal_segment_start(start))
-        if segment is not None:
-            length = PAGE_BYTES - start % PAGE_BYTES
-            data = os.pread(segment.descriptor, length, start - segment.start)
-            if (record := self._format.whole_record(data, start)) is not None:
-                return record
-        return self._format.record_at(self.read, start, limit)
-
-    def segment_at(self, starts: Sequence[int]) -> tuple[Lsn, int] | None:
-        """Implements `boreal.engines.native_redo.SegmentAt`. On None, `record` raises the reason.
-
-        What is read through the descriptor is verified by the record CRCs alone.
-        """
-        self.release_dropped()
-        generation = self._shared.generation
-        if generation != self._generation:
-            self._forget(generation)
-        try:
-            segment = self._segment(starts[0])
-        except (CorruptData, OSError):
-            return None
-        return segment.start, segment.descriptor
-
-    def release_dropped(self) -> None:
-        """Close the files of deleted WAL, which take disk space while they are open."""
-        start = self._shared.start
-        if start != self._start:
-            self._start = start
-            for at in [at for at in self._segments if at < start]:
-                self._segments.pop(at).close()
-
-    def close(self) -> None:
-        """Close the files."""
-        self._forget(self._generation)
-        self._shared.close()
-
-    def _check_bounds(self, start: Lsn, end: Lsn) -> None:
-        if start < self._shared.start:
-            raise BelowLogStart(
-                f"the WAL begins at {format_lsn(self._shared.start)}, not at {format_lsn(start)}",
-                start_lsn=self._shared.start,
-            )
-        if end > self._shared.scl:
-            raise BeyondLog(
-                f"the WAL is complete to {format_lsn(self._shared.scl)}, not to {format_lsn(end)}",
-                scl=self._shared.scl,
-            )
-
-    def _forget(self, generation: int) -> None:
-        for segment in self._segments.values():
-            segment.close()
-        self._segments.clear()
-        self._pages.clear()
-        self._generation = generation
-
-    def _read(self, start: Lsn, end: Lsn) -> bytes:
-        if start >= end:
-            return b""
-        first, last = start // PAGE_BYTES, (end - 1) // PAGE_BYTES
-        if last - first < _BULK_PAGES:
-            pages = [self._page(number) for number in range(first, last + 1)]
-        else:
-            pages = self._bulk(first, last)
-        skip = start - first * PAGE_BYTES
-        data = (
-            pages[0][skip : skip + end - start]
-            if len(pages) == 1
-            else b"".join(pages)[skip : skip + end - start]
-        )
-        if len(data) != end - start:
-            raise CorruptWal(f"the WAL checksums end before {format_lsn(end)}", lsn=end)
-        return data
-
-    def _page(self, number: int) -> bytes:
-        page = self._pages.get(number)
-        if page is None:
-            segment = self._segment(number * PAGE_BYTES)
-            (page,) = segment.pages(number % SEGMENT_PAGES, 1)
-            if len(page) == PAGE_BYTES:
-                while len(self._pages) >= _CACHED_PAGES:
-                    del self._pages[next(iter(self._pages))]
-                self._pages[number] = page
-        return page
-
-    def _bulk(self, first: int, last: int) -> list[bytes]:
-        pages: list[bytes] = []
-        while first <= last:
-            segment = self._segment(first * PAGE_BYTES)
-            count = min(last + 1 - first, SEGMENT_PAGES - first % SEGMENT_PAGES)
-            pages += segment.pages(first % SEGMENT_PAGES, count)
-            first += count
-        return pages
-
-    def _opened(self, path: Path, start: Lsn) -> ReadSegment:
-        return _ReadSegment(path, start)
-
-    def _segment(self, lsn: int) -> ReadSegment:
-        start = wal_segment_start(lsn)
-        segment = self._segments.get(start)
-        if segment is None:
-            path = self._paths.get(start)
-            if path is None or not path.exists():  # a new timeline renames files
-                self._paths = find_segments(self._directory)
-                path = self._paths.get(start)
-            if path is None:
-                raise CorruptWal(f"the WAL file of {format_lsn(start)} is missing", lsn=start)
-            while len(self._segments) >= _OPEN_SEGMENTS:
-                self._segments.pop(next(iter(self._segments))).close()
-            try:
-                segment = self._segments[start] = self._opened(path, start)
-            except (CorruptData, FileNotFoundError) as error:
-                raise CorruptWal(
-                    f"the WAL at {format_lsn(start)} lacks its checksums: {error}", lsn=start
-                ) from error
-        return segment

@@ -19,8 +19,8 @@ from boreal.accounts import Account
 from boreal.engines.postgres.engine import ENGINE
 from boreal.errors import BelowLogStart, BeyondLog, CorruptWal, LogGap, MalformedRequest
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
+from storage_node.log.log_reader import LogReader
 from storage_node.log.segment import Segment
-from storage_node.log.volume_log import LogReader
 from storage_node.log.wal_page_headers import check_wal_pages
 from tests.support.stock_postgres import laid_out
 from tests.support.storage_node.segment_kit import (

@@ -23,8 +23,9 @@ from boreal.rpc.edge import open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn
 from storage_node.config import VolumeLayout
+from storage_node.log.log_reader import LogReader
 from storage_node.log.segment import Segment
-from storage_node.log.volume_log import LogReader, VolumeLog
+from storage_node.log.volume_log import VolumeLog
 from storage_node.shared_state import SharedState
 from tests.support.storage_node.node_process import (
     VOLUME,

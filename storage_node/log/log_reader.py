@@ -1,0 +1,265 @@
+"""Verified reads of a volume's WAL (storage_node.log.volume_log), from either process."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Protocol
+
+from boreal.engines.interface import LogFormat, Record
+from boreal.errors import BelowLogStart, BeyondLog, CorruptData, CorruptWal
+from boreal.types import PAGE_BYTES, Lsn, format_lsn, wal_segment_start
+from storage_node.config import VolumeLayout
+from storage_node.disk import Pread, is_damage
+from storage_node.log.segment_file import SEGMENT_PAGES, Sidecar, page_is_intact, sidecar_path
+from storage_node.log.volume_log import find_segments
+from storage_node.shared_state import SharedState
+
+_CACHED_PAGES = 1024
+_OPEN_SEGMENTS = 64
+"""More than are normally kept: a page's records are spread over them, and opening one is slow."""
+_BULK_PAGES = 8
+"""Longer reads bypass the cache, because they are not repeated."""
+_READ_ATTEMPTS = 3
+
+
+class ReadSegment(Protocol):
+    """A segment file open for reading."""
+
+    start: Lsn
+    descriptor: int
+
+    def pages(self, first: int, count: int) -> list[bytes]:
+        """Verified pages, the last one as far as it is filled. CorruptWal names the bad one."""
+
+    def close(self) -> None:
+        """Close it."""
+
+
+class _ReadSegment:
+    """A segment file open for reading, with its checksums."""
+
+    def __init__(self, path: Path, start: Lsn, pread: Pread) -> None:
+        self.start = start
+        self._pread = pread
+        self.sidecar = Sidecar(sidecar_path(path.parent, start), start, writable=False)
+        try:
+            self.descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        except OSError:
+            self.sidecar.close()
+            raise
+
+    def pages(self, first: int, count: int) -> list[bytes]:
+        """Verified pages, the last one as far as it is filled. CorruptWal names the bad one."""
+        # Read the tail before the bytes: below it, only a truncation changes them.
+        tail = self.sidecar.tail
+        data = self._pread(self.descriptor, count * PAGE_BYTES, first * PAGE_BYTES)
+        pages = []
+        for number in range(first, first + count):
+            at = (number - first) * PAGE_BYTES
+            filled = tail.filled_bytes - number * PAGE_BYTES
+            page = data[at : at + min(PAGE_BYTES, max(filled, 0))]
+            if filled <= 0 or not page_is_intact(page, number, self.sidecar.crcs, tail):
+                lsn = self.start + number * PAGE_BYTES
+                raise CorruptWal(
+                    f"the WAL page at {format_lsn(lsn)} does not match its checksum; it is not "
+                    "served. Read it from another storage node",
+                    lsn=lsn,
+                )
+            pages.append(page)
+        return pages
+
+    def close(self) -> None:
+        os.close(self.descriptor)
+        self.sidecar.close()
+
+
+class LogReader:
+    """Reads and verifies a volume's WAL, from any process. Not thread-safe.
+
+    The bytes returned were all in the WAL at one moment during the call. Recent pages and open
+    files are cached, so small reads are cheap.
+    """
+
+    def __init__(self, volume_dir: Path, log_format: LogFormat, pread: Pread = os.pread) -> None:
+        """`volume_dir` is `<data-dir>/volumes/<volume id>`."""
+        self._format = log_format
+        self._pread = pread
+        layout = VolumeLayout(root=volume_dir)
+        self._directory = layout.log
+        self._shared = SharedState(layout.shared)
+        self._generation = self._shared.generation
+        self._start = self._shared.start
+        self._segments: dict[Lsn, ReadSegment] = {}
+        self._paths: dict[Lsn, Path] = {}
+        """The last listing of the directory, which takes far longer than opening a file."""
+        self._pages: dict[int, bytes] = {}
+        """Full pages by number since LSN 0. Only a truncation changes them."""
+
+    def read(self, start: Lsn, end: Lsn) -> bytes:
+        """The bytes [start, end).
+
+        BelowLogStart or BeyondLog outside the WAL; BeyondLog also during a truncation (retry).
+        CorruptWal if they do not match their checksums; the scrubber is told, and repairs them.
+        """
+        shared = self._shared
+        page = self._pages.get(start // PAGE_BYTES)
+        if page is not None:
+            # Fast path: a cached, verified page. Check the generation last: if no truncation has
+            # completed by then, the check against `scl` was valid.
+            skip = start % PAGE_BYTES
+            stop = skip + end - start
+            if (
+                skip < stop <= PAGE_BYTES
+                and end <= shared.scl
+                and start >= self._start == shared.start
+                and shared.generation == self._generation
+            ):
+                return page[skip:stop]
+        for _ in range(_READ_ATTEMPTS):
+            generation = self._shared.generation
+            self.release_dropped()
+            self._check_bounds(start, end)
+            if generation != self._generation:
+                self._forget(generation)
+            try:
+                data = self._read(start, end)
+            except CorruptData as error:
+                self._check_bounds(start, end)  # it may have been dropped meanwhile
+                if generation % 2 == 0 and generation == self._shared.generation:
+                    # An LSN that names the end of the range may be the next file's start.
+                    self._shared.suspect_wal = Lsn(min(error.details.get("lsn", start), end - 1))
+                    raise
+                continue
+            except OSError as error:
+                if is_damage(error):
+                    self._shared.suspect_wal = start
+                raise
+            if generation == self._shared.generation:
+                return data
+        raise BeyondLog("the WAL is being truncated; try again", scl=self._shared.scl)
+
+    def record(self, start: Lsn, limit: Lsn) -> Record:
+        """The record at `start`. The WAL must be complete up to `limit`, which lies past it.
+
+        Most records are verified by their own CRC, without reading the whole page. Raises as `read`
+        does, and CorruptWal if there is no such record.
+        """
+        if self._start != self._shared.start:
+            self.release_dropped()
+        segment = self._segments.get(wal_segment_start(start))
+        if segment is not None:
+            length = PAGE_BYTES - start % PAGE_BYTES
+            data = os.pread(segment.descriptor, length, start - segment.start)
+            if (record := self._format.whole_record(data, start)) is not None:
+                return record
+        return self._format.record_at(self.read, start, limit)
+
+    def segment_at(self, starts: Sequence[int]) -> tuple[Lsn, int] | None:
+        """Implements `boreal.engines.native_redo.SegmentAt`. On None, `record` raises the reason.
+
+        What is read through the descriptor is verified by the record CRCs alone.
+        """
+        self.release_dropped()
+        generation = self._shared.generation
+        if generation != self._generation:
+            self._forget(generation)
+        try:
+            segment = self._segment(starts[0])
+        except (CorruptData, OSError):
+            return None
+        return segment.start, segment.descriptor
+
+    def release_dropped(self) -> None:
+        """Close the files of deleted WAL, which take disk space while they are open."""
+        start = self._shared.start
+        if start != self._start:
+            self._start = start
+            for at in [at for at in self._segments if at < start]:
+                self._segments.pop(at).close()
+
+    def close(self) -> None:
+        """Close the files."""
+        self._forget(self._generation)
+        self._shared.close()
+
+    def _check_bounds(self, start: Lsn, end: Lsn) -> None:
+        if start < self._shared.start:
+            raise BelowLogStart(
+                f"the WAL begins at {format_lsn(self._shared.start)}, not at {format_lsn(start)}",
+                start_lsn=self._shared.start,
+            )
+        if end > self._shared.scl:
+            raise BeyondLog(
+                f"the WAL is complete to {format_lsn(self._shared.scl)}, not to {format_lsn(end)}",
+                scl=self._shared.scl,
+            )
+
+    def _forget(self, generation: int) -> None:
+        for segment in self._segments.values():
+            segment.close()
+        self._segments.clear()
+        self._pages.clear()
+        self._generation = generation
+
+    def _read(self, start: Lsn, end: Lsn) -> bytes:
+        if start >= end:
+            return b""
+        first, last = start // PAGE_BYTES, (end - 1) // PAGE_BYTES
+        if last - first < _BULK_PAGES:
+            pages = [self._page(number) for number in range(first, last + 1)]
+        else:
+            pages = self._bulk(first, last)
+        skip = start - first * PAGE_BYTES
+        data = (
+            pages[0][skip : skip + end - start]
+            if len(pages) == 1
+            else b"".join(pages)[skip : skip + end - start]
+        )
+        if len(data) != end - start:
+            raise CorruptWal(f"the WAL checksums end before {format_lsn(end)}", lsn=end)
+        return data
+
+    def _page(self, number: int) -> bytes:
+        page = self._pages.get(number)
+        if page is None:
+            segment = self._segment(number * PAGE_BYTES)
+            (page,) = segment.pages(number % SEGMENT_PAGES, 1)
+            if len(page) == PAGE_BYTES:
+                while len(self._pages) >= _CACHED_PAGES:
+                    del self._pages[next(iter(self._pages))]
+                self._pages[number] = page
+        return page
+
+    def _bulk(self, first: int, last: int) -> list[bytes]:
+        pages: list[bytes] = []
+        while first <= last:
+            segment = self._segment(first * PAGE_BYTES)
+            count = min(last + 1 - first, SEGMENT_PAGES - first % SEGMENT_PAGES)
+            pages += segment.pages(first % SEGMENT_PAGES, count)
+            first += count
+        return pages
+
+    def _opened(self, path: Path, start: Lsn) -> ReadSegment:
+        return _ReadSegment(path, start, self._pread)
+
+    def _segment(self, lsn: int) -> ReadSegment:
+        start = wal_segment_start(lsn)
+        segment = self._segments.get(start)
+        if segment is None:
+            path = self._paths.get(start)
+            if path is None or not path.exists():  # a new timeline renames files
+                self._paths = find_segments(self._directory)
+                path = self._paths.get(start)
+            if path is None:
+                raise CorruptWal(f"the WAL file of {format_lsn(start)} is missing", lsn=start)
+            while len(self._segments) >= _OPEN_SEGMENTS:
+                self._segments.pop(next(iter(self._segments))).close()
+            try:
+                segment = self._segments[start] = self._opened(path, start)
+            except (CorruptData, FileNotFoundError) as error:
+                raise CorruptWal(
+                    f"the WAL at {format_lsn(start)} lacks its checksums: {error}", lsn=start
+                ) from error
+        return segment
