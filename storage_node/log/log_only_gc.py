@@ -19,10 +19,10 @@ _log = logs.Log()
 
 
 class LogOnlyGc:
-    """Sets `SharedState.gc_cutoff` in place of a page process, to the minimum of the page nodes.
+    """Sets `SharedState.gc_cutoff` in place of a page process, to what two page nodes have reached.
 
-    A node that lost its pages copies a peer's and needs the WAL from there on. So WAL is kept until
-    every page node has replaced it with images, and while any of them is down.
+    The third may be slow or down. It has all WAL below the GC horizon itself, or else it is evicted
+    and copies the pages of another.
     """
 
     def __init__(self, volumes: Volumes, membership: Membership) -> None:

@@ -156,6 +156,18 @@ async def test_a_node_that_stops_in_an_answer_is_left(rig: Rig, said: bytes, die
 
 
 @unix_only
+async def test_a_node_hangs_up_once_its_copy_is_deleted(rig: Rig) -> None:
+    reader, writer = await rig.connection()
+    request = REQUEST.pack(1663, 5, 20000, 0, 0, 1, REPLAYED)
+    writer.write(request)
+    assert (await reader.readexactly(1 + PAGE_BYTES)).startswith(SERVED)
+    rig.volume.deleted = True
+    writer.write(request)
+    assert await reader.read(1) == b""
+    writer.close()
+
+
+@unix_only
 async def test_a_node_answers_any_bytes_or_hangs_up(
     rig: Rig, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -86,9 +86,13 @@ class Volume:
     volume: VolumeId = VOLUME
     asked: list[Sequence[int]] = field(default_factory=list)
     on_read: Callable[[], object] = lambda: None
+    deleted: bool = False
+
+    def __contains__(self, volume: str) -> bool:
+        return volume == VOLUME and not self.deleted
 
     def ready(self, volume: str, epoch: Epoch, lsn: Lsn) -> Volume | None:
-        return self if (volume, epoch) == (VOLUME, EPOCH) else None
+        return self if volume in self and epoch == EPOCH else None
 
     async def get(self, volume: str, epoch: Epoch) -> Volume:
         return self
