@@ -137,8 +137,10 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
             await finished.wait()
             for job in jobs:
                 job.cancel()
-    except* BadUsage as refusals:  # by the control plane, or of a port
-        raise _first(refusals) from None
+    except ExceptionGroup as errors:
+        if isinstance(refusal := _first(errors), BadUsage):  # the control plane's
+            raise refusal from None
+        raise
     finally:
         await stream.stop()
         await server.stop(_GRACE_SECONDS)

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final, NoReturn
 
-from boreal.errors import BorealError, LineageNotAdopted, LogGap
+from boreal.errors import BorealError, LineageNotAdopted, LogGap, UnknownVolume
 from boreal.observability import logs
 from boreal.quorum import Lineage
 from boreal.rpc.edge import (
@@ -139,6 +139,9 @@ class Branching:
             await self._pin_branch_point(parent_id, parent, pages_from, volume)
         segment = await asyncio.to_thread(directory.complete, pages_from)
         self._volumes.add(volume, segment)
+        if parent.closed:
+            await self._delete(volume)
+            raise UnknownVolume(f"the copy of its parent {parent_id} was discarded meanwhile")
         self._on_made()
         self._on_news()
         _log.info(

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import time
 from collections.abc import Mapping
 from typing import Final
 
 from boreal.errors import NotNow, QuorumUnavailable
+from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated.storage_pb2 import Position
@@ -22,6 +24,8 @@ FOR_DAMAGED: Final = SIX_WAY.copies - 1
 """A damaged copy still acknowledges WAL and serves most pages, so it waits for all the others."""
 FOR_STRANDED: Final = SIX_WAY.read
 """A stranded copy is useless, and its barrier needs no more (boreal.quorum.may_discard)."""
+_CURRENT_S: Final = 5.0
+"""The age up to which the control plane's last answer is taken to be current."""
 
 _log = logs.Log()
 
@@ -56,6 +60,8 @@ def _counts(node: NodeParts, volume: VolumeId) -> bool:
 
 
 async def _check_peers(node: NodeParts, volumes: list[VolumeId], needed: int) -> None:
+    if time.monotonic() - node.membership.as_of > stretched_s(_CURRENT_S):
+        raise NotNow("the control plane does not answer, and a new copy cannot count without it")
     needed_lsns = {
         volume: segment.needed_of_peers if (segment := node.volumes.get(volume)) else 0
         for volume in volumes

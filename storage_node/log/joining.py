@@ -39,6 +39,8 @@ _STALLED_S: Final = 60.0
 """A page copy that makes no progress for this long is started again."""
 _POLL_S: Final = 0.05
 _NEW_BARRIER_S: Final = 2.0
+_REFRESH_BYTES: Final = 128 * 1024 * 1024
+"""A waiting learner fetches bundles and collects garbage after each such amount of WAL."""
 
 _log = logs.Log()
 
@@ -148,7 +150,7 @@ class JoiningCopy:
 
     # --- joining ---------------------------------------------------------------------------------
 
-    async def until_member(self) -> None:
+    async def until_member(self, segment: Segment) -> None:
         """Wait until a barrier may be taken.
 
         That needs a group which was learned after the loss. An older one could list nodes that have
@@ -156,8 +158,21 @@ class JoiningCopy:
         """
         membership = self._node.membership
         await asyncio.sleep(self._refused_since + QUARANTINE_S - time.monotonic())
+        refresh_at = segment.state.scl + _REFRESH_BYTES
         while membership.as_of <= self._refused_since or self._own_group() is None:
-            await membership.next_answer()
+            if segment.state.scl >= refresh_at:
+                await self._refresh(segment)
+                refresh_at = segment.state.scl + _REFRESH_BYTES
+            else:
+                await membership.next_answer()
+
+    async def _refresh(self, segment: Segment) -> None:
+        """Take the peers' bundles, pins and GC horizon: no writer sends them to a learner."""
+        positions = (await self._node.peers.all_positions((self._volume,)))[self._volume]
+        await self.fill(segment)  # after the positions, so it has all pins below their horizons
+        horizon = max((position.floor_lsn for position in positions.values()), default=0)
+        if segment.shared.pgmrpl < horizon <= segment.state.scl:
+            segment.shared.pgmrpl = Lsn(horizon)
 
     def _own_group(self) -> Group | None:
         """The volume's group, if this node is a member and its epoch is being enforced."""

@@ -99,7 +99,7 @@ class Rebuild:
     # --- deciding --------------------------------------------------------------------------------
 
     async def _discard_useless(self) -> None:
-        for volume in self._membership.volumes:
+        for volume in map(VolumeId, self._volumes.names.difference(self._membership.abandoned)):
             if why := self._why_useless(volume):
                 try:
                     await discard_copy(self._node, volume, why, sound_peers=FOR_STRANDED)
@@ -174,7 +174,7 @@ class Rebuild:
                 await copy.fill(segment)
             self._note_advance()
         while segment.joining:
-            await copy.until_member()
+            await copy.until_member(segment)
             async with self._short_steps:
                 barrier = await copy.take_barrier(segment)
             await copy.clear(segment, barrier)

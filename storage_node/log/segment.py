@@ -407,8 +407,8 @@ class Segment:
     def raise_gc_horizon(self) -> None:
         """Advance `SharedState.gc_horizon`.
 
-        The writer's PGMRPL covers all instances, and all nodes that are not evicted. The oldest local
-        bundle also needs the WAL from its redo LSN on.
+        The writer's PGMRPL covers all instances, and all nodes that are not evicted. The oldest
+        local bundle also needs the WAL from its redo LSN on.
         """
         if self.shared.pgmrpl > self.state.scl:
             return  # this node is evicted, and its VDL may lie inside a record

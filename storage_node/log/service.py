@@ -49,6 +49,7 @@ def position_of(node: NodeName, segment: Segment) -> storage_pb2.Position:
         engine=segment.metadata.engine,
         membership_epoch=state.membership_epoch,
         failure=segment.failure,
+        floor_lsn=segment.shared.gc_horizon,
     )
 
 

@@ -249,6 +249,7 @@ class Position(_message.Message):
     ENGINE_FIELD_NUMBER: _builtins.int
     MEMBERSHIP_EPOCH_FIELD_NUMBER: _builtins.int
     FAILURE_FIELD_NUMBER: _builtins.int
+    FLOOR_LSN_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     promised_epoch: _builtins.int
     start_lsn: _builtins.int
@@ -272,6 +273,8 @@ class Position(_message.Message):
     """the one that this node has stored, and enforces"""
     failure: _builtins.str
     """what is wrong with this copy; empty if it is sound"""
+    floor_lsn: _builtins.int
+    """the GC horizon; 0: unknown"""
     @_builtins.property
     def lineage(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.EpochStart]: ...
     def __init__(
@@ -290,10 +293,11 @@ class Position(_message.Message):
         engine: _builtins.str = ...,
         membership_epoch: _builtins.int = ...,
         failure: _builtins.str = ...,
+        floor_lsn: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["encrypted", b"encrypted", "engine", b"engine", "failure", b"failure", "lineage", b"lineage", "membership_epoch", b"membership_epoch", "node", b"node", "promised_epoch", b"promised_epoch", "retired_lsn", b"retired_lsn", "scl", b"scl", "start_lsn", b"start_lsn", "system_identifier", b"system_identifier", "vdl", b"vdl", "writer_silent_ms", b"writer_silent_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["encrypted", b"encrypted", "engine", b"engine", "failure", b"failure", "floor_lsn", b"floor_lsn", "lineage", b"lineage", "membership_epoch", b"membership_epoch", "node", b"node", "promised_epoch", b"promised_epoch", "retired_lsn", b"retired_lsn", "scl", b"scl", "start_lsn", b"start_lsn", "system_identifier", b"system_identifier", "vdl", b"vdl", "writer_silent_ms", b"writer_silent_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

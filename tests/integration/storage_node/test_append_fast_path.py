@@ -113,7 +113,11 @@ def some_request(chance: random.Random, scl: Lsn) -> storage_pb2.AppendRequest:
     if odd and chance.random() < 0.3:
         data = bytes(len(data))
     return storage_pb2.AppendRequest(
-        volume=volume_ref(VOLUME, chance.choice((0, 1, 2)) if odd else 1),
+        volume=volume_ref(
+            VOLUME,
+            chance.choice((0, 1, 2)) if odd else 1,
+            chance.choice((0, 1, 2, 3)) if odd else 2,
+        ),
         start_lsn=start,
         data=data,
         vdl=chance.randrange(START, scl + 100_000),
@@ -136,6 +140,8 @@ def test_so_does_one_that_c_parses_and_python_encrypts(
 def compare(pair: tuple[Copy, Copy], seed: int) -> None:
     chance = random.Random(seed)
     quick, slow = pair
+    for copy in pair:
+        copy.segment.enforce(2)
     while quick.segment.state.scl < START + WAL_SEGMENT_BYTES:
         request = some_request(chance, quick.segment.state.scl)
         assert quick.ask(request) == slow.ask(request)

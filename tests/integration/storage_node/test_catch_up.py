@@ -79,6 +79,10 @@ def test_never_from_or_into_a_fenced_segment() -> None:
     assert decide(own(TWO, 60, promised=3), {A: peer(TWO, 90)}) is None
 
 
+def test_a_joining_segment_pulls_from_a_fenced_peer_too() -> None:
+    assert decide(own(TWO, 60), {A: peer(TWO, 90, promised=3)}, joining=True) == pull(A, 60, 90)
+
+
 def test_never_from_another_lineage() -> None:
     other = Lineage.of([(1, START), (2, START + 40)])
     assert decide(own(TWO, 60), {A: peer(other, 90), B: peer(ONE, 90)}) is None

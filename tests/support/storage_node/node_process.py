@@ -16,6 +16,7 @@ from pathlib import Path
 import grpc
 from grpc import aio
 
+from boreal.errors import BorealError
 from boreal.frames import FrameReader, frame
 from boreal.quorum import Lineage
 from boreal.rpc.edge import (
@@ -26,7 +27,7 @@ from boreal.rpc.edge import (
     open_channel,
     volume_ref,
 )
-from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
+from boreal.rpc.generated import common_pb2, control_pb2, fleet_pb2, storage_pb2, storage_pb2_grpc
 from boreal.types import Lsn, VolumeId
 from boreal.waiting import wait_until
 from tests.support.ports import free_ports
@@ -96,6 +97,11 @@ class NodeProcess:
         process.send_signal(how)
         return process.wait(TIMEOUT_S)
 
+    def exit_status(self) -> int | None:
+        """Its exit status if it has ended by itself."""
+        assert self._process is not None
+        return self._process.poll()
+
     def _process_ended(self) -> bool:
         return self._process is None or self._process.poll() is not None
 
@@ -112,17 +118,34 @@ class FakeControl:
     def __init__(self) -> None:
         self.reports: dict[str, control_pb2.StorageHeartbeatRequest] = {}
         self.volumes: list[VolumeId] = []
-        """Those that every node is to have."""
+        """Those that every node, or every node of their group, is to have."""
+        self.groups: list[fleet_pb2.ProtectionGroup] = []
+        """With any, a node is told to delete the volumes of no group that it is in."""
+        self.refusal: BorealError | None = None
 
     async def storage_heartbeat(
         self,
         request: control_pb2.StorageHeartbeatRequest,
         _context: aio.ServicerContext[object, object],
     ) -> control_pb2.StorageHeartbeatResponse:
-        self.reports[request.node.name] = request
-        return control_pb2.StorageHeartbeatResponse(
+        if self.refusal is not None:
+            raise self.refusal
+        name = request.node.name
+        self.reports[name] = request
+        answer = control_pb2.StorageHeartbeatResponse(
             members=[report.node for report in self.reports.values()], volume_ids=self.volumes
         )
+        if self.groups:
+            answer.groups.extend(
+                group
+                for group in self.groups
+                if name in {group.learner, *(member.name for member in group.members)}
+            )
+            answer.groups_version = str(hash(str(answer.groups)))
+            own = {volume for group in answer.groups for volume in group.volume_ids}
+            answer.volume_ids[:] = [volume for volume in self.volumes if volume in own]
+            answer.given_up.extend(sorted({each.volume_id for each in request.segments} - own))
+        return answer
 
 
 @asynccontextmanager
@@ -152,10 +175,14 @@ class LogClient:
 
     stub: storage_pb2_grpc.StorageLogAsyncStub
     volume: VolumeId = VOLUME
+    membership_epoch: int = 0
+
+    def ref(self, epoch: int) -> common_pb2.VolumeRef:
+        return volume_ref(self.volume, epoch, self.membership_epoch)
 
     async def create(self, epoch: int, start: int, engine: str = "") -> None:
         request = storage_pb2.CreateVolumeRequest(
-            volume=volume_ref(self.volume, epoch),
+            volume=self.ref(epoch),
             system_identifier=42,
             start_lsn=start,
             engine=engine,
@@ -164,26 +191,22 @@ class LogClient:
             await self.stub.CreateVolume(request, timeout=TIMEOUT_S)
 
     async def fence(self, epoch: int) -> storage_pb2.Position:
-        request = storage_pb2.FenceRequest(volume=volume_ref(self.volume, epoch))
+        request = storage_pb2.FenceRequest(volume=self.ref(epoch))
         with calling("node", "Fence"):
             return await self.stub.Fence(request, timeout=TIMEOUT_S)
 
     async def adopt(self, epoch: int, lineage: Lineage) -> storage_pb2.Position:
-        request = storage_pb2.AdoptRequest(
-            volume=volume_ref(self.volume, epoch), lineage=lineage_to_wire(lineage)
-        )
+        request = storage_pb2.AdoptRequest(volume=self.ref(epoch), lineage=lineage_to_wire(lineage))
         with calling("node", "Adopt"):
             return await self.stub.Adopt(request, timeout=TIMEOUT_S)
 
     async def position(self, epoch: int) -> storage_pb2.Position:
-        request = storage_pb2.GetPositionRequest(volume=volume_ref(self.volume, epoch))
+        request = storage_pb2.GetPositionRequest(volume=self.ref(epoch))
         with calling("node", "GetPosition"):
             return await self.stub.GetPosition(request, timeout=TIMEOUT_S)
 
     async def log(self, epoch: int, start: int, end: int) -> bytes:
-        request = storage_pb2.GetLogRequest(
-            volume=volume_ref(self.volume, epoch), start_lsn=start, end_lsn=end
-        )
+        request = storage_pb2.GetLogRequest(volume=self.ref(epoch), start_lsn=start, end_lsn=end)
         with calling("node", "GetLog"):
             return b"".join([c.data async for c in self.stub.GetLog(request, timeout=TIMEOUT_S)])
 
@@ -198,9 +221,7 @@ class LogClient:
             return ack(await anext(aiter(call)))
 
     def request(self, epoch: int, at: int, data: bytes, vdl: int = 0) -> storage_pb2.AppendRequest:
-        return storage_pb2.AppendRequest(
-            volume=volume_ref(self.volume, epoch), start_lsn=at, data=data, vdl=vdl
-        )
+        return storage_pb2.AppendRequest(volume=self.ref(epoch), start_lsn=at, data=data, vdl=vdl)
 
 
 def ack(response: storage_pb2.AppendResponse) -> Lsn:

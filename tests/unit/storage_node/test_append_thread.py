@@ -88,17 +88,20 @@ async def writer_of(copy: Copy, *, tcp: bool = False) -> AsyncIterator[Writer]:
         await server.stop()
 
 
-def next_append(copy: Copy, size: int) -> storage_pb2.AppendRequest:
+def next_append(copy: Copy, size: int, membership_epoch: int = 0) -> storage_pb2.AppendRequest:
     scl = copy.segment.state.scl
     return storage_pb2.AppendRequest(
-        volume=volume_ref(VOLUME, 1), start_lsn=scl, data=log_at(scl, scl + size), vdl=scl
+        volume=volume_ref(VOLUME, 1, membership_epoch),
+        start_lsn=scl,
+        data=log_at(scl, scl + size),
+        vdl=scl,
     )
 
 
-async def until_attached(copy: Copy, writer: Writer) -> None:
+async def until_attached(copy: Copy, writer: Writer, membership_epoch: int = 0) -> None:
     async with asyncio.timeout(TIMEOUT_S):
         while copy.segment._thread is None:
-            await writer.ask(next_append(copy, 100))
+            await writer.ask(next_append(copy, 100, membership_epoch))
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -145,6 +148,40 @@ async def test_a_fence_ends_it_between_two_appends(tmp_path: Path) -> None:
                 assert response.error.code == "StaleEpoch"
             else:  # it was taken before the promise
                 assert response.ack.scl == promised_at
+
+
+async def test_a_membership_epoch_is_reported_with_all_that_older_ones_appended(
+    tmp_path: Path,
+) -> None:
+    for number in range(8):
+        copy = Copy(tmp_path / f"{number}", START)
+        async with writer_of(copy, tcp=number % 4 == 0) as writer:
+            await until_attached(copy, writer)
+            asked = asyncio.create_task(writer.ask(next_append(copy, 5000)))
+            await asyncio.sleep(0)
+            copy.segment.enforce(1)
+            reported = copy.segment.state
+            response = storage_pb2.AppendResponse.FromString((await asked)[4:])
+            assert copy.segment.state == reported
+            assert response.error.code == "StaleMembership" or response.ack.scl == reported.scl
+
+
+@pytest.mark.parametrize("tcp", [False, True])
+@pytest.mark.parametrize("size", [0, 300])
+async def test_the_thread_refuses_an_older_membership_epoch(
+    tmp_path: Path, tcp: bool, size: int
+) -> None:
+    copy = Copy(tmp_path / "fast", START)
+    copy.segment.enforce(5)
+    async with writer_of(copy, tcp=tcp) as writer:
+        await until_attached(copy, writer, membership_epoch=5)
+        await writer.ask(next_append(copy, size, membership_epoch=6))
+        assert copy.segment._thread is not None
+        before = copy.segment.state
+        answer = await writer.ask(next_append(copy, size, membership_epoch=4))
+        assert storage_pb2.AppendResponse.FromString(answer[4:]).error.code == "StaleMembership"
+        assert copy.segment.state == before
+        assert before.membership_epoch == 5
 
 
 async def test_a_writer_that_goes_is_noticed(tmp_path: Path) -> None:

@@ -10,8 +10,8 @@ import pytest
 
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, VolumeId
 from storage_node.log import log_only_gc
-from storage_node.log.membership import Membership
 from storage_node.log.log_only_gc import LogOnlyGc
+from storage_node.log.membership import Membership
 from storage_node.log.state_file import VolumeMetadata
 from storage_node.log.volumes import Volumes
 from tests.support.storage_node.page_volume_kit import storage_config

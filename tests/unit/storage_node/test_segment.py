@@ -18,6 +18,7 @@ from boreal.errors import (
     LineageNotAdopted,
     LogGap,
     MalformedRequest,
+    NewerFormat,
     OversizeRequest,
     StaleEpoch,
     UnknownVolume,
@@ -272,6 +273,27 @@ def test_a_state_of_another_release_is_read_or_refused(segment: Segment, missing
     write(fields)
     with pytest.raises(CorruptData, match=missing):
         read_state(segment.layout.state)
+
+
+def test_format_4_gets_membership_epoch_0_and_a_newer_format_is_refused(segment: Segment) -> None:
+    path = segment.layout.state
+    stored = json.loads(path.read_bytes()[9:])
+    del stored["volume"]["membership_epoch"]
+
+    def write(number: int) -> None:
+        body = json.dumps({**stored, "format": number}).encode()
+        path.write_bytes(b"%08x %s\n" % (value(body), body))
+
+    write(4)
+    migrated = Segment(segment.layout)
+    assert (migrated.state, read_state(path).outdated) == (segment.state, False)
+    migrated.enforce(3)
+    migrated.enforce(2)
+    assert read_state(path).membership_epoch == 3
+    migrated.close()
+    write(6)
+    with pytest.raises(NewerFormat, match="volume format 6"):
+        read_state(path)
 
 
 @pytest.mark.parametrize("name", ["", "..", "a/b", ".new-x", "x" * 64, "a\0b"])
