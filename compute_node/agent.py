@@ -172,6 +172,7 @@ class Agent:
             known=order_to_wire(known) if known else None,
             cluster=self._config.cluster,
             engine=self.engine.name,
+            follows_membership=True,
         )
 
     def is_idle(self, request: control_pb2.ComputeHeartbeatRequest) -> bool:

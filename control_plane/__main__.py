@@ -27,7 +27,12 @@ from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.regions import DEFAULT_REGION, check_region
 from boreal.rpc.edge import listen, make_server
-from boreal.rpc.generated import catalog_pb2_grpc, control_pb2_grpc, regions_pb2_grpc
+from boreal.rpc.generated import (
+    catalog_pb2_grpc,
+    control_pb2_grpc,
+    fleet_pb2_grpc,
+    regions_pb2_grpc,
+)
 from boreal.rpc.health import add_health
 from boreal.rpc.identity import Identity
 from boreal.rpc.options import identity_options, take_identity
@@ -46,8 +51,13 @@ from control_plane.cluster.liveness import (
     StallFreeClock,
 )
 from control_plane.cluster.state import ControlState
-from control_plane.cluster.storage_nodes import StorageNodes
 from control_plane.cluster_service import ClusterService
+from control_plane.fleet import driver as fleet_driver
+from control_plane.fleet import metrics as fleet_metrics
+from control_plane.fleet.heartbeats import StorageHeartbeats
+from control_plane.fleet.nodes import StorageNodes
+from control_plane.fleet.replacement import REPLACE_AFTER_S
+from control_plane.fleet.service import StorageFleetService
 from control_plane.ha.etcd import STATE_HELP, EtcdAddress
 from control_plane.ha.state_export import export_state
 from control_plane.ha.term import await_leadership
@@ -94,6 +104,8 @@ class ControlConfig:
     """The global cluster that the first cluster of a new store joins."""
     capacity: CapacityRange | None = None
     """The first cluster's; see `with_option`."""
+    replace_after_s: float = REPLACE_AFTER_S
+    """How long a storage node may be silent before it is replaced; 0: for ever."""
 
 
 def new_volume_id() -> VolumeId:
@@ -147,8 +159,11 @@ async def _serve(
         def kept(name: str) -> Callable[[bytes], None]:
             return partial(backend.put, (store / name).relative_to(directory))
 
+        state = ControlState.open(store / STORE, kept(STORE))
+        if store == directory:
+            nodes.load(state)
         coordinator = Coordinator(
-            ControlState.open(store / STORE, kept(STORE)),
+            state,
             clock,
             new_volume_id,
             nodes,
@@ -177,8 +192,14 @@ async def _serve(
                     entry.service.changed.notify()
 
             server = make_server(bulk=False)
-            replication, regions = add_services(
-                server, catalog, runtime, nodes, fleet, region=config.region
+            replication, regions, storage = add_services(
+                server,
+                catalog,
+                runtime,
+                nodes,
+                fleet,
+                region=config.region,
+                replace_after_s=config.replace_after_s,
             )
             address = f"{config.host}:{config.port}"
             listen(server, address)
@@ -191,6 +212,7 @@ async def _serve(
             def collect() -> Iterator[Metric]:
                 return chain(
                     collected.collect(),
+                    fleet_metrics.collect(storage),
                     backup_metrics.collect(catalog, replication),
                     region_metrics.collect(regions.links, regions.members),
                 )
@@ -211,10 +233,15 @@ def add_services(
     changed: ChangeSignal,
     replication_clock: Clock | None = None,
     region: str | None = None,
-) -> tuple[Replication, RegionsService]:
-    """Serve Catalog, Control, Regions, Replicator and health checks, and begin to reconcile."""
+    replace_after_s: float = REPLACE_AFTER_S,
+) -> tuple[Replication, RegionsService, StorageFleetService]:
+    """Serve all services and health checks, and begin to reconcile."""
     clock = replication_clock or StallFreeClock(time.monotonic, longest_s=1.5 * TICK_S)
     replicators = Replicators(clock, lambda _: runtime.pid_of(FIRST, REPLICATOR))
+    fleet_clock = StallFreeClock(time.monotonic, longest_s=1.5 * fleet_driver.TICK_S)
+    driver = fleet_driver.FleetDriver(
+        catalog, nodes, replicators, changed, fleet_clock, replace_after_s
+    )
     links = Links(catalog, replicators, changed, region)
     members = Members(catalog, links, replicators)
     directory = Directory(catalog, links, members)
@@ -225,14 +252,18 @@ def add_services(
     regions = RegionsService(service, runtime, links, members, directory, joining)
     catalog.run(replication.run())
     catalog.run(links.run())
+    catalog.run(driver.run(runtime))
     catalog.run(member_loop.run_all(service, links, members, joining, changed))
     regions_pb2_grpc.add_RegionsServicer_to_server(regions, server)
     catalog_pb2_grpc.add_CatalogServicer_to_server(service, server)
-    control = ControlService(service, nodes, replication, regions, changed)
+    storage = StorageFleetService(catalog, nodes, driver)
+    fleet_pb2_grpc.add_StorageFleetServicer_to_server(storage, server)
+    heartbeats = StorageHeartbeats(catalog, nodes, driver, changed, replication.backup_lsn)
+    control = ControlService(service, heartbeats, replication, regions)
     control_pb2_grpc.add_ControlServicer_to_server(control, server)
     add_forwarding(server, replication.replicators, runtime)
     add_health(server)
-    return replication, regions
+    return replication, regions, storage
 
 
 def _runtime(name: str | None, launch: Path | None) -> Runtime:
@@ -308,6 +339,14 @@ def _first_range(text: str, runtime: Runtime) -> CapacityRange:
     help="The first cluster's capacity range, for instances that are started from outside. It "
     "applies whenever it differs from the last one that was given here.",
 )
+@click.option(
+    "--replace-after",
+    type=click.FloatRange(min=0),
+    default=REPLACE_AFTER_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="Replace a storage node that is silent for this long by others of its zone. 0: never.",
+)
 @click.option("--state", metavar="URL", help=STATE_HELP)
 @click.option(
     "--founder",
@@ -334,6 +373,7 @@ def main(
     region: str | None,
     secondary_of: str,
     capacity: str | None,
+    replace_after: float,
     state: str | None,
     founder: str,
     state_from: str | None,
@@ -357,6 +397,7 @@ def main(
             region=check_region(region) if region else None,
             secondary_of=secondary_of,
             capacity=_first_range(capacity, chosen) if capacity else None,
+            replace_after_s=replace_after,
         )
         if secondary_of:
             records.check_name(secondary_of)

@@ -34,9 +34,10 @@ from control_plane.cluster.decide import reader_epoch
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.membership import HANDING_OVER
 from control_plane.cluster.replica_control import ReplicaControl
-from control_plane.cluster.state import ControlState, InstanceMember, StorageMember
+from control_plane.cluster.state import ControlState, InstanceMember
 from control_plane.cluster.view import RecoveryTarget, ReplicaStage, SwitchView
 from control_plane.cluster.volume_switch import NOTHING_LATER_S
+from control_plane.cluster_storage import ClusterStorage
 from control_plane.settings import admissible, change_settings
 
 TICK_S = 0.1
@@ -72,9 +73,10 @@ class ClusterService:
         self._coordinator = coordinator
         self._chosen = chosen
         self.changed = changes
-        self._storage: dict[str, control_pb2.StorageHeartbeatRequest] = {}
+        self.storage = ClusterStorage(coordinator)
         self._compute: dict[str, control_pb2.ComputeHeartbeatRequest] = {}
-        self._must_encrypt: bool | None = None
+        self._told_epoch: dict[str, int] = {}
+        """The membership epoch in each instance's last answer."""
 
     @property
     def state(self) -> ControlState:
@@ -104,18 +106,6 @@ class ClusterService:
 
     # --- members ---------------------------------------------------------------------------------
 
-    def storage_heartbeat(self, report: wire.StorageReport, *, returned: bool) -> None:
-        """Take a storage node's heartbeat. `returned`: it was lost before."""
-        name, heartbeat = report.member.name, report.heartbeat
-        if (
-            heartbeat is self._storage.get(name)
-            and not returned
-            and self.state.current.switch is None
-        ):
-            return  # every cluster gets every heartbeat, so this must be cheap
-        self._coordinator.storage_reported(report.member, returned=returned, points=report.points)
-        self._storage[name] = heartbeat
-
     @property
     def making(self) -> SwitchView | None:
         """The branch that the storage nodes must resolve or create."""
@@ -127,6 +117,7 @@ class ClusterService:
         """Take an instance's heartbeat, and long-poll for a new order."""
         member, report = wire.instance(request)
         call = self._coordinator.instance_reported(member, report)
+        self.storage.note_evictions(self._compute.get(member.name), request)
         self._compute[member.name] = request
         try:
             order = await self._next_order(member.name, request)
@@ -136,11 +127,12 @@ class ClusterService:
             raise
         response = control_pb2.ComputeHeartbeatResponse(
             order=order,
-            members=self.members(),
+            members=self.storage.members(),
             instances=self.instances(),
             settings=self._chosen.settings,
             identity=wire.identity(self.state.current),
         )
+        self._told_epoch[member.name] = self.storage.membership_epoch
         for each in response.instances:
             each.status.ClearField("links")  # no agent reads them, and they always change
         return response
@@ -150,7 +142,7 @@ class ClusterService:
     ) -> control_pb2.Order:
         """The instance's order, once it differs from the known one or the wait is over.
 
-        Another membership ends the wait too, since it changes the GlobalView.
+        Other storage nodes end the wait too, and so does a change of the GlobalView.
         """
         known = request.known if request.HasField("known") else None
         incarnation, membership = request.status.incarnation, self.state.current.membership
@@ -160,6 +152,7 @@ class ClusterService:
                     request.wait_ms
                     and self._order(name, incarnation) == known
                     and self.state.current.membership == membership
+                    and self._told_epoch.get(name) in {None, self.storage.membership_epoch}
                 ):
                     await self.changed.wait()
         return self._order(name, incarnation)
@@ -169,6 +162,20 @@ class ClusterService:
         if last is None or last.status.incarnation != incarnation:
             raise Refused(f"{name} was removed, or reported another incarnation meanwhile")
         return wire.order(self._coordinator.order(name))
+
+    def outdated_instances(self) -> list[str]:
+        """The live instances of an earlier release, which cannot follow a membership change."""
+        outdated = (name for name, last in self._compute.items() if not last.follows_membership)
+        return [name for name in outdated if self.is_alive(InstanceName(name))]
+
+    def unaware_of(self, membership_epoch: int) -> list[InstanceName]:
+        """The instances that may use the volume under an older membership epoch."""
+        return [
+            name
+            for name in self.maybe_alive()
+            if (last := self._compute.get(name)) is None
+            or last.status.membership_epoch < membership_epoch
+        ]
 
     def VolumeCreated(
         self, request: control_pb2.VolumeCreatedRequest, engine: str
@@ -251,24 +258,10 @@ class ClusterService:
 
     def durable_end(self) -> Lsn:
         """How far a write quorum has the WAL of a replica volume, whose copies never diverge."""
-        durable, copies = self.state.current, self.copies()
+        durable, copies = self.state.current, self.storage.copies()
         on_quorum = sorted((copy.scl for copy in copies), reverse=True)[SIX_WAY.write - 1 :]
         seeded = durable.replica.end_lsn if durable.replica else 0
         return Lsn(max([seeded, *on_quorum, *(copy.vdl for copy in copies)]))
-
-    @property
-    def must_encrypt(self) -> bool:
-        """Whether a storage node has reported the cluster's volume as an encrypted one."""
-        # Remembered, because every listing asks, and `copies` reads all of the fleet's segments.
-        if self._must_encrypt is None and (found := self.copies()):
-            self._must_encrypt = any(copy.must_encrypt for copy in found)
-        return bool(self._must_encrypt)
-
-    def copies(self) -> list[control_pb2.SegmentReport]:
-        """What the storage nodes that have the cluster's volume last reported of it."""
-        volume = self.state.current.volume
-        reported = (copy for report in self._storage.values() for copy in report.segments)
-        return [copy for copy in reported if copy.volume_id == volume and copy.promised_epoch]
 
     # --- endpoints -------------------------------------------------------------------------------
 
@@ -298,7 +291,7 @@ class ClusterService:
             volume=volume_ref(volume, epoch if volume else 0),
             volume_ready=durable.volume is not None,
             writer=durable.writer.instance if durable.writer else "",
-            storage=[self._storage_status(member) for member in durable.storage.values()],
+            storage=self.storage.status(),
             instances=self.instances(),
             pid=os.getpid(),
             host=socket.gethostname(),
@@ -432,19 +425,13 @@ class ClusterService:
         """
         timeout = LoadAwareTimeout(NOTHING_LATER_S)
         # With no report yet the end is unknown, and the volume switch waits or fails.
-        while 0 < (end := self._wal_end()) < record_end_before(lsn):
+        while 0 < (end := self.storage.wal_end()) < record_end_before(lsn):
             if timeout.is_over():
                 raise BadUsage(
                     f"{format_lsn(lsn)} is past the end of the WAL, which is at {format_lsn(end)}; "
                     "name an earlier LSN, such as the VDL in `boreal status`, or a time"
                 )
             await asyncio.sleep(TICK_S)
-
-    def _wal_end(self) -> Lsn:
-        """The furthest position that a storage node reported; 0 if none did."""
-        volume = self.state.current.volume
-        copies = (copy for report in self._storage.values() for copy in report.segments)
-        return Lsn(max((copy.scl for copy in copies if copy.volume_id == volume), default=0))
 
     async def _take_bundle(self) -> None:
         """Ask the writer for a bundle, on a best-effort basis. A clone replays the WAL since the
@@ -512,26 +499,10 @@ class ClusterService:
 
     # --- internals -------------------------------------------------------------------------------
 
-    def members(self) -> list[control_pb2.StorageNode]:
-        """Every storage node."""
-        members = self._coordinator.state.current.storage.values()
-        return [wire.storage_node(member) for member in members]
-
     def instances(self) -> list[control_pb2.InstanceStatus]:
         """Every instance, as it last reported."""
         members = self._coordinator.state.current.instances.values()
         return [self._instance_status(member) for member in members]
-
-    def _storage_status(self, member: StorageMember) -> control_pb2.StorageNodeStatus:
-        silence = self._coordinator.node_silence(member.name)
-        last = self._storage.get(member.name, control_pb2.StorageHeartbeatRequest())
-        return control_pb2.StorageNodeStatus(
-            node=wire.storage_node(member),
-            alive=silence.alive,
-            silent_ms=silence.ms,
-            pid=last.pid,
-            segments=last.segments,
-        )
 
     def _instance_status(self, member: InstanceMember) -> control_pb2.InstanceStatus:
         silence = self._coordinator.instance_silence(member.name)

@@ -1,11 +1,8 @@
-"""The Control service: dispatches each call to its cluster, and handles storage heartbeats."""
+"""The Control service: dispatches each call to its cluster."""
 
 from __future__ import annotations
 
-import asyncio
-import time
 from collections.abc import AsyncIterator
-from contextlib import suppress
 from typing import Any, Final
 
 from grpc import aio
@@ -16,19 +13,14 @@ from boreal.names import FIRST
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, DeleteEntryRequest, Origin
 from boreal.rpc.generated.region_port_pb2 import Envelope
-from boreal.types import VolumeId
-from control_plane import wire
 from control_plane.catalog.capacity import is_serverless
 from control_plane.catalog.service import CatalogService
-from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.replica import check_promoted
-from control_plane.cluster.storage_nodes import StorageNodes
 from control_plane.cluster_service import ClusterService
-from control_plane.node_reports import NodeReports
+from control_plane.fleet.heartbeats import StorageHeartbeats
 from control_plane.regions import views
 from control_plane.regions.service import RegionsService
 from control_plane.replication.service import Replication
-from control_plane.volume_retention import VolumeRetention
 
 _LONGEST_POLL_S: Final = 1.0
 """Well below the heartbeat timeout."""
@@ -42,23 +34,15 @@ class ControlService(control_pb2_grpc.ControlServicer):
     def __init__(
         self,
         catalog: CatalogService,
-        nodes: StorageNodes,
+        storage: StorageHeartbeats,
         replication: Replication,
         regions: RegionsService,
-        changes: ChangeSignal,
     ) -> None:
-        """`changes` is notified of the changes of every cluster."""
         self._catalog_service = catalog
         self._catalog = catalog.catalog
-        self._nodes = nodes
+        self._storage = storage
         self._replication = replication
         self._regions = regions
-        self._signal = changes
-        self._reports = NodeReports()
-        self._held: dict[str, frozenset[VolumeId]] = {}
-        """The volumes that each storage node reports to hold or to be creating."""
-        self._passed_on: dict[str, tuple[control_pb2.StorageHeartbeatRequest, VolumeRetention]] = {}
-        """Each node's last report that went to all clusters, and the retention at that time."""
 
     # --- all clusters ----------------------------------------------------------------------------
 
@@ -66,53 +50,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self, request: control_pb2.StorageHeartbeatRequest, context: _Context
     ) -> control_pb2.StorageHeartbeatResponse:
         """Take a storage node's heartbeat, and answer with the volumes that it must hold."""
-        report = self._reports.take(request)
-        held = frozenset(volume for volume, _ in report.promised)
-        self._held[report.member.name] = held.union(map(VolumeId, request.coming))
-        returned = self._nodes.heard(report.member.name, report.promised, report.heartbeat.pid)
-        self._pass_on(report, returned=returned)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(min(request.wait_ms / 1000, _until_turn_s())):
-                while request.wait_ms and self._branches() == list(request.known.branches):
-                    await self._signal.wait()
-        retention = self._catalog.retention
-        answer = control_pb2.StorageHeartbeatResponse(
-            branches=self._branches(),
-            volume_ids=retention.wanted,
-            remembers=True,
-            backup_lsn=self._replication.backup_lsn(),
-        )
-        answer.members.extend(self._catalog.first.members())
-        announced = (VolumeId(branch.volume_id) for branch in answer.branches)
-        self._held[report.member.name] |= frozenset(announced)
-        answer.given_up.extend(sorted(held & retention.given_up))
-        if len(self._held) == len(answer.members):
-            self._catalog.forget_dropped(self._held)
-        return answer
-
-    def _pass_on(self, report: wire.StorageReport, *, returned: bool) -> None:
-        """Pass the report to every cluster, unless nothing has changed."""
-        name, retention = report.member.name, self._catalog.retention
-        heartbeat, wanted = self._passed_on.get(name, (None, None))
-        if (
-            heartbeat is report.heartbeat
-            and wanted is retention
-            and not (returned or retention.switching)
-        ):
-            return
-        try:
-            for entry in self._catalog:
-                entry.service.storage_heartbeat(report, returned=returned)
-        except BadUsage:  # a seventh storage node
-            self._nodes.forget(name)
-            raise
-        self._passed_on[name] = report.heartbeat, retention
-
-    def _branches(self) -> list[control_pb2.Branch]:
-        """The branches that storage nodes must resolve or create."""
-        if not self._catalog.retention.switching:
-            return []
-        return [wire.branch(made) for each in self._catalog if (made := each.service.making)]
+        return await self._storage.take(request)
 
     async def ReplicatorHeartbeat(
         self, request: control_pb2.ReplicatorHeartbeatRequest, context: _Context
@@ -157,7 +95,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self, request: control_pb2.ListClustersRequest, context: _Context
     ) -> control_pb2.ListClustersResponse:
         """A summary of every entry of the catalog."""
-        owners = self._catalog.volume_owners()
+        owners = self._catalog.volumes.owners
         summaries = []
         for entry in self._catalog:
             summary = entry.service.summary(entry.spec.name, owners)
@@ -265,10 +203,3 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self._of(request.cluster).check_own_settings(request)
         async with self._catalog_service.held(request.cluster) as entry:
             return await entry.service.ChangeSettings(request)
-
-
-def _until_turn_s() -> float:
-    """The time to the next common answer. Nodes that are answered together call together, which
-    wakes this process once a second instead of six times.
-    """
-    return _LONGEST_POLL_S - time.monotonic() % _LONGEST_POLL_S

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Iterable
 
 from boreal.errors import MalformedRequest
 from boreal.rpc.edge import lineage_from_wire, lineage_to_wire, volume_ref
@@ -12,7 +11,7 @@ from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.instance_reports import InstanceReport
 from control_plane.cluster.routing import Route
-from control_plane.cluster.state import DurableState, InstanceMember, StorageMember
+from control_plane.cluster.state import DurableState, InstanceMember
 from control_plane.cluster.view import (
     InstanceState,
     Order,
@@ -22,6 +21,7 @@ from control_plane.cluster.view import (
     SwitchView,
 )
 from control_plane.cluster.volume_switch import is_inherited
+from control_plane.fleet.model import StorageMember
 
 _ORDER_KIND = {
     OrderKind.WAIT: control_pb2.Order.WAIT,
@@ -58,62 +58,17 @@ def storage_member(node: control_pb2.StorageNode) -> StorageMember:
         frames_address=addresses.frames,
         pages_address=addresses.pages,
         page_frames_address=addresses.page_frames,
+        id=node.id,
     )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StorageReport:
-    """A storage node's heartbeat, decoded once for all clusters."""
-
-    member: StorageMember
-    promised: tuple[tuple[VolumeId, Epoch], ...]
-    points: Mapping[VolumeId, PointAnswer]
-    heartbeat: control_pb2.StorageHeartbeatRequest
-
-
-def storage_report(request: control_pb2.StorageHeartbeatRequest) -> StorageReport:
-    """Decode a complete heartbeat; MalformedRequest if something is missing."""
-    return StorageReport(
-        member=storage_member(request.node),
-        promised=_promised(request.segments),
-        points=_points(request),
-        heartbeat=request,
-    )
-
-
-def next_report(last: StorageReport, request: control_pb2.StorageHeartbeatRequest) -> StorageReport:
-    """Decode a heartbeat that omits what is unchanged since `last`."""
-    if not request.segments:
-        return replace(last, points=_points(request))
-    segments = {each.volume_id: each for each in last.heartbeat.segments}
-    segments.update((each.volume_id, each) for each in request.segments)
-    heartbeat = control_pb2.StorageHeartbeatRequest(
-        node=last.heartbeat.node,
-        incarnation=last.heartbeat.incarnation,
-        pid=last.heartbeat.pid,
-        segments=segments.values(),
-    )
-    promised = _promised(segments.values())
-    return StorageReport(
-        member=last.member, promised=promised, points=_points(request), heartbeat=heartbeat
-    )
-
-
-def _promised(
-    segments: Iterable[control_pb2.SegmentReport],
-) -> tuple[tuple[VolumeId, Epoch], ...]:
-    return tuple((VolumeId(each.volume_id), Epoch(each.promised_epoch)) for each in segments)
-
-
-def _points(request: control_pb2.StorageHeartbeatRequest) -> Mapping[VolumeId, PointAnswer]:
-    return {VolumeId(each.volume_id): point_answer(each) for each in request.points}
-
-
-def storage_node(member: StorageMember) -> control_pb2.StorageNode:
+def storage_node(member: StorageMember, since_epoch: int = 0) -> control_pb2.StorageNode:
     """The message form of a storage node."""
     return control_pb2.StorageNode(
         name=member.name,
         zone=member.zone,
+        id=member.id,
+        since_epoch=since_epoch,
         addresses=control_pb2.StorageAddresses(
             log=member.log_address,
             frames=member.frames_address,

@@ -95,7 +95,7 @@ def describe(entry: Entry, builds: Sequence[EngineBuild]) -> CatalogEntry:
         backup=entry.backup,
         restore=_restore(entry),
         membership=_membership(entry),
-        encrypted=entry.spec.encrypted or entry.service.must_encrypt,
+        encrypted=entry.spec.encrypted or entry.service.storage.must_encrypt,
         engine_version=versions.get(seen.writer)
         or next(iter(versions.values()), entry.spec.build.version),
         pending_upgrade=pending(entry.spec, builds, now_ms()),

@@ -11,7 +11,7 @@ import asyncio
 import shutil
 import time
 import uuid
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import closing
 from copy import deepcopy
 from dataclasses import dataclass, field
@@ -32,11 +32,12 @@ from control_plane.cluster.coordinator import OtherClusters
 from control_plane.cluster.event_recorder import EventRecorder
 from control_plane.cluster.events import Event
 from control_plane.cluster.membership import Membership, Stage
-from control_plane.cluster.state import ControlState
+from control_plane.cluster.state import ControlState, DurableState
 from control_plane.cluster.view import Replica, ReplicaKind, ReplicaStage
 from control_plane.cluster_service import ClusterService
+from control_plane.fleet.model import GroupId
+from control_plane.fleet.volumes import VolumeIndex, affects_index
 from control_plane.state_backend import LocalBackend, StateBackend
-from control_plane.volume_retention import VolumeRetention
 
 STORE: Final = "control.db"
 _REPLICATOR_STOPS_S: Final = 300.0
@@ -130,7 +131,7 @@ class Catalog:
         self._entries: dict[str, Entry] = {}
         self._dropped: dict[Path, ClusterService] = {}
         self._kept_until: dict[Path, float] = {}
-        self._retention = VolumeRetention.of((), ())
+        self._volumes: VolumeIndex | None = None
         self._open(FIRST, data_dir)
         for directory in sorted(self._others.glob("*")):
             if directory.name.startswith("."):
@@ -175,9 +176,6 @@ class Catalog:
             state.save_spec(_encode(spec))
             if kind := replica_kind(spec):
                 _begin_replica(state, spec, kind)
-                # The restore would otherwise wait for every node's next heartbeat.
-                for node in self.first.state.current.storage.values():
-                    state.register_storage(node)
         sync_directory(draft)
         directory = draft.rename(self._others / spec.name)
         sync_directory(self._others)
@@ -203,6 +201,7 @@ class Catalog:
 
     def _note_dropped(self, directory: Path, service: ClusterService) -> None:
         self._dropped[directory] = service
+        self._volumes = None
         replica = service.state.current.replica
         filling = replica and replica.volume and replica.stage is not ReplicaStage.PROMOTED
         if filling or service.state.current.membership.record.uid:
@@ -212,35 +211,31 @@ class Catalog:
         """Run background work of the whole fleet until the catalog is closed."""
         self._entries[FIRST].tasks.append(self.spawn(work))
 
-    def volume_owners(self) -> dict[VolumeId, str]:
-        """The cluster of each volume."""
-        return {
-            volume: entry.spec.name
-            for entry in self
-            for volume in entry.service.state.current.known_volumes
-        }
-
     @property
-    def retention(self) -> VolumeRetention:
-        """The volumes that storage nodes must hold. Asked for with each of their heartbeats."""
-        living = tuple(entry.service.state.current for entry in self._entries.values())
-        dropped = tuple(service.state.current for service in self._dropped.values())
-        if not self._retention.follow_from((*living, *dropped)):
-            self._retention = VolumeRetention.of(living, dropped)
-        return self._retention
+    def volumes(self) -> VolumeIndex:
+        """The volumes of all clusters. The same object until one of them changes."""
+        if self._volumes is None:
+            self._volumes = VolumeIndex(
+                {name: entry.service.state.current for name, entry in self._entries.items()},
+                [service.state.current for service in self._dropped.values()],
+            )
+        return self._volumes
 
-    def forget_dropped(self, held: Mapping[str, frozenset[VolumeId]]) -> None:
-        """Delete the stores of dropped clusters whose volumes no node in `held` (all) has."""
-        if not self._dropped:
-            return
-        left = frozenset().union(*held.values())
+    def entries_of(self, group: GroupId) -> list[Entry]:
+        """The clusters and snapshots of a protection group."""
+        family = self.volumes.families.get(group)
+        return [self._entries[name] for name in family.clusters] if family else []
+
+    def forget_dropped(self, may_be_held: Callable[[VolumeId], bool]) -> None:
+        """Delete the stores of dropped clusters whose volumes no storage node has any more."""
         for directory, service in list(self._dropped.items()):
             if self._kept_until.get(directory, 0.0) > time.monotonic():
                 continue
-            if not service.state.current.known_volumes & left:
+            if not any(map(may_be_held, service.state.current.known_volumes)):
                 self._kept_until.pop(directory, None)
                 self._backend.remove(directory.relative_to(self._data_dir))
                 del self._dropped[directory]
+                self._volumes = None
                 service.state.close()
                 shutil.rmtree(directory)
 
@@ -258,8 +253,13 @@ class Catalog:
         stored = service.state.spec()
         spec = json_format.Parse(stored, ClusterSpec()) if stored else ClusterSpec(name=name)
         entry = self._entries[name] = Entry(service=service, spec=spec)
+        service.state.on_commit, self._volumes = self._follow_commit, None
         entry.tasks.append(self.spawn(service.run_ticks()))
         return entry
+
+    def _follow_commit(self, before: DurableState, after: DurableState) -> None:
+        if affects_index(before, after):
+            self._volumes = None
 
     def _migrate(self, entry: Entry, engine: str, secondary_of: str = "") -> None:
         """Give a spec to a new store, or to one of format 4, which kept two fields in files.
@@ -267,7 +267,7 @@ class Catalog:
         The generation stays 0, so that the runtime imports the instances (`Runtime.adopt`).
         """
         name = entry.spec.name
-        summary = entry.service.summary(name, self.volume_owners())
+        summary = entry.service.summary(name, self.volumes.owners)
         owner = self._others / name / "owner"
         spec = ClusterSpec(
             name=name,

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Collection, Container, Mapping
 from dataclasses import dataclass, replace
-from types import MappingProxyType
 
 from boreal.errors import BadUsage, Internal
 from boreal.observability import logs
-from boreal.quorum import SIX_WAY
 from boreal.types import InstanceName, NodeName, VolumeId
 from control_plane.cluster import switchover
 from control_plane.cluster.decide import decide, order_for
@@ -19,13 +17,7 @@ from control_plane.cluster.liveness import FIRST_HEARTBEAT_TIMEOUT_MS, Clock, Pr
 from control_plane.cluster.membership import FILLING
 from control_plane.cluster.replica_control import ReplicaControl
 from control_plane.cluster.routing import Route, routes
-from control_plane.cluster.state import (
-    ControlState,
-    DurableState,
-    InstanceMember,
-    StorageMember,
-)
-from control_plane.cluster.storage_nodes import StorageNodes
+from control_plane.cluster.state import ControlState, DurableState, InstanceMember
 from control_plane.cluster.view import (
     AbortSwitchover,
     AbortVolumeSwitch,
@@ -42,7 +34,6 @@ from control_plane.cluster.view import (
     OrderKind,
     RecoveryTarget,
     SetBranchPoint,
-    StorageView,
     Switchover,
     SwitchStage,
     SwitchStep,
@@ -52,8 +43,10 @@ from control_plane.cluster.view import (
     WriterServes,
 )
 from control_plane.cluster.volume_switch import check_free, parent_of
-from control_plane.cluster.volume_switch_progress import Answers, SwitchProgress
+from control_plane.cluster.volume_switch_progress import SwitchProgress
 from control_plane.cluster.writer_health import WriterMonitor
+from control_plane.fleet.model import Group, GroupId
+from control_plane.fleet.nodes import StorageNodes
 
 MAX_INSTANCES = 16
 """A writer and fifteen readers, as Aurora."""
@@ -137,7 +130,9 @@ class Coordinator:
         membership = state.current.membership
         self._unconfirmed = membership.is_primary and membership.has_peers
         self._output = self._compute_output(self.view())
-        self.replica = ReplicaControl(state, self._events, name_volume, self.view, self.announce)
+        self.replica = ReplicaControl(
+            state, self._events, name_volume, self.view, self.announce, self._place
+        )
         self.unarchived: Container[VolumeId] = ()
         """The volumes that the cluster's backup still needs."""
 
@@ -151,29 +146,25 @@ class Coordinator:
         """The published state, as of the last report or tick."""
         return self._output
 
+    @property
+    def nodes(self) -> StorageNodes:
+        """The fleet's storage nodes."""
+        return self._nodes
+
+    @property
+    def group(self) -> Group | None:
+        """The cluster's protection group."""
+        return self._nodes.group(self._state.current.group)
+
+    def storage_names(self) -> Collection[NodeName]:
+        """The members of the cluster's group; all nodes while it has none."""
+        return self._nodes.names(self._state.current.group)
+
     def order(self, name: InstanceName) -> Order:
         """The instance's standing order."""
         return self._output.orders.get(name, _UNREGISTERED)
 
     # --- heartbeats ------------------------------------------------------------------------------
-
-    def storage_reported(
-        self, member: StorageMember, *, returned: bool, points: Answers = MappingProxyType({})
-    ) -> None:
-        """Take a storage node's addresses and branch points. `returned`: it was lost before."""
-        known = self._state.current.storage
-        if member.name not in known and len(known) >= SIX_WAY.copies:
-            raise BadUsage(
-                f"this cluster has its {SIX_WAY.copies} storage nodes "
-                f"({', '.join(known)}); {member.name} is one too many"
-            )
-        is_new = known.get(member.name) != member
-        if is_new:
-            self._state.register_storage(member)
-            _log.info("storage node registered", node=member.name, address=member.log_address)
-        self._switching.answered(member.name, points)
-        if returned or is_new or self._state.current.switch is not None:
-            self.tick()
 
     def instance_reported(self, member: InstanceMember, report: InstanceReport) -> int:
         """Take an instance's heartbeat; return a number for this call.
@@ -238,6 +229,7 @@ class Coordinator:
             switch,
             self._events.backtrack_started(switch),
             foreign=parent in source.foreign_volumes,
+            group=source.group,
         )
         _log.info("volume switch begins", volume=switch.volume, parent=switch.parent)
         self.tick()
@@ -268,10 +260,6 @@ class Coordinator:
     def stopping(self, name: InstanceName) -> bool:
         """Whether the instance said that it was stopping."""
         return self._instances.stopping(name)
-
-    def node_silence(self, name: NodeName) -> Silence:
-        """The time since the storage node's last heartbeat."""
-        return self._nodes.silence(name)
 
     def instance_silence(self, name: InstanceName) -> Silence:
         """The time since the instance's last heartbeat."""
@@ -304,22 +292,23 @@ class Coordinator:
         """All inputs of a decision, as of now."""
         durable = self._state.current
         switch, known_volumes, parent_idle = durable.switch, durable.known_volumes, False
-        if switch is not None or durable.volume is None or durable.membership.stage in FILLING:
+        creates = durable.volume is None or durable.membership.stage in FILLING
+        if switch is not None or creates:
             others = self._elsewhere()
             known_volumes |= others.known_volumes
             inhabited = {durable.volume, *others.present_volumes}
             parent_idle = switch is not None and switch.parent not in inhabited
-        alive = [name for name in durable.storage if self._nodes.silence(name).alive]
+        unplaced = durable.volume is None and not durable.starts_as_branch
+        storage = self._nodes.storage_views(
+            None if unplaced else durable.group,
+            durable.volume,
+            # Before a volume is created, all are looked at: an unknown one means lost state.
+            only=None if creates else (durable.volume, switch.volume if switch else None),
+        )
+        points = {node.name: self._nodes.points(node.name) for node in storage if node.alive}
         view = ClusterView(
-            storage=tuple(
-                StorageView(
-                    name=name,
-                    alive=name in alive,
-                    promised=self._nodes.promised(name),
-                    lost=self._nodes.lost(name, durable.volume),
-                )
-                for name in durable.storage
-            ),
+            storage=storage,
+            unplaceable=self._nodes.choose(durable.group).why_not if unplaced else "",
             instances=tuple(
                 self._instances.view(name, durable.assignments, durable.volume)
                 for name in durable.instances
@@ -329,7 +318,7 @@ class Coordinator:
             volume=durable.volume,
             creation_epoch=durable.creation_epoch,
             starts_as_branch=durable.starts_as_branch,
-            switch=self._switching.view(switch, alive, parent_idle=parent_idle),
+            switch=self._switching.view(switch, points, parent_idle=parent_idle),
             replica=durable.replica,
             membership=durable.membership,
             unconfirmed=self._unconfirmed and durable.membership.is_primary,
@@ -454,8 +443,13 @@ class Coordinator:
             instance=decision.instance,
             incarnation=decision.incarnation,
         )
-        self._state.begin_creation(creation)
+        self._state.begin_creation(creation, self._place())
         _log.info("creation begins", volume=creation.volume, instance=creation.instance)
+
+    def _place(self) -> GroupId | None:
+        """The group of a new volume. Only a cluster without a complete one gets another."""
+        durable = self._state.current
+        return durable.group if durable.volume else self._nodes.place(durable.group)
 
     def _assign(self, decision: AssignWriter) -> None:
         durable = self._state.current

@@ -5,8 +5,8 @@ serves, abort a switchover, or advance a volume switch. `order_for` derives each
 order from what *is* durable. The coordinator commits a decision before it sends any order that
 depends on it, so a control plane that crashes between two steps restarts with the same view and
 takes the same next step.
-- One instance creates the volume, when all storage nodes are alive. If that instance is gone, the
-  creation is abandoned and the next one makes a new volume.
+- One instance creates the volume, when six storage nodes can hold it. If that instance is gone,
+  the creation is abandoned and the next one makes a new volume.
 - A replica volume is created by the replicator, never by an instance. It has no writer until it is
   promoted, and then its epochs are in a new term.
 - Of a global cluster only the primary has a writer, and only under epochs of its own term.
@@ -170,7 +170,7 @@ def no_creation_reason(view: ClusterView) -> str:
     alive = sum(node.alive for node in view.storage)
     if alive < view.rule.copies:
         return f"{alive} of {view.rule.copies} storage nodes are alive; creating a volume takes all"
-    return ""
+    return view.unplaceable
 
 
 # --- writing -------------------------------------------------------------------------------------

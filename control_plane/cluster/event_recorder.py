@@ -90,6 +90,11 @@ class EventRecorder:
         """The cluster's backup fails, has resumed, or has a gap."""
         return self._event(kind, _NO_INSTANCE, message)
 
+    def evicted(self, node: str, epoch: Epoch) -> Event:
+        """The writer of that epoch has evicted a storage node."""
+        message = f"{node} is too far behind, so no WAL is kept for it; it will rebuild its copy"
+        return self._event(EventKind.STORAGE_EVICTED, InstanceName(node), message, epoch=epoch)
+
     # --- volume switches -------------------------------------------------------------------------
 
     def backtrack_started(self, switch: VolumeSwitch) -> Event:

@@ -59,6 +59,11 @@ class EventKind(Enum):
     UPGRADE_STARTED = "upgrade started"
     UPGRADE_COMPLETED = "upgrade completed"
     UPGRADE_FAILED = "upgrade failed"
+    STORAGE_REPAIRED = "storage repaired"
+    STORAGE_DAMAGED = "storage damaged"
+    STORAGE_EVICTED = "storage evicted"
+    STORAGE_REPLACEMENT_STARTED = "storage replacement started"
+    STORAGE_REPLACEMENT_COMPLETED = "storage replacement completed"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,7 +75,7 @@ class Event:
     unix_ms: int
     kind: EventKind
     instance: InstanceName
-    """The instance concerned; for a failover, the new writer."""
+    """The instance or storage node concerned; for a failover, the new writer."""
     message: str
     took_ms: int = 0
     """The duration of the operation that this event ends."""
@@ -98,10 +103,19 @@ def last_id(db: sqlite3.Connection) -> int:
 
 def after(db: sqlite3.Connection, event_id: int) -> list[Event]:
     """The events with a higher id, oldest first."""
+    return _select(db, "id > ?", event_id)
+
+
+def about(db: sqlite3.Connection, kind: EventKind, instance: InstanceName) -> list[Event]:
+    """The events of one kind about one instance or storage node, oldest first."""
+    return _select(db, "kind = ? AND instance = ?", kind.value, instance)
+
+
+def _select(db: sqlite3.Connection, condition: str, *values: int | str) -> list[Event]:
     rows = db.execute(
-        "SELECT id, unix_ms, kind, instance, message, took_ms, epoch FROM event "
-        "WHERE id > ? ORDER BY id",
-        (event_id,),
+        "SELECT id, unix_ms, kind, instance, message, took_ms, epoch FROM event "  # noqa: S608
+        f"WHERE {condition} ORDER BY id",
+        values,
     )
     return [
         Event(

@@ -14,6 +14,7 @@ from control_plane.cluster.event_recorder import EventRecorder
 from control_plane.cluster.replica import MAX_ATTEMPTS
 from control_plane.cluster.state import ControlState
 from control_plane.cluster.view import ClusterView, Replica, ReplicaKind, ReplicaStage
+from control_plane.fleet.model import GroupId
 
 _log = logs.Log()
 
@@ -32,7 +33,10 @@ class ReplicaControl:
         name_volume: Callable[[], VolumeId],
         view: Callable[[], ClusterView],
         announce: Callable[[], None],
+        place: Callable[[], GroupId | None],
     ) -> None:
+        """`place` returns the group of the next volume."""
+        self._place = place
         self._state = state
         self._events = events
         self._name_volume = name_volume
@@ -54,7 +58,7 @@ class ReplicaControl:
             self.fail(f"the replicator ended during each of {MAX_ATTEMPTS} attempts; see its log")
             return ""
         volume = self._name_volume()
-        self._state.assign_replica(volume, incarnation)
+        self._state.assign_replica(volume, incarnation, self._place())
         _log.info("seeding begins", volume=volume, replicator=incarnation)
         self._announce()
         return ""

@@ -9,6 +9,7 @@ from typing import Final
 from boreal.errors import BadUsage
 from control_plane.cluster import backup_record, branches, events, membership, replica
 from control_plane.cluster.view import CREATION_EPOCH
+from control_plane.fleet import tables as fleet_tables
 
 _FIRST_VERSION: Final = 3
 FIRST: Final = f"""
@@ -85,6 +86,7 @@ _STEPS: Final = (
     "",
     # Likewise: specs have integrations.
     "",
+    fleet_tables.SCHEMA,
 )
 """From each version to the next. A new store runs them too, so that all stores are alike."""
 _VERSION = _FIRST_VERSION + len(_STEPS)

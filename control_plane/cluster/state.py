@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Container, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Self
 
 from boreal.errors import DiskFull, Internal, Refused
-from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
+from boreal.types import Epoch, InstanceName, Lsn, VolumeId
 from control_plane.cluster import (
     backup_record,
     branches,
@@ -22,7 +22,7 @@ from control_plane.cluster import (
 )
 from control_plane.cluster.backup_record import BackupRecord
 from control_plane.cluster.branches import Branch
-from control_plane.cluster.events import Event
+from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.membership import Membership
 from control_plane.cluster.view import (
     CREATION_EPOCH,
@@ -37,21 +37,11 @@ from control_plane.cluster.view import (
     VolumeSwitch,
     WriterAssignment,
 )
+from control_plane.fleet import tables as fleet_tables
+from control_plane.fleet.model import Group, GroupId, Node
 
 FAILURES_KEPT = 16
 """Per instance: one that never serves may be assigned every few seconds, for days."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StorageMember:
-    """A storage node as it registered."""
-
-    name: NodeName
-    zone: str
-    log_address: str
-    frames_address: str
-    pages_address: str
-    page_frames_address: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,7 +57,8 @@ class InstanceMember:
 class DurableState:
     """The content of the store, as of the last commit."""
 
-    storage: Mapping[NodeName, StorageMember]
+    group: GroupId | None
+    """The protection group of all its volumes; None until the first is named."""
     instances: Mapping[InstanceName, InstanceMember]
     known_volumes: frozenset[VolumeId]
     creation: Creation | None
@@ -79,7 +70,7 @@ class DurableState:
     maker: Creation | None
     """The creation that made `volume`."""
     complete_volumes: frozenset[VolumeId]
-    """Every storage node must have a copy of these."""
+    """Every member of the group must have a copy of these."""
     given_up_volumes: frozenset[VolumeId]
     """These may be garbage-collected."""
     volume_history: tuple[tuple[VolumeId, int], ...]
@@ -124,6 +115,8 @@ class ControlState:
         self._connection = connection
         self._keep = keep
         self._current = _read(connection)
+        self.on_commit: Callable[[DurableState, DurableState], None] = lambda _, __: None
+        """Called with the state before and after each commit."""
 
     @classmethod
     def open(cls, path: Path, keep: Callable[[bytes], None] = lambda _: None) -> Self:
@@ -171,20 +164,16 @@ class ControlState:
         with self._transaction() as db:
             db.execute("INSERT OR REPLACE INTO region VALUES (1, ?)", (json,))
 
-    def register_storage(self, member: StorageMember) -> None:
-        """Add a storage node, or update its addresses."""
+    def fleet(self) -> tuple[list[Node], list[Group]]:
+        """The storage nodes and protection groups, which only the first cluster's store has."""
+        return fleet_tables.read_nodes(self._connection), fleet_tables.read_groups(self._connection)
+
+    def save_fleet(
+        self, nodes: Iterable[Node], groups: Iterable[Group], deleted: Iterable[GroupId]
+    ) -> None:
+        """Add or replace nodes and groups, and delete groups."""
         with self._transaction() as db:
-            db.execute(
-                "INSERT OR REPLACE INTO storage_node VALUES (?, ?, ?, ?, ?, ?)",
-                (
-                    member.name,
-                    member.zone,
-                    member.log_address,
-                    member.frames_address,
-                    member.pages_address,
-                    member.page_frames_address,
-                ),
-            )
+            fleet_tables.write(db, nodes, groups, deleted)
 
     def register_instance(self, member: InstanceMember, *recorded: Event) -> None:
         """Add an instance, or update its addresses."""
@@ -201,8 +190,8 @@ class ControlState:
             db.execute("DELETE FROM instance WHERE name = ?", (name,))
             events.append(db, recorded)
 
-    def begin_creation(self, creation: Creation) -> None:
-        """Give up the volume that is in creation, if any, and name a new one."""
+    def begin_creation(self, creation: Creation, group: GroupId | None = None) -> None:
+        """Give up the volume that is in creation, if any, and name a new one in `group`."""
         if self._current.volume is not None:
             raise Internal(f"the cluster has a volume: {self._current.volume}")
         with self._transaction() as db:
@@ -212,6 +201,7 @@ class ControlState:
                 "VALUES (?, 'creating', ?, ?)",
                 (creation.volume, creation.instance, creation.incarnation),
             )
+            fleet_tables.write_placement(db, group)
 
     def finish_creation(self, volume: VolumeId, system_identifier: int, *recorded: Event) -> None:
         """The volume is ready. Idempotent; Refused if it was given up."""
@@ -239,8 +229,10 @@ class ControlState:
             replica.write(db, begun)
             events.append(db, recorded)
 
-    def assign_replica(self, volume: VolumeId, incarnation: str) -> None:
-        """Give up the replica volume that is being seeded, if any, and name a new one."""
+    def assign_replica(
+        self, volume: VolumeId, incarnation: str, group: GroupId | None = None
+    ) -> None:
+        """Give up the replica volume being seeded, if any, and name a new one in `group`."""
         seeding = self._replica(ReplicaStage.SEEDING)
         with self._transaction() as db:
             db.execute("UPDATE volume SET status = 'abandoned' WHERE status = 'creating'")
@@ -250,6 +242,7 @@ class ControlState:
                 (volume,),
             )
             replica.write(db, replace(seeding, volume=volume, incarnation=incarnation))
+            fleet_tables.write_placement(db, group)
 
     def finish_seeding(
         self, seeded: Replica, system_identifier: int, now_ms: int, *recorded: Event, foreign: bool
@@ -373,17 +366,22 @@ class ControlState:
             events.append(db, recorded)
 
     def begin_volume_switch(
-        self, switch: VolumeSwitch, *recorded: Event, foreign: bool = False
+        self,
+        switch: VolumeSwitch,
+        *recorded: Event,
+        foreign: bool = False,
+        group: GroupId | None = None,
     ) -> None:
         """Begin a volume switch. An earlier one must have entered its volume.
 
-        `foreign`: its parent is one of `foreign_volumes`.
+        `foreign`: its parent is one of `foreign_volumes`. `group` is its parent's.
         """
         former = self._current.switch
         if former is not None and former.stage is not SwitchStage.ARRIVING:
             raise Internal(f"{switch} begins during {former}")
         with self._transaction() as db:
             branches.insert(db, switch, foreign=foreign)
+            fleet_tables.write_placement(db, group)
             events.append(db, recorded)
 
     def fix_target(self, lsn: Lsn) -> None:
@@ -460,6 +458,10 @@ class ControlState:
         """The events with a higher id, oldest first."""
         return events.after(self._connection, event_id)
 
+    def events_about(self, kind: EventKind, name: InstanceName) -> list[Event]:
+        """The events of one kind about one instance or storage node, oldest first."""
+        return events.about(self._connection, kind, name)
+
     @contextmanager
     def _transaction(self) -> Iterator[sqlite3.Connection]:
         try:
@@ -474,23 +476,11 @@ class ControlState:
         finally:
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK")
-        self._current = _read(self._connection)
+        before, self._current = self._current, _read(self._connection)
+        self.on_commit(before, self._current)
 
 
 def _read(db: sqlite3.Connection) -> DurableState:
-    nodes = [
-        StorageMember(
-            name=NodeName(name),
-            zone=zone,
-            log_address=log,
-            frames_address=frames,
-            pages_address=pages,
-            page_frames_address=page_frames,
-        )
-        for name, zone, log, frames, pages, page_frames in db.execute(
-            "SELECT * FROM storage_node ORDER BY name"
-        )
-    ]
     instances = [
         InstanceMember(name=InstanceName(name), address=address, postgres_port=port)
         for name, address, port in db.execute("SELECT * FROM instance ORDER BY name")
@@ -516,7 +506,7 @@ def _read(db: sqlite3.Connection) -> DurableState:
     writer = writers.pop() if writers and writers[-1].epoch > member.floor else None
     first_epoch = filled.source_epoch if filled else CREATION_EPOCH
     return DurableState(
-        storage={node.name: node for node in nodes},
+        group=fleet_tables.read_placement(db),
         instances={instance.name: instance for instance in instances},
         known_volumes=frozenset(statuses),
         creation=in_creation[0] if in_creation else None,

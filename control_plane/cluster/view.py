@@ -41,7 +41,7 @@ class StorageView:
     name: NodeName
     alive: bool
     promised: tuple[tuple[VolumeId, Epoch], ...]
-    """The volumes it holds, each with the highest epoch it promised."""
+    """The volumes it holds that matter to the cluster, each with the highest epoch it promised."""
     lost: bool = False
     """Its copy of the volume is lost: it refuses all calls until it is rebuilt."""
 
@@ -263,6 +263,7 @@ class ClusterView:
     """All inputs of a decision."""
 
     storage: tuple[StorageView, ...]
+    """The members of the cluster's group. Until it has a volume of its own, all nodes."""
     instances: tuple[InstanceView, ...]
     known_volumes: frozenset[VolumeId]
     """Every volume this control plane ever named, including abandoned ones."""
@@ -290,6 +291,8 @@ class ClusterView:
     """It was a primary when the control plane started, and the other members are being asked."""
     stuck: str = ""
     """Why the live writer should be replaced; empty if it is healthy."""
+    unplaceable: str = ""
+    """Why no six nodes can be chosen for the cluster's first volume; empty if they can."""
     rule: QuorumRule = SIX_WAY
 
     @property

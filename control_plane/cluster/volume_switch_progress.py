@@ -1,8 +1,8 @@
-"""The in-memory state of a volume switch: the storage nodes' answers, and the time in its stage."""
+"""The in-memory state of a volume switch: the time in its stage."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 
 from boreal.types import NodeName, VolumeId
 from control_plane.cluster.liveness import Clock
@@ -17,25 +17,20 @@ class SwitchProgress:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._answers: dict[NodeName, Answers] = {}
         self._stage: tuple[VolumeId, SwitchStage] | None = None
         self._since = 0.0
 
-    def answered(self, node: NodeName, answers: Answers) -> None:
-        """Replace a storage node's answers."""
-        self._answers[node] = answers
-
     def view(
-        self, switch: VolumeSwitch | None, alive: Iterable[NodeName], *, parent_idle: bool
+        self, switch: VolumeSwitch | None, alive: Mapping[NodeName, Answers], *, parent_idle: bool
     ) -> SwitchView | None:
-        """The volume switch at this moment."""
+        """The volume switch at this moment, with the answers of the members that are alive."""
         if switch is None:
             self._stage = None
             return None
         if self._stage != (switch.volume, switch.stage):
             self._stage = switch.volume, switch.stage
             self._since = self._clock()
-        answers = {name: self._answers.get(name, {}).get(switch.volume) for name in alive}
+        answers = {name: each.get(switch.volume) for name, each in alive.items()}
         return SwitchView(
             switch=switch,
             answers={name: answer for name, answer in answers.items() if answer is not None},

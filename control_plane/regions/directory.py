@@ -251,5 +251,5 @@ def _check_can_be_primary(member: Member, record: GlobalCluster) -> None:
         raise NotNow(f"the cluster {spec.name} is still being created")
     if durable.switch is not None:
         raise NotNow(f"a backtrack of {spec.name} is under way")
-    if durable.volume is not None and not service.copies():
+    if durable.volume is not None and not service.storage.copies():
         raise NotNow(f"no storage node has reported the volume of {spec.name} yet")

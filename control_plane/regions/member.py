@@ -203,7 +203,7 @@ class Member:
 
     def _durable_lsn(self) -> Lsn:
         """A lower bound of the end of a secondary's WAL."""
-        known = [copy.vdl for copy in self.entry.service.copies()]
+        known = [copy.vdl for copy in self.entry.service.storage.copies()]
         report = self.report
         if report is not None and report.volume_id == self.entry.service.state.current.volume:
             own = (each for each in report.members if each.region == self.region)

@@ -7,6 +7,8 @@ forwarded calls and the new replica volumes.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from boreal.errors import MalformedRequest
 from boreal.observability import logs
 from boreal.rpc.generated.control_pb2 import ReplicatorHeartbeatRequest
@@ -24,6 +26,8 @@ class Replicators:
     def __init__(self, clock: Clock, probe: ProcessProbe = lambda _: None) -> None:
         """`probe` is asked about incarnations that have reported and timed out."""
         self._addresses: dict[str, str] = {}
+        self._epochs: dict[str, Mapping[str, int] | None] = {}
+        """The membership epochs that each uses, by cluster; None for an earlier release."""
         self._detector = FailureDetector(
             clock,
             lambda name: probe(name) if name in self._addresses else None,
@@ -38,11 +42,13 @@ class Replicators:
         for name in [name for name in self._addresses if name != request.incarnation]:
             if self.is_lost(name):
                 _log.warning("replicator lost", incarnation=name)
-                del self._addresses[name]
+                del self._addresses[name], self._epochs[name]
                 self._detector.forget(name)
         if request.incarnation not in self._addresses:
             _log.info("new replicator", incarnation=request.incarnation, address=request.address)
         self._addresses[request.incarnation] = request.address
+        epochs = request.membership_epochs if request.follows_membership else None
+        self._epochs[request.incarnation] = epochs
         self.reported.notify()
         return self._detector.heard(request.incarnation, request.pid)
 
@@ -57,6 +63,15 @@ class Replicators:
     def alive(self) -> list[str]:
         """The incarnations that report, the primary first."""
         return [name for name in self._addresses if not self.is_lost(name)]
+
+    def any_outdated(self) -> bool:
+        """Whether a live one is of an earlier release, and cannot follow a membership change."""
+        return any(self._epochs[name] is None for name in self.alive())
+
+    def lag_behind(self, uid: str, membership_epoch: int) -> bool:
+        """Whether a live one uses an older membership epoch for the cluster."""
+        reported = (self._epochs[name] or {} for name in self.alive())
+        return any(epochs.get(uid, 0) < membership_epoch for epochs in reported)
 
     def primary_address(self) -> str | None:
         """Where the primary serves; None if no replicator reports."""

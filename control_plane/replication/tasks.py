@@ -11,7 +11,7 @@ from operator import is_
 from google.protobuf.message import Message
 
 from boreal.names import FIRST
-from boreal.rpc.generated.control_pb2 import ReplicatorHeartbeatResponse
+from boreal.rpc.generated.control_pb2 import Members, ReplicatorHeartbeatResponse
 from boreal.rpc.generated.replicator_pb2 import ArchivedVolume, BackupTask, ReplicaTask
 from control_plane.catalog.store import Catalog, Entry
 from control_plane.cluster.view import ReplicaStage
@@ -21,6 +21,7 @@ from control_plane.cluster.view import ReplicaStage
 class _EntryTasks:
     inputs: tuple[object, ...]
     """Immutable values that it was derived from, to be compared by identity."""
+    members: Members
     backup: BackupTask | None
     replica: ReplicaTask | None
     seeder: str
@@ -39,7 +40,8 @@ class TaskList:
         """Follow the catalog; return the entries that are new or have changed."""
         before, self._tasks, changed = self._tasks, {}, []
         for entry in self._catalog:
-            inputs = (entry.spec, entry.service.state.current, entry.service.settings, entry.ended)
+            service, members = entry.service, entry.service.storage.members()
+            inputs = (entry.spec, service.state.current, service.settings, entry.ended, members)
             tasks = before.get(entry)
             if tasks is None or not all(map(is_, inputs, tasks.inputs)):
                 tasks = _derive(entry, inputs)
@@ -59,7 +61,7 @@ class TaskList:
 
         `regions` has the fields about links and global clusters.
         """
-        fleet, members = self._catalog.get(FIRST).spec.uid, self._catalog.first.members()
+        fleet, members = self._catalog.get(FIRST).spec.uid, self._catalog.first.storage.members()
         replicas = [
             each.replica
             for each in self._tasks.values()
@@ -76,6 +78,9 @@ class TaskList:
             answer.members.extend(members)
             answer.backups.extend(each.backup for each in self._tasks.values() if each.backup)
             answer.replicas.extend(replicas)
+            for entry, each in self._tasks.items():
+                if each.members.nodes:
+                    answer.cluster_members[entry.spec.uid].CopyFrom(each.members)
         return answer
 
 
@@ -88,8 +93,16 @@ def _derive(entry: Entry, inputs: tuple[object, ...]) -> _EntryTasks:
         # The spec of a former primary that is reseeded may be that of a clone.
         task.spec.encrypted |= entry.service.state.current.membership.record.encrypted
         seeder = "" if created else replica.incarnation
-    digest = _digest([backup]) if backup else b""
-    return _EntryTasks(inputs=inputs, backup=backup, replica=task, seeder=seeder, digest=digest)
+    members = Members(nodes=entry.service.storage.members())
+    digest = _digest([members, backup] if backup else [members]) if members.nodes or backup else b""
+    return _EntryTasks(
+        inputs=inputs,
+        members=members,
+        backup=backup,
+        replica=task,
+        seeder=seeder,
+        digest=digest and entry.spec.uid.encode() + digest,
+    )
 
 
 def _backup_task(entry: Entry) -> BackupTask:

@@ -381,6 +381,7 @@ class ReplicatorHeartbeatRequest(_message.Message):
     AUTHORITY_FIELD_NUMBER: _builtins.int
     HAS_MASTER_KEY_FIELD_NUMBER: _builtins.int
     MEMBERSHIP_EPOCHS_FIELD_NUMBER: _builtins.int
+    FOLLOWS_MEMBERSHIP_FIELD_NUMBER: _builtins.int
     incarnation: _builtins.str
     address: _builtins.str
     """of its Replicator service"""
@@ -395,6 +396,8 @@ class ReplicatorHeartbeatRequest(_message.Message):
     authority: _builtins.bytes
     """the fleet's ca.crt"""
     has_master_key: _builtins.bool
+    follows_membership: _builtins.bool
+    """as in ComputeHeartbeatRequest"""
     @_builtins.property
     def backups(self) -> _containers.RepeatedCompositeFieldContainer[_replicator_pb2.BackupReport]: ...
     @_builtins.property
@@ -421,10 +424,11 @@ class ReplicatorHeartbeatRequest(_message.Message):
         authority: _builtins.bytes = ...,
         has_master_key: _builtins.bool = ...,
         membership_epochs: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        follows_membership: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "archive_url", b"archive_url", "authority", b"authority", "backups", b"backups", "global_members", b"global_members", "has_master_key", b"has_master_key", "incarnation", b"incarnation", "known_version", b"known_version", "membership_epochs", b"membership_epochs", "pid", b"pid", "region_address", b"region_address", "replicas", b"replicas", "wait_ms", b"wait_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "archive_url", b"archive_url", "authority", b"authority", "backups", b"backups", "follows_membership", b"follows_membership", "global_members", b"global_members", "has_master_key", b"has_master_key", "incarnation", b"incarnation", "known_version", b"known_version", "membership_epochs", b"membership_epochs", "pid", b"pid", "region_address", b"region_address", "replicas", b"replicas", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -672,6 +676,7 @@ class ComputeHeartbeatRequest(_message.Message):
     CLUSTER_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
     REST_MS_FIELD_NUMBER: _builtins.int
+    FOLLOWS_MEMBERSHIP_FIELD_NUMBER: _builtins.int
     address: _builtins.str
     """of the agent's Compute service"""
     postgres_port: _builtins.int
@@ -683,6 +688,8 @@ class ComputeHeartbeatRequest(_message.Message):
     """empty: postgres. BadUsage, and no order, unless it is the cluster's"""
     rest_ms: _builtins.int
     """the next heartbeat comes this much later than usual: an idle reader's"""
+    follows_membership: _builtins.bool
+    """false from an earlier release: no member is replaced meanwhile"""
     @_builtins.property
     def status(self) -> _compute_pb2.ComputeStatus: ...
     @_builtins.property
@@ -701,10 +708,11 @@ class ComputeHeartbeatRequest(_message.Message):
         cluster: _builtins.str = ...,
         engine: _builtins.str = ...,
         rest_ms: _builtins.int = ...,
+        follows_membership: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["known", b"known", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "cluster", b"cluster", "engine", b"engine", "known", b"known", "pid", b"pid", "postgres_port", b"postgres_port", "rest_ms", b"rest_ms", "status", b"status", "wait_ms", b"wait_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "cluster", b"cluster", "engine", b"engine", "follows_membership", b"follows_membership", "known", b"known", "pid", b"pid", "postgres_port", b"postgres_port", "rest_ms", b"rest_ms", "status", b"status", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -30,8 +30,8 @@ from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator
 from control_plane.cluster.state import ControlState
-from control_plane.cluster.storage_nodes import StorageNodes
 from control_plane.cluster_service import ClusterService
+from control_plane.fleet.nodes import StorageNodes
 from control_plane.runtime import Runtime
 from tests.support.control_plane.members import Instance, Members, ordered
 from tests.support.waiting import TIMEOUT_S, until_async
@@ -68,8 +68,10 @@ def changes() -> ChangeSignal:
 
 
 @pytest.fixture
-def nodes(clock: ManualClock) -> StorageNodes:
-    return StorageNodes(clock)
+def nodes(clock: ManualClock, state: ControlState) -> StorageNodes:
+    nodes = StorageNodes(clock)
+    nodes.load(state)
+    return nodes
 
 
 @pytest.fixture
@@ -164,12 +166,11 @@ async def test_no_epoch_without_a_write_quorum(members: Members, clock: ManualCl
     assert (await members.one.report()).kind == Order.WRITE
 
 
-async def test_storage_nodes_learn_their_peers_and_are_limited_to_six(members: Members) -> None:
+async def test_storage_nodes_learn_their_peers(members: Members) -> None:
     assert await members.storage(2) == ["sn-2"]
     assert await members.storage(1) == ["sn-1", "sn-2"]
     await members.all_storage()
-    with pytest.raises(BadUsage, match="one too many"):
-        await members.storage(7)
+    assert await members.storage(7) == [f"sn-{n}" for n in range(1, 8)]
 
 
 async def test_malformed_reports_are_refused(members: Members) -> None:

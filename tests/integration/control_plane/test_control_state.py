@@ -31,7 +31,7 @@ from control_plane.cluster.branches import (
     UNARCHIVED_VOLUMES_KEPT,
 )
 from control_plane.cluster.events import Event, EventKind
-from control_plane.cluster.state import FAILURES_KEPT, ControlState, InstanceMember, StorageMember
+from control_plane.cluster.state import FAILURES_KEPT, ControlState, InstanceMember
 from control_plane.cluster.view import (
     Cause,
     Creation,
@@ -43,6 +43,7 @@ from control_plane.cluster.view import (
     VolumeSwitch,
     WriterAssignment,
 )
+from control_plane.fleet.model import Node, StorageMember
 from control_plane.replication.tasks import _backup_task
 from tests.support.waiting import TIMEOUT_S
 
@@ -103,7 +104,7 @@ def writing(state: ControlState) -> ControlState:
 
 
 def test_all_is_there_again(state: ControlState, path: Path) -> None:
-    state.register_storage(NODE)
+    state.save_fleet([Node(member=NODE)], [], [])
     state.register_instance(INSTANCE, happened(EventKind.INSTANCE_ADDED))
     state.begin_creation(CREATION)
     state.finish_creation(VOLUME, 2**64 - 1, happened(EventKind.VOLUME_CREATED))
@@ -117,7 +118,7 @@ def test_all_is_there_again(state: ControlState, path: Path) -> None:
     again = ControlState.open(path)
     try:
         assert again.current == before
-        assert again.current.storage == {"sn-1": NODE}
+        assert again.fleet() == ([Node(member=NODE)], [])
         assert again.current.instances == {"db-1": INSTANCE}
         assert again.current.volume == VOLUME
         assert again.current.writer == replace(assignment(2, "x"), outcome=Outcome.SERVED)
@@ -131,7 +132,7 @@ def test_all_is_there_again(state: ControlState, path: Path) -> None:
 
 
 def test_a_second_control_plane_is_refused(state: ControlState, path: Path) -> None:
-    state.register_storage(NODE)
+    state.save_fleet([Node(member=NODE)], [], [])
     code = (
         "import sys; from pathlib import Path\n"
         "from control_plane.cluster.state import ControlState\n"

@@ -17,9 +17,10 @@ from control_plane.cluster import schema
 from control_plane.cluster.coordinator import Coordinator, OtherClusters
 from control_plane.cluster.instance_reports import InstanceReport
 from control_plane.cluster.membership import Membership, Stage
-from control_plane.cluster.state import ControlState, InstanceMember, StorageMember
-from control_plane.cluster.storage_nodes import StorageNodes
+from control_plane.cluster.state import ControlState, InstanceMember
 from control_plane.cluster.view import InstanceState, OrderKind, RecoveryTarget, ReplicaStage
+from control_plane.fleet.nodes import StorageNodes
+from tests.support.control_plane.simulated import NODES, report_node
 
 MEMBERS = [Member(region="us-east-1"), Member(region="us-west-2")]
 PRIMARY = Membership(stage=Stage.PRIMARY, record=GlobalCluster(members=MEMBERS, tags={"a": "b"}))
@@ -44,6 +45,7 @@ class Cluster:
             self.state.close()
             path.write_bytes(self.shared[-1])
         self.state, nodes = ControlState.open(path, self.shared.append), StorageNodes(float)
+        nodes.load(self.state)
         self.coordinator = Coordinator(
             self.state,
             float,
@@ -51,13 +53,10 @@ class Cluster:
             nodes,
             elsewhere=lambda: OtherClusters(known_volumes=frozenset({"snapshot"})),
         )
-        held = [(each, promised) for each in (*self.state.current.complete_volumes, "snapshot")]
-        addresses = dict.fromkeys(("log", "frames", "pages", "page_frames"), "h:1")
-        for name in map(str, range(6)):
-            nodes.heard(name, tuple(held))
-            fields = {f"{kind}_address": address for kind, address in addresses.items()}
-            member = StorageMember(name=name, zone="a", **fields)
-            self.coordinator.storage_reported(member, returned=True)
+        held = dict.fromkeys((*self.state.current.complete_volumes, "snapshot"), promised)
+        for name in NODES:
+            report_node(nodes, name, held, {})
+            self.coordinator.tick()
 
     def report(self, incarnation, state):
         report = InstanceReport(incarnation=incarnation, state=state, replay=0, takes_clients=True)

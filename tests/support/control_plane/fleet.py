@@ -25,8 +25,8 @@ from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator, OtherClusters
 from control_plane.cluster.liveness import Clock
 from control_plane.cluster.state import ControlState
-from control_plane.cluster.storage_nodes import StorageNodes
 from control_plane.cluster_service import ClusterService
+from control_plane.fleet.nodes import StorageNodes
 from control_plane.replication.service import Replication
 from control_plane.runtime import Runtime
 from tests.support.control_plane.members import Instance, Members
@@ -67,7 +67,9 @@ class Storage:
             for volume in self.held - late
         ]
         request = control_pb2.StorageHeartbeatRequest(
-            node=control_pb2.StorageNode(name=f"sn-{number}", zone="a", addresses=addresses),
+            node=control_pb2.StorageNode(
+                name=f"sn-{number}", zone="abc"[number % 3], addresses=addresses
+            ),
             segments=segments,
             points=self._points.values(),
             wait_ms=wait_ms,
@@ -158,8 +160,11 @@ async def served(
 
     def open_cluster(directory: Path, elsewhere: Callable[[], OtherClusters]) -> ClusterService:
         changes = ChangeSignal(fleet)
+        state = ControlState.open(directory / "control.db")
+        if directory == data_dir:
+            nodes.load(state)
         coordinator = Coordinator(
-            ControlState.open(directory / "control.db"),
+            state,
             time.monotonic,
             new_volume_id,
             nodes,
@@ -171,7 +176,7 @@ async def served(
     with closing(Catalog(data_dir, open_cluster, asyncio.create_task)) as clusters:
         server = make_server()
         runtime = runtime or Runtime()
-        replication, _ = add_services(server, clusters, runtime, nodes, fleet, replication_clock)
+        replication, _, _ = add_services(server, clusters, runtime, nodes, fleet, replication_clock)
         port = server.add_insecure_port("127.0.0.1:0")
         await server.start()
         async with open_channel(f"127.0.0.1:{port}") as channel:

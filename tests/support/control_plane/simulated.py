@@ -14,7 +14,7 @@ import itertools
 import shutil
 import tempfile
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -27,8 +27,7 @@ from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
 from control_plane.cluster.coordinator import Coordinator
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.instance_reports import InstanceReport
-from control_plane.cluster.state import ControlState, InstanceMember, StorageMember
-from control_plane.cluster.storage_nodes import StorageNodes
+from control_plane.cluster.state import ControlState, InstanceMember
 from control_plane.cluster.view import (
     Cause,
     InstanceState,
@@ -41,6 +40,9 @@ from control_plane.cluster.view import (
     ReplicaKind,
     ReplicaStage,
 )
+from control_plane.fleet.model import Copy, Node, StorageMember
+from control_plane.fleet.nodes import StorageNodes
+from control_plane.fleet.reports import StorageReport
 
 NAMES = [InstanceName(f"db-{n}") for n in (1, 2, 3)]
 NODES = [NodeName(f"sn-{n}") for n in range(1, 7)]
@@ -59,6 +61,20 @@ def storage_member(name: NodeName) -> StorageMember:
         pages_address=f"{name}:3",
         page_frames_address=f"{name}:4",
     )
+
+
+def report_node(
+    nodes: StorageNodes,
+    name: NodeName,
+    promised: Mapping[VolumeId, Epoch],
+    points: Mapping[VolumeId, PointAnswer],
+) -> bool:
+    """A storage node's heartbeat; whether it was not alive before."""
+    member = storage_member(name)
+    if name not in nodes.registry.nodes:
+        nodes.register(Node(member=member))
+    copies = {volume: Copy(promised=epoch) for volume, epoch in promised.items()}
+    return nodes.heard(StorageReport(member=member, copies=copies, points=points))
 
 
 class Killed(BaseException):
@@ -152,6 +168,7 @@ class SimulatedCluster:
     def open(self) -> None:
         self.state = FragileState.open(self.directory / "control.db")
         self.nodes = StorageNodes(lambda: self.now)
+        self.nodes.load(self.state)
         self.coordinator = Coordinator(
             self.state,
             lambda: self.now,
@@ -217,11 +234,8 @@ class SimulatedCluster:
         elif switch is not None and switch.point is not None:
             self.branches[switch.volume] = switch.point.lineage.last.epoch
         for name in NODES[: self.nodes_alive]:
-            held = tuple(self.branches.items())
-            returned = self.nodes.heard(NodeName(name), held)
-            self.coordinator.storage_reported(
-                storage_member(name), returned=returned, points=points
-            )
+            if report_node(self.nodes, name, self.branches, points) or self.state.current.switch:
+                self.coordinator.tick()
 
     def replicator_starts(self) -> None:
         """A new incarnation. The former ones were taken for lost, and may go on."""

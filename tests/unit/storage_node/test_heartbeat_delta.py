@@ -9,7 +9,7 @@ import pytest
 from boreal.errors import MalformedRequest
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.control_pb2 import SegmentReport
-from control_plane.node_reports import NodeReports
+from control_plane.fleet.reports import assemble
 from storage_node.log.heartbeat_delta import FULL_EVERY, HeartbeatDelta
 
 ADDRESSES = control_pb2.StorageAddresses(log="h:1", frames="h:2")
@@ -48,29 +48,29 @@ class Node:
 
 @pytest.mark.parametrize("seed", range(50))
 def test_a_control_plane_knows_what_full_reports_would_have_said(seed: int) -> None:
-    node, reports = Node(seed), NodeReports()
+    node, taken = Node(seed), None
     partial = 0
     for _ in range(200):
         if node.random.random() < 0.3:
             node.change()
         if node.random.random() < 0.02:
-            reports = NodeReports()  # another control plane leads
+            taken = None  # another control plane leads
         request = node.report()
         fate = node.random.random()
         if fate < 0.1:
             node.sent.reset()  # it never arrived
             continue
         try:
-            taken = reports.take(request)
+            taken = assemble(taken, request)
         except MalformedRequest:
             assert request.rest_as_told
             node.sent.reset()
             continue
         if fate > 0.2:  # else it arrived, and news came before the answer
             node.answered(request)
-        known = {each.volume_id: each.scl for each in taken.heartbeat.segments}
+        known = {each.volume_id: each.scl for each in taken.segments.values()}
         assert known == node.segments
-        assert {volume for volume, _ in taken.promised} == node.segments.keys()
+        assert taken.copies.keys() == node.segments.keys()
         partial += request.rest_as_told
     assert partial > 50
 
@@ -86,10 +86,9 @@ def test_a_full_report_is_sent_periodically() -> None:
 
 
 def test_what_another_incarnation_reported_is_not_remembered() -> None:
-    reports = NodeReports()
-    reports.take(control_pb2.StorageHeartbeatRequest(node=NODE, incarnation="one"))
+    first = assemble(None, control_pb2.StorageHeartbeatRequest(node=NODE, incarnation="one"))
     later = control_pb2.StorageHeartbeatRequest(
         node=control_pb2.StorageNode(name="sn-1"), incarnation="two", rest_as_told=True
     )
     with pytest.raises(MalformedRequest, match="sn-1 sent a partial report"):
-        reports.take(later)
+        assemble(first, later)

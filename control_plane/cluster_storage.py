@@ -1,0 +1,100 @@
+"""One cluster's part of the fleet: its members, and what they report of its volume."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from operator import is_
+
+from boreal.rpc.generated import control_pb2
+from boreal.types import InstanceName, Lsn
+from control_plane import wire
+from control_plane.cluster.coordinator import Coordinator
+from control_plane.cluster.event_recorder import EventRecorder, unix_ms
+from control_plane.cluster.events import EventKind
+
+
+class ClusterStorage:
+    """Reads the fleet's registry and reports, restricted to the cluster's protection group."""
+
+    def __init__(self, coordinator: Coordinator) -> None:
+        self._coordinator = coordinator
+        self._nodes = coordinator.nodes
+        self._members: Sequence[control_pb2.StorageNode] = ()
+        self._members_of: tuple[object, object] = None, None
+        """The group and the nodes that `_members` was derived from."""
+        self._must_encrypt: bool | None = None
+
+    @property
+    def membership_epoch(self) -> int:
+        """That of the cluster's group."""
+        group = self._coordinator.group
+        return group.epoch if group else 0
+
+    def members(self) -> Sequence[control_pb2.StorageNode]:
+        """The six members; none before the cluster is placed. The same object while they stay."""
+        group, nodes = self._coordinator.group, self._nodes.registry.nodes
+        if not all(map(is_, (group, nodes), self._members_of)):
+            members = group.members.items() if group else ()
+            now = tuple(wire.storage_node(nodes[name].member, since) for name, since in members)
+            self._members_of = group, nodes
+            if now != self._members:
+                self._members = now
+        return self._members
+
+    def status(self) -> list[control_pb2.StorageNodeStatus]:
+        """The members, or all nodes before the cluster is placed, as they last reported."""
+        group, statuses = self._coordinator.group, []
+        for name in self._coordinator.storage_names():
+            member, report = self._nodes.registry.nodes[name].member, self._nodes.report(name)
+            silence = self._nodes.silence(name)
+            statuses.append(
+                control_pb2.StorageNodeStatus(
+                    node=wire.storage_node(member, group.members[name] if group else 0),
+                    alive=silence.alive,
+                    silent_ms=silence.ms,
+                    pid=report.pid if report else 0,
+                    segments=report.segments.values() if report else (),
+                )
+            )
+        return statuses
+
+    def copies(self) -> list[control_pb2.SegmentReport]:
+        """What the members that have the cluster's volume last reported of it."""
+        return [segment for segment in self._segments() if segment.promised_epoch]
+
+    def wal_end(self) -> Lsn:
+        """The furthest position that a member reported; 0 if none did."""
+        return Lsn(max((segment.scl for segment in self._segments()), default=0))
+
+    @property
+    def must_encrypt(self) -> bool:
+        """Whether a member has reported the cluster's volume as an encrypted one."""
+        # Remembered, because every listing asks.
+        if self._must_encrypt is None and (found := self.copies()):
+            self._must_encrypt = any(copy.must_encrypt for copy in found)
+        return bool(self._must_encrypt)
+
+    def note_evictions(
+        self,
+        last: control_pb2.ComputeHeartbeatRequest | None,
+        request: control_pb2.ComputeHeartbeatRequest,
+    ) -> None:
+        """Record an event for each member that the writer has evicted since its last heartbeat."""
+        evicted = {link.node for link in request.status.links if link.evicted}
+        state = self._coordinator.state
+        if not evicted or (writer := state.current.writer) is None:
+            return
+        if last is not None:
+            evicted -= {link.node for link in last.status.links if link.evicted}
+        for name in sorted(evicted):
+            earlier = state.events_about(EventKind.STORAGE_EVICTED, InstanceName(name))
+            # With no last heartbeat, the former control plane may have recorded it.
+            if last is not None or all(each.epoch != writer.epoch for each in earlier):
+                state.record(EventRecorder(unix_ms).evicted(name, writer.epoch))
+
+    def _segments(self) -> list[control_pb2.SegmentReport]:
+        volume = self._coordinator.state.current.volume
+        if volume is None:
+            return []
+        reports = map(self._nodes.report, self._coordinator.storage_names())
+        return [each.segments[volume] for each in reports if each and volume in each.segments]

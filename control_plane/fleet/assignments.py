@@ -1,0 +1,131 @@
+"""What each storage node must hold, create and delete: the answer to its heartbeat.
+
+The answers are kept until the registry or the catalog's volumes change, so a heartbeat costs no
+work for the clusters that it says nothing new about.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass
+
+from boreal.rpc.generated import fleet_pb2
+from boreal.rpc.generated.control_pb2 import Branch, StorageHeartbeatResponse
+from boreal.types import NodeName, VolumeId
+from control_plane import wire
+from control_plane.catalog.store import Catalog
+from control_plane.fleet.model import Group, GroupId, NodeState
+from control_plane.fleet.nodes import StorageNodes
+from control_plane.fleet.volumes import Family, VolumeIndex
+
+
+@dataclass(slots=True, kw_only=True)
+class _Assignment:
+    answer: StorageHeartbeatResponse
+    """Without `groups`, `branches` and `given_up`."""
+    groups: list[fleet_pb2.ProtectionGroup]
+    given_up: list[VolumeId] | None = None
+    """None until it is asked for."""
+
+
+class Assignments:
+    """A cache of the nodes' answers."""
+
+    def __init__(self, catalog: Catalog, nodes: StorageNodes) -> None:
+        self._catalog = catalog
+        self._nodes = nodes
+        self._registry = nodes.registry
+        self._index = catalog.volumes
+        self._revision = self._registry.revision
+        """With `_index`, what the next two were derived from."""
+        self._assignments: dict[NodeName, _Assignment] = {}
+        self._messages: dict[GroupId, tuple[fleet_pb2.ProtectionGroup, bytes]] = {}
+
+    def groups_version(self, name: NodeName) -> str:
+        """A digest of the node's groups."""
+        return self._of(name).answer.groups_version
+
+    def branches(self, name: NodeName) -> list[Branch]:
+        """The branches that the node must resolve or create."""
+        services = (self._catalog.get(each).service for each in self._catalog.volumes.switching)
+        return [
+            wire.branch(making)
+            for service in services
+            if name in service.coordinator.storage_names() and (making := service.making)
+        ]
+
+    def answer(self, name: NodeName, known_version: str) -> StorageHeartbeatResponse:
+        """The node's answer, but for the backups' WAL retention."""
+        assignment = self._of(name)
+        if assignment.given_up is None:
+            assignment.given_up = self._given_up(name)
+        answer = StorageHeartbeatResponse(
+            branches=self.branches(name), given_up=assignment.given_up
+        )
+        answer.MergeFrom(assignment.answer)
+        if answer.groups_version != known_version:
+            answer.groups.extend(assignment.groups)
+        return answer
+
+    def note_other_volumes(self, name: NodeName) -> None:
+        """The node may hold other volumes than before."""
+        self._of(name).given_up = None
+
+    def _of(self, name: NodeName) -> _Assignment:
+        index, revision = self._catalog.volumes, self._registry.revision
+        if index is not self._index or revision != self._revision:
+            self._index, self._revision = index, revision
+            self._assignments, self._messages = {}, {}
+        if name not in self._assignments:
+            self._assignments[name] = self._assign(name, index)
+        return self._assignments[name]
+
+    def _assign(self, name: NodeName, index: VolumeIndex) -> _Assignment:
+        groups, volumes, version = [], [], hashlib.sha256()
+        for group in sorted(self._registry.groups_of(name), key=lambda group: group.id):
+            if family := index.families.get(group.id):
+                if group.id not in self._messages:
+                    new = _protection_group(group, family)
+                    self._messages[group.id] = new, new.SerializeToString(deterministic=True)
+                message, serialized = self._messages[group.id]
+                groups.append(message)
+                volumes += family.complete
+                version.update(serialized)
+        answer = StorageHeartbeatResponse(
+            members=[
+                wire.storage_node(node.member)
+                for node in self._registry.nodes.values()
+                if node.state is not NodeState.REMOVED or node.name == name
+            ],
+            volume_ids=volumes,
+            remembers=True,
+            groups_version=version.hexdigest()[:16],
+            scrub_request=self._registry.nodes[name].scrub_request,
+        )
+        return _Assignment(answer=answer, groups=groups)
+
+    def _given_up(self, name: NodeName) -> list[VolumeId]:
+        held, index = self._nodes.copies(name), self._index
+        if self._registry.nodes[name].state is NodeState.REMOVED:
+            return sorted(held)  # also those of clusters that are forgotten by now
+
+        def has_left(volume: VolumeId) -> bool:
+            group = self._nodes.group(index.groups.get(volume))
+            return group is not None and name not in group.members and name not in group.holders
+
+        return sorted(volume for volume in held if volume in index.given_up or has_left(volume))
+
+
+def _protection_group(group: Group, family: Family) -> fleet_pb2.ProtectionGroup:
+    replacing = group.joiner.name if group.joiner and group.joiner.replacing else None
+    return fleet_pb2.ProtectionGroup(
+        id=group.id,
+        volume_ids=[*family.complete, *family.unfinished],
+        members=[
+            fleet_pb2.GroupMember(name=name, since_epoch=since, replacing=name == replacing)
+            for name, since in group.members.items()
+        ],
+        learner=group.learner.name if group.learner else "",
+        enforced_epoch=group.enforced_epoch,
+        parents={str(volume): parent for volume, parent in family.parents.items()},
+    )

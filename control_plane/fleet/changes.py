@@ -1,0 +1,235 @@
+"""The state machine that replaces one member of a protection group by another. Pure.
+
+    none ──► COPYING ──► ANNOUNCED ──► JOINING ──► none
+      ▲─cancel──┘ ▲──────────┴──the new member dies──┘
+
+`advance` depends only on the stored group and on what the nodes report, and the driver commits each
+result before anyone hears of it. So a control plane that restarts between two steps goes on with
+the next. Safety rests on the nodes (boreal/quorum/membership.py); the conditions here keep the
+group available, and keep a predecessor's copies until its successor has its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from dataclasses import dataclass, replace
+from enum import Enum
+from typing import Final
+
+from boreal.quorum import SIX_WAY
+from boreal.types import NodeName
+from control_plane.fleet import placement
+from control_plane.fleet.model import Fleet, Group, GroupView, Joiner, Learner, NodeState, NodeView
+
+ANNOUNCE_TIMEOUT_S: Final = 10.0
+"""How long instances may take to hear of new members. One that has not is refused until it does."""
+LEARNER_TIMEOUT_S: Final = 60.0
+"""How long a learner may be silent before another node starts over."""
+
+
+class Action(Enum):
+    """The transitions."""
+
+    BEGIN = "begin"
+    CANCEL = "cancel"
+    ANNOUNCE = "announce"
+    ENFORCE = "enforce"
+    RELAX = "relax"
+    """All predecessors are gone, so a smaller barrier is enough."""
+    FINISH = "finish"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Transition:
+    """The group's next durable state."""
+
+    action: Action
+    group: Group
+    why: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """Nothing can be done now. `why` is empty if nothing needs to be."""
+
+    why: str = ""
+
+
+def advance(view: GroupView, fleet: Fleet, busy: Container[NodeName] = ()) -> Transition | Wait:
+    """The group's next step. `busy` nodes make as many copies at once as they may."""
+    group = view.group
+    joining = _join(view, fleet, group.joiner) if group.joiner else Wait()
+    if isinstance(joining, Transition):
+        return joining
+    if group.learner:
+        return _copy(view, fleet, group.learner)
+    begun = _begin(view, fleet, busy)
+    return begun if isinstance(begun, Transition) or begun.why else joining
+
+
+def announced(group: Group, fleet: Fleet, leaving: NodeName, joining: NodeName) -> Group:
+    """The group with `joining` in the place of `leaving`, which may have the same name."""
+    members = {name: since for name, since in group.members.items() if name != leaving}
+    former = group.joiner
+    predecessors = tuple(dict.fromkeys((*(former.predecessors if former else ()), leaving)))
+    replacing = not all(_is_gone(fleet[name]) for name in predecessors)
+    return replace(
+        group,
+        members=dict(sorted({**members, joining: group.epoch + 1}.items())),
+        learner=None,
+        joiner=Joiner(name=joining, predecessors=predecessors, replacing=replacing),
+    )
+
+
+def unsafe_reason(view: GroupView, fleet: Fleet, leaving: NodeName) -> str:
+    """Why the member cannot stop counting now; empty if it can."""
+    group = view.group
+    if group.joiner and group.joiner.name != leaving:
+        return f"{group.joiner.name} is still joining"
+    others = [fleet[name] for name in group.members if name != leaving]
+    if outdated := [*view.outdated, *(n.name for n in others if n.alive and n.outdated)]:
+        return f"an earlier release runs on {', '.join(outdated)}; upgrade it first"
+    member = fleet[leaving]
+    all_gone = announced(group, fleet, leaving, leaving).joiner
+    fewest = SIX_WAY.write if all_gone and all_gone.replacing else SIX_WAY.read
+    for volume in view.volumes:
+        # A member that still counts is not given up for a group without any reserve.
+        needed = len(others) if member.is_sound(volume) or not _is_known(member) else fewest
+        unsound = [node.name for node in others if not node.is_sound(volume)]
+        if len(others) - len(unsound) < needed:
+            hint = ""
+            if member.lost and len(others) - len(unsound) >= SIX_WAY.read:
+                hint = f". If {leaving} is destroyed, `boreal storage drain --gone` needs only 3"
+            return (
+                f"{needed} other members must have a sound copy of {volume}, and "
+                f"{', '.join(unsound)} {'has' if len(unsound) == 1 else 'have'} none{hint}"
+            )
+    return ""
+
+
+def no_successor_reason(fleet: Fleet, leaving: NodeView) -> str:
+    """What to say when `placement.successors` finds none."""
+    if target := fleet.get(NodeName(leaving.node.target)):
+        return placement.unfit_reason(target, leaving) or (
+            f"{target.name} has a copy already of a volume that {leaving.name} holds"
+        )
+    kind = "" if leaving.keeps_pages else "log-only "
+    return (
+        f"no other {kind}node in zone {leaving.zone} can take the copies of {leaving.name}; add "
+        f"one with `boreal storage add --zone {leaving.zone}`"
+    )
+
+
+def _is_known(node: NodeView) -> bool:
+    return node.alive or node.lost
+
+
+def _is_gone(node: NodeView) -> bool:
+    return node.node.gone and not node.alive
+
+
+def _urgency(node: NodeView) -> tuple[bool, bool]:
+    """A live member can leave only after the silent ones were replaced."""
+    return _is_gone(node), node.lost
+
+
+def _draining(group: Group, fleet: Fleet) -> list[NodeView]:
+    """The members that may be replaced next, the most urgent first."""
+    members = [fleet[name] for name in group.members]
+    if group.joiner:
+        members = [node for node in members if node.name == group.joiner.name and node.lost]
+    draining = (node for node in members if node.node.state is NodeState.DRAINING)
+    return sorted(draining, key=_urgency, reverse=True)
+
+
+def _begin(view: GroupView, fleet: Fleet, busy: Container[NodeName]) -> Transition | Wait:
+    group, why = view.group, ""
+    if not all(_is_known(node) for node in fleet.values() if node.node.state is NodeState.ACTIVE):
+        return Wait()  # the best successor may be about to report
+    for leaving in _draining(group, fleet):
+        found = placement.successors(fleet, leaving, group.members)
+        if not found:
+            why = why or no_successor_reason(fleet, leaving)
+            continue
+        for volume in view.volumes:
+            if sum(fleet[name].is_sound(volume) for name in group.members) < SIX_WAY.read:
+                return Wait(f"fewer than {SIX_WAY.read} members have a sound copy of {volume}")
+        if found[0].name in busy:  # another one would be faster, and end up with too much
+            return Wait()
+        learner = Learner(name=found[0].name, leaving=leaving.name)
+        why = "it is silent" if leaving.node.automatic else "it is being drained"
+        return Transition(action=Action.BEGIN, group=replace(group, learner=learner), why=why)
+    return Wait(why)
+
+
+def _copy(view: GroupView, fleet: Fleet, learner: Learner) -> Transition | Wait:
+    group = view.group
+    if why := _cancel_reason(group, fleet, learner):
+        return Transition(action=Action.CANCEL, group=replace(group, learner=None), why=why)
+    if view.unfinished and not fleet[learner.leaving].lost:
+        return Wait(f"{view.unfinished[0]} is being created")
+    if why := _behind_reason(view, fleet[learner.name]) or unsafe_reason(
+        view, fleet, learner.leaving
+    ):
+        return Wait(why)
+    after = announced(group, fleet, learner.leaving, learner.name)
+    return Transition(action=Action.ANNOUNCE, group=after)
+
+
+def _behind_reason(view: GroupView, learner: NodeView) -> str:
+    """Why the learner has not caught up; empty if it has."""
+    if not learner.alive:
+        return f"{learner.name} does not report"
+    for volume in view.volumes:
+        copy = learner.copies.get(volume)
+        if not (copy and copy.caught_up):
+            return f"{learner.name} is copying {volume}"
+    return "" if learner.knows_groups else f"{learner.name} has yet to report"
+
+
+def _cancel_reason(group: Group, fleet: Fleet, learner: Learner) -> str:
+    leaving, new = fleet[learner.leaving], fleet[learner.name]
+    if leaving.node.state is not NodeState.DRAINING or (group.joiner and leaving.alive):
+        return f"{leaving.name} stays"
+    if leaving.node.target not in {"", new.name}:
+        return f"{leaving.node.target} was chosen instead"
+    if new.node.state is not NodeState.ACTIVE or new.alive:
+        if unfit := placement.unfit_reason(new, leaving):
+            return unfit
+    elif new.silent_s > LEARNER_TIMEOUT_S and placement.successors(fleet, leaving, group.members):
+        return f"{new.name} does not report"
+    for other in _draining(group, fleet) if _is_known(leaving) else ():
+        if _urgency(other) > _urgency(leaving) and placement.successors(
+            fleet, other, group.members
+        ):
+            return f"{other.name} must be replaced first"
+    return ""
+
+
+def _join(view: GroupView, fleet: Fleet, joiner: Joiner) -> Transition | Wait:
+    group, new = view.group, fleet[joiner.name]
+    if group.enforced_epoch < group.epoch:
+        if view.unaware and view.announced_s <= ANNOUNCE_TIMEOUT_S:
+            return Wait(f"{', '.join(view.unaware)} must hear of the new members")
+        return Transition(action=Action.ENFORCE, group=replace(group, enforced_epoch=group.epoch))
+    # The word about a node of the joiner's name is not about its predecessor of that name.
+    if joiner.replacing and all(n != new.name and _is_gone(fleet[n]) for n in joiner.predecessors):
+        relaxed = replace(group, joiner=replace(joiner, replacing=False))
+        return Transition(action=Action.RELAX, group=relaxed)
+    if why := _uncounted_reason(view, new):
+        return Wait(why)
+    return Transition(action=Action.FINISH, group=replace(group, joiner=None, learner=None))
+
+
+def _uncounted_reason(view: GroupView, joiner: NodeView) -> str:
+    """Why the new member does not count for all volumes; empty if it does."""
+    if not joiner.alive:
+        return f"{joiner.name} does not report"
+    if view.unfinished:  # a predecessor may have acknowledged some of it
+        return f"{view.unfinished[0]} is being created"
+    for volume in view.volumes:
+        copy = joiner.copies.get(volume)
+        if not (copy and copy.sound and copy.membership_epoch >= view.group.epoch):
+            why = f": {copy.failure}" if copy and copy.failure else ""
+            return f"{joiner.name} does not count for {volume} yet{why}"
+    return ""

@@ -1,0 +1,99 @@
+"""Takes the storage nodes' heartbeats, and holds each until there is news for its node."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Final
+
+from boreal.rpc.generated.control_pb2 import StorageHeartbeatRequest, StorageHeartbeatResponse
+from boreal.types import NodeName
+from control_plane.catalog.store import Catalog
+from control_plane.change_signal import ChangeSignal
+from control_plane.fleet.admission import Admission
+from control_plane.fleet.driver import FleetDriver
+from control_plane.fleet.nodes import StorageNodes
+from control_plane.fleet.reports import assemble
+
+_LONGEST_POLL_S: Final = 1.0
+"""Well below the heartbeat timeout."""
+
+
+class StorageHeartbeats:
+    """Control.StorageHeartbeat."""
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        nodes: StorageNodes,
+        driver: FleetDriver,
+        changed: ChangeSignal,
+        backup_lsn: Callable[[], Mapping[str, int]],
+    ) -> None:
+        """`changed` is signalled with every change of a cluster or of the registry."""
+        self._catalog = catalog
+        self._nodes = nodes
+        self._assignments = driver.assignments
+        self._events = driver.events
+        self._admission = Admission(nodes, driver)
+        self._changed = changed
+        self._backup_lsn = backup_lsn
+        self._retention: tuple[Mapping[str, int], StorageHeartbeatResponse] | None = None
+        """The last result of `backup_lsn`, and its message form."""
+
+    async def take(self, request: StorageHeartbeatRequest) -> StorageHeartbeatResponse:
+        """Take a heartbeat, and long-poll for other branches or groups.
+
+        BadUsage if its sender cannot be that node; NotNow if it may be, but not yet.
+        """
+        name = NodeName(request.node.name)
+        last = self._nodes.report(name)
+        volumes = len(last.copies) if last else 0
+        report = assemble(last, request)
+        if report is not last:
+            self._admission.admit(report)
+        returned = self._nodes.heard(report)
+        if report is not last or len(report.copies) != volumes:
+            self._assignments.note_other_volumes(name)
+        self._tick_clusters(name, returned=returned)
+        if request.scrub.damages:
+            self._events.note_damage(report)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(min(request.wait_ms / 1000, _until_turn_s())):
+                while request.wait_ms and not self._has_news(name, request):
+                    await self._changed.wait()
+        answer = self._assignments.answer(name, request.groups_version)
+        answer.MergeFrom(self._wal_retention())
+        report.coming.update(branch.volume_id for branch in answer.branches)
+        return answer
+
+    def _tick_clusters(self, name: NodeName, *, returned: bool) -> None:
+        """Let the clusters that may be waiting for this report decide at once."""
+        switching = map(self._catalog.get, self._catalog.volumes.switching)
+        for entry in self._catalog if returned else switching:
+            coordinator = entry.service.coordinator
+            if name in coordinator.storage_names() and not coordinator.idle:
+                coordinator.tick()
+        if returned:
+            self._changed.notify()  # a restore may be waiting for it
+
+    def _has_news(self, name: NodeName, request: StorageHeartbeatRequest) -> bool:
+        # A node of an earlier release never names a version.
+        if request.groups_version not in {"", self._assignments.groups_version(name)}:
+            return True
+        return self._assignments.branches(name) != list(request.known.branches)
+
+    def _wal_retention(self) -> StorageHeartbeatResponse:
+        backup_lsn = self._backup_lsn()
+        if self._retention is None or self._retention[0] is not backup_lsn:
+            self._retention = backup_lsn, StorageHeartbeatResponse(backup_lsn=backup_lsn)
+        return self._retention[1]
+
+
+def _until_turn_s() -> float:
+    """The time to the next common answer. Nodes that are answered together call together, which
+    wakes this process once a second instead of once for each node.
+    """
+    return _LONGEST_POLL_S - time.monotonic() % _LONGEST_POLL_S
