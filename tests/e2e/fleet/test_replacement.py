@@ -20,7 +20,7 @@ from boreal.local.command_lines import command_line
 from boreal.local.ports import free_ports
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import LocalCluster, local_cluster
-from tests.support.waiting import until
+from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.fleet
 
@@ -61,15 +61,12 @@ def test_a_second_process_cannot_take_a_name(fleet: LocalCluster, tmp_path: Path
     names = ("log_port", "frames_port", "pages_port", "page_frames_port", "metrics_port")
     ports = dict(zip((*names, "pages_metrics_port"), free_ports(6), strict=True))
     twin = replace(config, storage=(replace(config.storage_node("sn-6"), **ports),))
-    log = tmp_path / "log"
     command = [*command_line(twin, "sn-6"), f"--data-dir={tmp_path / 'node'}"]
-    with log.open("w") as out, subprocess.Popen(command, stdout=out, stderr=out) as second:
-        try:
-            until(lambda: "another" in log.read_text(), "the second sn-6 to be refused")
-            assert nodes(fleet)["sn-6"]["id"] == before
-            fleet.query("create table after_the_twin ()")
-        finally:
-            second.terminate()
+    second = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert second.returncode == 1
+    assert "cannot have that name" in second.stdout + second.stderr
+    assert nodes(fleet)["sn-6"]["id"] == before
+    fleet.query("create table after_the_twin ()")
     assert not list((tmp_path / "node").glob("volumes/*"))
 
 
