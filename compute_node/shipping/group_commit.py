@@ -15,9 +15,8 @@ FULL_MESSAGE_BYTES = 128 * 1024
 """A walsender message of this size (MAX_SEND_SIZE, walsender.c) is part of a larger write."""
 WRITE_IO_BYTES = 4096
 """Aurora bills WAL that is sent together in these units, and its six copies once."""
-THROTTLED_BYTES_PER_S = 16 * 1024 * 1024
-"""The rate while throttled: above most transactional workloads, and below a node's catch-up."""
-_THROTTLED_GROUP_BYTES = 1024 * 1024
+_THROTTLED_GROUP_S = 0.05
+"""A throttled group is at most the WAL of this time, which the next one waits for."""
 _SMOOTHING = 8
 """The number of groups over which the latency is averaged."""
 
@@ -52,8 +51,8 @@ class GroupCommit:
         """The end of the WAL that may be sent. Read only."""
         self.counts = GroupCounts()
         """Read only."""
-        self.throttled = False
-        """Whether to send at most THROTTLED_BYTES_PER_S. The owner sets it."""
+        self.max_bytes_per_s: float | None = None
+        """The throttle, which the owner sets."""
         self._next_at = 0.0
         """While throttled, the earliest time of the next group."""
         self._send = send
@@ -103,7 +102,8 @@ class GroupCommit:
                 delay_s = min(max(self._took_s, MIN_DELAY_S), MAX_DELAY_S)
                 self._timer = self._loop.call_later(delay_s, self._on_timer)
             return
-        size_bytes = self._allowed_bytes() if self.throttled else self._log_end - self.end
+        rate = self.max_bytes_per_s
+        size_bytes = self._log_end - self.end if rate is None else self._allowed_bytes(rate)
         if not size_bytes:
             return
         self.end = Lsn(self.end + size_bytes)
@@ -113,15 +113,15 @@ class GroupCommit:
         self.counts.write_ios += -(-size_bytes // WRITE_IO_BYTES)
         self.counts.sent_bytes += size_bytes
 
-    def _allowed_bytes(self) -> int:
+    def _allowed_bytes(self, bytes_per_s: float) -> int:
         """The size of a throttled group; 0 if it has to wait, for which the timer is started."""
         now = self._loop.time()
         if now < self._next_at:
             if self._timer is None:
                 self._timer = self._loop.call_later(self._next_at - now, self._on_timer)
             return 0
-        size_bytes = min(self._log_end - self.end, _THROTTLED_GROUP_BYTES)
-        self._next_at = now + size_bytes / THROTTLED_BYTES_PER_S
+        size_bytes = min(self._log_end - self.end, int(bytes_per_s * _THROTTLED_GROUP_S))
+        self._next_at = now + size_bytes / bytes_per_s
         return size_bytes
 
     def _on_timer(self) -> None:

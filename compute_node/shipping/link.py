@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -186,6 +187,8 @@ class StorageLink:
         self._fell_behind = asyncio.Event()
         self._backoff_s = timing.backoff_first_s
         self._retry_now = asyncio.Event()
+        self._fetched_at = -math.inf
+        """When the node last had more WAL from its peers."""
         self._departed = False
         self._always_lost = True
         """Whether the node has never said anything but that it has no copy."""
@@ -201,9 +204,12 @@ class StorageLink:
         self._acks = Durations()
 
     @property
-    def scl(self) -> Lsn:
-        """As the node last reported it."""
-        return self._scl
+    def catch_up_lag_bytes(self) -> int:
+        """The durable WAL that the node lacks, if it makes progress from its peers; else 0."""
+        is_stuck = monotonic() - self._fetched_at > self._timing.ack_timeout_s
+        if is_stuck or self.state is not LinkState.CATCHING_UP:
+            return 0
+        return self._outbox.vdl - self._scl
 
     def report(self, *, evicted: bool) -> LinkReport:
         """A snapshot for status and metrics."""
@@ -394,7 +400,9 @@ class StorageLink:
             request = storage_pb2.GetPositionRequest(volume=outbox.ref)
             with edge.calling(name, "GetPosition"):
                 position = await stub.GetPosition(request, timeout=self._timing.call_timeout_s)
-            self._scl = self._checked(position)
+            before, self._scl = self._scl, self._checked(position)
+            if self._scl > before:
+                self._fetched_at = monotonic()
             outbox.acked(name, self._scl)
 
     def _checked(self, position: storage_pb2.Position) -> Lsn:

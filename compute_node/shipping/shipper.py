@@ -17,7 +17,7 @@ from time import monotonic
 from typing import NoReturn, Self
 
 from boreal.errors import Internal, StaleEpoch
-from boreal.eviction import EVICTION_SETTING
+from boreal.eviction import EVICTION_SETTING, throttled_bytes_per_s
 from boreal.observability import logs
 from boreal.observability.histogram import Durations, Sizes
 from boreal.quorum import SIX_WAY, DurabilityTracker, Lineage, RecoveryPlan, epoch_of, lease
@@ -30,7 +30,6 @@ from compute_node.shipping.eviction_limit import EvictionLimit
 from compute_node.shipping.group_commit import GroupCommit, GroupCounts
 from compute_node.shipping.link import (
     LinkReport,
-    LinkState,
     LinkTiming,
     StorageAddress,
     StorageLink,
@@ -248,7 +247,7 @@ class Shipper:
     @property
     def throttled(self) -> bool:
         """Whether the WAL is throttled for a node that catches up."""
-        return self._outbox.group_commit.throttled
+        return self._outbox.group_commit.max_bytes_per_s is not None
 
     @property
     def contacts(self) -> tuple[float, ...]:
@@ -328,11 +327,11 @@ class Shipper:
             )
         for name in before - evicted:
             _log.info("WAL is kept again for an evicted storage node", node=name)
-        self._outbox.group_commit.throttled = any(
-            link.state is LinkState.CATCHING_UP and self.vdl - link.scl > limit_bytes // 2
-            for name, link in self._links.items()
-            if name not in evicted
+        lags = (
+            each.catch_up_lag_bytes for name, each in self._links.items() if name not in evicted
         )
+        rate = throttled_bytes_per_s(max(lags, default=0), limit_bytes)
+        self._outbox.group_commit.max_bytes_per_s = rate
 
     def _fence(self, node: NodeName, error: StaleEpoch) -> None:
         if self._outbox.fenced is None:

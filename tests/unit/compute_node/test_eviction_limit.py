@@ -15,12 +15,17 @@ import pytest
 from boreal.engines.mysql import settings as mysql_settings
 from boreal.engines.postgres import settings as postgres_settings
 from boreal.errors import BadUsage, UnknownVolume
-from boreal.eviction import EVICTION_SETTING, MIN_DEFAULT_BYTES, eviction_limit_mib
+from boreal.eviction import (
+    EVICTION_SETTING,
+    MIN_DEFAULT_BYTES,
+    eviction_limit_mib,
+    throttled_bytes_per_s,
+)
 from boreal.quorum import SIX_WAY, DurabilityTracker
 from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES, Lsn
 from compute_node.shipping.eviction_limit import EvictionLimit
-from compute_node.shipping.group_commit import THROTTLED_BYTES_PER_S, GroupCommit
+from compute_node.shipping.group_commit import GroupCommit
 from compute_node.shipping.link import LinkState, LinkTiming
 from compute_node.shipping.shipper import Shipper
 from compute_node.storage.volume_client import VolumeClient
@@ -117,21 +122,25 @@ async def test_two_nodes_with_pages_remain():
 async def test_the_wal_is_throttled_for_a_slow_node_until_it_is_evicted():
     async with shipping(7) as f:
         slow = f.nodes[0]
-        await slow.kill()
-        await write(f, 4, [slow])
-        await slow.start()
-        await until_async(lambda: f.shipper.throttled)
-        assert (f.state_of(slow), evicted(f)) == (LinkState.CATCHING_UP, [])
-        slow.pull_from(f.nodes[1])
-        await until_async(lambda: not f.shipper.throttled)
+
+        def creeps_on():
+            slow.state = replace(slow.state, scl=slow.state.scl + 1)
+            return f.shipper.throttled
 
         await slow.kill()
         await write(f, 4, [slow])
         await slow.start()
-        await until_async(lambda: f.shipper.throttled)
+        await until_async(lambda: f.state_of(slow) is LinkState.CATCHING_UP)
+        assert not f.shipper.throttled, "it makes no progress"
+        await until_async(creeps_on)
+        assert evicted(f) == []
         await write(f, 4, [slow])
-        await until_async(lambda: not f.shipper.throttled)
-        assert evicted(f) == ["sn-1"]
+        await until_async(lambda: not creeps_on() and evicted(f) == ["sn-1"])
+
+
+def test_the_throttle_tightens_from_half_the_limit_on():
+    rates = [throttled_bytes_per_s(lag, 1200) for lag in (0, 600, 700, 900, 1200, 5000)]
+    assert rates == [None, None, *map(pytest.approx, (128 * MIB, 32 * MIB, 4 * MIB, 4 * MIB))]
 
 
 class Clock:
@@ -154,8 +163,8 @@ class Clock:
 def test_the_throttle_keeps_its_rate():
     clock = Clock()
     groups = GroupCommit(START, lambda: None, clock)
-    groups.throttled = True
-    end = Lsn(START + 2 * THROTTLED_BYTES_PER_S)
+    groups.max_bytes_per_s = MIB
+    end = Lsn(START + 2 * MIB)
     groups.arrived(end, end - START)
     while groups.end < end:
         groups.durable(groups.end)
