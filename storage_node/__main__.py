@@ -32,6 +32,7 @@ from storage_node.config import (
     BACKUP_RETENTION_BYTES,
     HISTORY_BYTES,
     RETAIN_LOG_BYTES,
+    SCRUB_INTERVAL_S,
     StorageConfig,
 )
 from storage_node.index.image_format import lz4_library
@@ -50,6 +51,8 @@ from storage_node.log.page_supervisor import PageProcess, PageSupervisor
 from storage_node.log.rebuild import Rebuild
 from storage_node.log.service import BundlesService, StorageLogService
 from storage_node.log.volumes import Volumes
+from storage_node.scrub.metrics import scrub_metrics
+from storage_node.scrub.scrubber import Scrubber
 
 _GRACE_SECONDS = 0.5
 
@@ -93,6 +96,8 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
 
     news = asyncio.Event()
     branching = Branching(config, volumes, membership, changed, news.set)
+    rebuild = Rebuild(config, volumes, membership, changed)
+    scrubber = Scrubber(config, volumes, membership, pages, rebuild.discard)
     server = make_server()
     log_service = StorageLogService(config.name, volumes, membership, appends, changed)
     storage_pb2_grpc.add_StorageLogServicer_to_server(log_service, server)
@@ -113,7 +118,7 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
         metrics = served(
             config.host,
             config.metrics_port,
-            lambda: log_metrics(config, volumes, pages),
+            lambda: (*log_metrics(config, volumes, pages), *scrub_metrics(scrubber)),
             about={"component": "storage", "name": config.name, "zone": config.zone},
             ready=ready,
         )
@@ -124,12 +129,12 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
                 membership,
                 lambda: pages.running,
                 lambda: branching.branch_points,
+                scrubber.report,
                 news,
             )
-            rebuild = Rebuild(config, volumes, membership, changed)
             detacher = ParentDetacher(config, volumes, membership)
             work = (heartbeat, catch_up, pages, LogTrimmer(volumes), rebuild, branching, detacher)
-            jobs = [tasks.create_task(job.run()) for job in work]
+            jobs = [tasks.create_task(job.run()) for job in (*work, scrubber)]
             jobs.append(tasks.create_task(EpochEnforcer(volumes, membership).run()))
             if not config.keeps_pages:
                 jobs.append(tasks.create_task(LogOnlyGc(volumes, membership).run()))
@@ -242,6 +247,14 @@ def run(
     type=click.IntRange(1),
     help="Unindexed WAL above which the writer is throttled, in MiB.",
 )
+@click.option(
+    "--scrub-interval",
+    default=SCRUB_INTERVAL_S,
+    show_default=True,
+    type=click.IntRange(0),
+    metavar="SECONDS",
+    help="How often all stored data is checked in the background. 0: only on request.",
+)
 @key_options
 @click.option(
     "--encrypt-on-request",
@@ -269,6 +282,7 @@ def main(
     history_seconds: int,
     backup_retention_mib: int,
     index_lag_mib: int,
+    scrub_interval: int,
     master_key: Path | None,
     master_key_command: str | None,
     encrypt_on_request: bool,
@@ -297,6 +311,7 @@ def main(
         history_bytes=history_mib << 20,
         history_s=history_seconds or math.inf,
         backup_retention_bytes=backup_retention_mib << 20,
+        scrub_interval_s=scrub_interval,
         pressure=Backpressure(soft_bytes=index_lag_mib << 20),
         tls_dir=tls_dir.absolute() if tls_dir else None,
         keys=keys_of(master_key, master_key_command, on_request=encrypt_on_request),

@@ -22,6 +22,9 @@ HISTORY_BYTES = 512 * 1024 * 1024
 BACKUP_RETENTION_BYTES = 2048 * 1024 * 1024
 """The limit of WAL retention: WAL kept because continuous backup has not archived it yet."""
 
+SCRUB_INTERVAL_S = 7 * 24 * 3600
+"""From the start of one scheduled scrub pass to the start of the next."""
+
 CHAIN_RECORDS = 32
 """The longest redo chain: records between a page and its newest image."""
 
@@ -121,6 +124,8 @@ class StorageConfig:
     """See BACKUP_RETENTION_BYTES."""
     chain_records: int = CHAIN_RECORDS
     """See CHAIN_RECORDS."""
+    scrub_interval_s: float = SCRUB_INTERVAL_S
+    """See SCRUB_INTERVAL_S; 0: only on request."""
     pressure: Backpressure = field(default_factory=Backpressure)
     """When the writer is slowed because the page index lags."""
     tls_dir: Path | None = None
@@ -136,6 +141,11 @@ class StorageConfig:
     def volumes_dir(self) -> Path:
         """One directory per volume, named by its id. Names with a leading dot are temporary."""
         return self.data_dir / "volumes"
+
+    @property
+    def scrub_file(self) -> Path:
+        """The scrubber's position (storage_node.scrub.progress)."""
+        return self.data_dir / "scrub"
 
     def volume(self, volume: VolumeId) -> VolumeLayout:
         """Where a volume lives; MalformedRequest if `volume` is no volume id."""

@@ -48,6 +48,8 @@ def pread_direct(descriptor: int, length: int, offset: int) -> bytes:
 
     The descriptor must not be shared. A file system without O_DIRECT is read through the cache.
     """
+    if not length:
+        return b""
     skip = offset % _DIRECT_ALIGNMENT_BYTES
     aligned = skip + length + -(skip + length) % _DIRECT_ALIGNMENT_BYTES
     flags = fcntl.fcntl(descriptor, fcntl.F_GETFL)
@@ -68,6 +70,13 @@ def read_direct(path: Path) -> bytes:
     """A whole file, by `pread_direct`."""
     with path.open("rb", buffering=0) as file:
         return pread_direct(file.fileno(), os.fstat(file.fileno()).st_size, 0)
+
+
+def matches_cache(path: Path) -> bool:
+    """Whether the disk has what the page cache has of a small file that is not being changed."""
+    with path.open("rb", buffering=0) as file:
+        cached = file.readall()
+        return pread_direct(file.fileno(), len(cached), 0) == cached
 
 
 def is_damage(error: OSError) -> bool:

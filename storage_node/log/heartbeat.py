@@ -42,6 +42,7 @@ class Heartbeat:
         membership: Membership,
         pages_served: Callable[[], bool],
         branch_points: Callable[[], Iterable[control_pb2.PointAnswer]],
+        scrub_report: Callable[[], fleet_pb2.ScrubReport],
         news: asyncio.Event,
     ) -> None:
         """`pages_served` says whether the page process runs, and `branch_points` returns the
@@ -49,6 +50,7 @@ class Heartbeat:
         """
         self._branch_points = branch_points
         self._pages_served = pages_served
+        self._scrub_report = scrub_report
         self._config = config
         self._volumes = volumes
         self._membership = membership
@@ -56,6 +58,7 @@ class Heartbeat:
         self._id = node_id(config.data_dir)
         self._disk = DiskUsage(config, volumes)
         self._told_space: fleet_pb2.DiskSpace | None = None
+        self._told_scrub: fleet_pb2.ScrubReport | None = None
         self._incarnation = uuid.uuid4().hex
         self._delta = HeartbeatDelta()
         self._turns = 0
@@ -102,6 +105,8 @@ class Heartbeat:
                 self._delta.answered(report.segments, full_about=full_about)
             if report.HasField("disk"):
                 self._told_space = report.disk
+            if report.HasField("scrub"):
+                self._told_scrub = report.scrub
             self._membership.learn(self._config.name, answer, sent_at)
             self._volumes.retain_for_backups(dict(answer.backup_lsn))
             self._changed(heard=True, why="it answered")
@@ -113,7 +118,7 @@ class Heartbeat:
         self._heard = heard
 
     def _report(self, *, full: bool) -> control_pb2.StorageHeartbeatRequest:
-        name, space = self._config.name, self._disk.space
+        name, space, scrub = self._config.name, self._disk.space, self._scrub_report()
         segments = [*self._segments(full=full), *self._broken()]
         return control_pb2.StorageHeartbeatRequest(
             node=self._node() if full else control_pb2.StorageNode(name=name, id=self._id),
@@ -127,6 +132,7 @@ class Heartbeat:
             coming=self._coming(),
             groups_version=self._membership.groups_version,
             disk=space if full or space != self._told_space else None,
+            scrub=scrub if full or scrub != self._told_scrub else None,
         )
 
     def _node(self) -> control_pb2.StorageNode:

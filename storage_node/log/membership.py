@@ -68,6 +68,8 @@ class Membership:
         self.as_of = -math.inf
         """When the answered heartbeat was sent, on the monotonic clock."""
         self.groups_version = ""
+        self.scrub_request = 0
+        """The latest request to scrub now; 0: none."""
         self.volumes: tuple[VolumeId, ...] = ()
         """The volumes of which this node must hold a copy."""
         self.branches: tuple[control_pb2.Branch, ...] = ()
@@ -149,6 +151,7 @@ class Membership:
     ) -> None:
         """Apply the response to a heartbeat that was sent at `sent_at`."""
         self.as_of = sent_at
+        self.scrub_request = answer.scrub_request
         self._learn_fleet(own, answer)
         if answer.groups_version != self.groups_version or answer.groups:
             self.groups_version = answer.groups_version

@@ -128,6 +128,16 @@ class Peers:
             finally:
                 call.cancel()
 
+    async def log_digest(
+        self, name: NodeName, volume: VolumeId, epoch: Epoch, start: Lsn, end: Lsn
+    ) -> bytes:
+        """The SHA-256 of the bytes [start, end) of a peer's WAL, which lie in one file."""
+        request = storage_pb2.GetLogRequest(
+            volume=volume_ref(volume, epoch), start_lsn=start, end_lsn=end
+        )
+        with calling(name, "DigestLog"):
+            return (await self._stub(name).DigestLog(request, timeout=_LOG_TIMEOUT_SECONDS)).sha256
+
     async def bundle(
         self, name: NodeName, volume: VolumeId, epoch: Epoch, max_end: int = 0
     ) -> storage_pb2.BundleManifest:

@@ -41,7 +41,7 @@ from storage_node.log.encrypted_reader import open_log
 from storage_node.log.log_reader import LogReader
 from storage_node.log.state_file import Base, VolumeMetadata, encode_state, read_state
 from storage_node.log.volume_directory import create_directory, sync_names
-from storage_node.log.volume_log import VolumeLog
+from storage_node.log.volume_log import LogFile, VolumeLog
 from storage_node.log.wal_page_headers import check_wal_pages
 from storage_node.shared_state import SharedState
 
@@ -446,6 +446,35 @@ class Segment:
         if lag_bytes <= pressure.soft_bytes or self.shared.failure or not self.shared.indexed:
             return 0.0
         return pressure.delay_s(lag_bytes, append_bytes)
+
+    # --- repair (storage_node.scrub) -----------------------------------------------------------
+
+    @property
+    def damaged_wal(self) -> set[Lsn]:
+        """See `VolumeLog.damaged`. The scrubber changes it; any page in it is a `failure`."""
+        return self._log.damaged
+
+    def replace_wal_file(self, start: Lsn, new: LogFile) -> None:
+        """Durably replace the WAL file at `start` by `new`, a synced and repaired prefix of it.
+
+        The rest is copied here, while appends wait. CorruptWal if that is damaged too.
+        """
+        self.detach_thread()
+        end = Lsn(min(start + WAL_SEGMENT_BYTES, self.state.scl))
+        if rest := self.reader.read(Lsn(start + new.filled_bytes), end):
+            new.write(rest)
+            new.sync()
+            new.publish()
+        self.shared.generation |= 1  # readers open the file again
+        try:
+            self._log.replace(start, new.path)
+        finally:
+            self.shared.generation += 1
+
+    def rewrite_state(self) -> None:
+        """Write the state file again; durable on return."""
+        self.detach_thread()
+        self._make_durable(self.state)
 
     # --- health --------------------------------------------------------------------------------
 

@@ -11,12 +11,12 @@ from typing import Any
 from grpc import aio
 
 from boreal import engines
-from boreal.errors import BeyondLog, BorealError, MalformedRequest, OversizeRequest
+from boreal.errors import BeyondLog, BorealError, Failed, MalformedRequest, OversizeRequest
 from boreal.frames import MAX_APPEND_BYTES
 from boreal.rpc.edge import epoch_of, lineage_from_wire, lineage_to_wire
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.rpc.generated.common_pb2 import VolumeRef
-from boreal.types import Lsn, NodeName, format_lsn
+from boreal.types import WAL_SEGMENT_BYTES, Lsn, NodeName, format_lsn, wal_segment_start
 from storage_node.config import check_volume_id
 from storage_node.log.append import AppendHandler
 from storage_node.log.bundles import BundleStore, IncomingContent
@@ -24,6 +24,7 @@ from storage_node.log.membership import Membership
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
 from storage_node.log.volumes import Volumes
+from storage_node.log.wal_digest import digest_wal, pread_for
 
 LOG_CHUNK_BYTES = 256 * 1024
 """Small enough that reading one chunk delays an append by a fraction of a millisecond."""
@@ -196,6 +197,23 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
             data = _find(self._volumes, request.volume).reader.read(start, upto)
             yield storage_pb2.LogChunk(start_lsn=start, data=data)
             start = upto
+
+    async def DigestLog(
+        self, request: storage_pb2.GetLogRequest, _context: Context
+    ) -> storage_pb2.LogDigest:
+        """Hash a range of the WAL, in a worker thread."""
+        segment = _find(self._volumes, request.volume)
+        start, end = Lsn(request.start_lsn), Lsn(request.end_lsn)
+        if not start < end <= wal_segment_start(start) + WAL_SEGMENT_BYTES:
+            raise MalformedRequest("a digest covers some bytes of one WAL file")
+        try:
+            sha256 = await asyncio.to_thread(
+                digest_wal, segment, start, end, pread_for(segment, start)
+            )
+        except OSError as error:
+            raise Failed(f"the WAL at {format_lsn(start)} cannot be read: {error}") from error
+        _find(self._volumes, request.volume)  # as in GetLog
+        return storage_pb2.LogDigest(sha256=sha256)
 
 
 class BundlesService(storage_pb2_grpc.BundlesServicer):

@@ -103,8 +103,8 @@ def read_state(path: Path) -> StoredState:
     crc, _, body = path.read_bytes().rstrip(b"\n").partition(b" ")
     if crc != b"%08x" % value(body):
         raise CorruptData(
-            f"{path} does not match its checksum; delete {path.parent} and start the node again: "
-            "it rebuilds its copy from the others"
+            f"{path} does not match its checksum; the node rebuilds this copy once the other five "
+            f"are sound, or at its next start if you delete {path.parent}"
         )
     try:
         content, engine = json.loads(body), POSTGRES

@@ -278,10 +278,6 @@ class VolumeLog:
         if not self._cipher.encrypted:
             sidecar_path(replacement.parent, start).replace(sidecar_path(self._directory, start))
         sync_directory(self._directory)
-        self.forget_damage(start)
-
-    def forget_damage(self, start: Lsn) -> None:
-        """Record that the segment at `start` is intact."""
         self.damaged = {lsn for lsn in self.damaged if wal_segment_start(lsn) != start}
 
     def forget_below(self, start: Lsn) -> list[Path]:

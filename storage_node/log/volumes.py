@@ -11,6 +11,7 @@ from pathlib import Path
 from boreal.errors import (
     BorealError,
     CorruptData,
+    Failed,
     Refused,
     UnknownVolume,
     VolumeMismatch,
@@ -19,7 +20,7 @@ from boreal.observability import logs
 from boreal.quorum import Lineage, SegmentState
 from boreal.types import Epoch, Lsn, VolumeId
 from storage_node.config import StorageConfig
-from storage_node.disk import sync_directory
+from storage_node.disk import is_damage, sync_directory
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
 
@@ -98,10 +99,12 @@ class Volumes:
             self.add(volume, segment)
         except (BorealError, OSError, ValueError, KeyError) as error:
             _log.error("a volume cannot be opened", volume=volume, exc_info=error)
+            # The scrubber discards a copy for CorruptData: a lack of descriptors is not that.
+            kind = Failed if isinstance(error, OSError) and not is_damage(error) else CorruptData
             self.broken[volume] = (
                 error
                 if isinstance(error, BorealError)
-                else CorruptData(f"volume {volume} cannot be opened: {error}")
+                else kind(f"volume {volume} cannot be opened: {error}")
             )
 
     def __iter__(self) -> Iterator[tuple[VolumeId, Segment]]:

@@ -77,6 +77,11 @@ class StorageLogStub:
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetLogRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.LogChunk.FromString,
                 _registered_method=True)
+        self.DigestLog = channel.unary_unary(
+                '/boreal.StorageLog/DigestLog',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetLogRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.LogDigest.FromString,
+                _registered_method=True)
 
 
 class StorageLogServicer:
@@ -147,6 +152,13 @@ class StorageLogServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DigestLog(self, request, context):
+        """The hash of what GetLog would answer, for a peer's scrubber. The range lies in one WAL file.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_StorageLogServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -189,6 +201,11 @@ def add_StorageLogServicer_to_server(servicer, server):
                     servicer.GetLog,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetLogRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.LogChunk.SerializeToString,
+            ),
+            'DigestLog': grpc.unary_unary_rpc_method_handler(
+                    servicer.DigestLog,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.GetLogRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.LogDigest.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -410,6 +427,33 @@ class StorageLog:
             '/boreal.StorageLog/GetLog',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.GetLogRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.LogChunk.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DigestLog(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.StorageLog/DigestLog',
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.GetLogRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.LogDigest.FromString,
             options,
             channel_credentials,
             insecure,

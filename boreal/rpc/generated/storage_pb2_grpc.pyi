@@ -70,6 +70,8 @@ class StorageLogStub:
     """Reads WAL bytes [start_lsn, end_lsn), verified against their checksums, in chunks of at most
     1 MiB. `end_lsn` 0 means up to the SCL. Fails with BelowLogStart or BeyondLog outside the WAL.
     """
+    DigestLog: _grpc.UnaryUnaryMultiCallable[_storage_pb2.GetLogRequest, _storage_pb2.LogDigest]
+    """The hash of what GetLog would answer, for a peer's scrubber. The range lies in one WAL file."""
 
 @_typing.type_check_only
 class StorageLogAsyncStub(StorageLogStub):
@@ -105,6 +107,8 @@ class StorageLogAsyncStub(StorageLogStub):
     """Reads WAL bytes [start_lsn, end_lsn), verified against their checksums, in chunks of at most
     1 MiB. `end_lsn` 0 means up to the SCL. Fails with BelowLogStart or BeyondLog outside the WAL.
     """
+    DigestLog: _aio.UnaryUnaryMultiCallable[_storage_pb2.GetLogRequest, _storage_pb2.LogDigest]  # type: ignore[assignment]
+    """The hash of what GetLog would answer, for a peer's scrubber. The range lies in one WAL file."""
 
 class StorageLogServicer(metaclass=_abc_1.ABCMeta):
     """---------------------------------------------------------------------------------------------
@@ -185,6 +189,14 @@ class StorageLogServicer(metaclass=_abc_1.ABCMeta):
         """Reads WAL bytes [start_lsn, end_lsn), verified against their checksums, in chunks of at most
         1 MiB. `end_lsn` 0 means up to the SCL. Fails with BelowLogStart or BeyondLog outside the WAL.
         """
+
+    @_abc_1.abstractmethod
+    def DigestLog(
+        self,
+        request: _storage_pb2.GetLogRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_storage_pb2.LogDigest, _abc.Awaitable[_storage_pb2.LogDigest]]:
+        """The hash of what GetLog would answer, for a peer's scrubber. The range lies in one WAL file."""
 
 def add_StorageLogServicer_to_server(servicer: StorageLogServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 

@@ -1,0 +1,94 @@
+"""Drives the scrub of the pages, which the page process does (StoragePages.ScrubPages)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Final
+
+from boreal.errors import Refused, UnknownOutcome, Unreachable
+from boreal.rpc.edge import calling, open_channel, volume_ref
+from boreal.rpc.generated import fleet_pb2, storage_pb2, storage_pb2_grpc
+from boreal.types import VolumeId
+from storage_node.log.membership import Membership
+from storage_node.log.page_supervisor import PageSupervisor
+from storage_node.log.segment import Segment
+from storage_node.scrub.state import NEEDS_REBUILD
+from storage_node.scrub.step import SUSPECTS, Finding, Step
+
+_TIMEOUT_S: Final = 120.0
+_DEATHS: Final = 3
+"""LMDB has no checksums, and its damage can kill the process that reads it. This many deaths in one
+step are taken for that.
+"""
+
+
+class PageChecker:
+    """Implements `Checker`. The cursor is the page process's position, in hexadecimal."""
+
+    def __init__(self, address: str, membership: Membership, supervisor: PageSupervisor) -> None:
+        """`address` is that of this node's page service."""
+        self._address = address
+        self._membership = membership
+        self._supervisor = supervisor
+        self._deaths: dict[tuple[VolumeId, str], set[int]] = {}
+        """For each step that has not succeeded since, the processes that it may have killed."""
+
+    async def step(self, volume: VolumeId, segment: Segment, cursor: str, *, again: bool) -> Step:  # noqa: ARG002
+        """Have the page process take one step."""
+        if not segment.metadata.pages:
+            return Step()
+        peers = [peer.pages_address for peer in self._membership.peers_of(volume)]
+        request = storage_pb2.ScrubPagesRequest(
+            volume=volume_ref(volume, segment.state.promised),
+            peers=filter(None, peers),
+            position=b"" if cursor == SUSPECTS else bytes.fromhex(cursor),
+            suspects_only=cursor == SUSPECTS,
+        )
+        if len(self._deaths.get((volume, cursor), ())) >= _DEATHS:
+            what = "the page process dies whenever it reads a part of the page store"
+            finding = Finding(kind="index", what=what, why_not=NEEDS_REBUILD)
+            return Step(findings=(finding,), needs_rebuild=True)
+        answer = await self._call(request, (volume, cursor))
+        return Step(
+            checked_bytes=answer.checked_bytes,
+            findings=tuple(_findings(answer.damages)),
+            cursor=answer.position.hex() or None,
+            needs_rebuild=answer.needs_rebuild,
+        )
+
+    def forget(self, volume: VolumeId) -> None:
+        """Forget what is known of a copy that was discarded."""
+        self._deaths = {step: deaths for step, deaths in self._deaths.items() if step[0] != volume}
+
+    async def _call(
+        self, request: storage_pb2.ScrubPagesRequest, step: tuple[VolumeId, str]
+    ) -> storage_pb2.ScrubPagesResponse:
+        async with open_channel(self._address) as channel:
+            pages: storage_pb2_grpc.StoragePagesAsyncStub = storage_pb2_grpc.StoragePagesStub(
+                channel
+            )
+            # A process that is down for another reason fails here, and is not blamed on the step.
+            with suppress(Refused), calling("the page process", "GetIndexState"):
+                await pages.GetIndexState(storage_pb2.GetIndexStateRequest(), timeout=_TIMEOUT_S)
+            process = self._supervisor.starts
+            try:
+                with calling("the page process", "ScrubPages"):
+                    answer = await pages.ScrubPages(request, timeout=_TIMEOUT_S)
+            except (Unreachable, UnknownOutcome):
+                self._deaths.setdefault(step, set()).add(process)
+                raise
+        self._deaths.pop(step, None)
+        return answer
+
+
+def _findings(damages: Sequence[fleet_pb2.Damage]) -> Iterator[Finding]:
+    """The repairs of one kind become one finding: a bad disk makes thousands."""
+    for damage in damages:
+        if not damage.repaired:
+            why_not = damage.why_not or NEEDS_REBUILD
+            yield Finding(kind=damage.kind, what=damage.what, why_not=why_not)
+    for kind in sorted({damage.kind for damage in damages}):
+        if repaired := [each.what for each in damages if each.repaired and each.kind == kind]:
+            more = f", and {len(repaired) - 1} more" if len(repaired) > 1 else ""
+            yield Finding(kind=kind, what=repaired[0] + more, count=len(repaired))

@@ -1,0 +1,53 @@
+"""The targets where damage is suspected or unrepaired, and when to try each again. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from storage_node.scrub.step import Target
+
+_FIRST_PAUSE_S: Final = 1.0
+_LONGEST_PAUSE_S: Final = 30.0
+_PAUSE_PER_SUSPECT_S: Final = 5.0
+"""With many suspects the longest pause grows, so that futile attempts stay cheap in total."""
+_MOST: Final = 1024
+"""Beyond it, damage is left to the next read or pass."""
+
+
+class _Attempt(NamedTuple):
+    due_at: float
+    pause_s: float
+
+
+class Suspects:
+    """A queue of targets with exponential backoff. Times are monotonic seconds."""
+
+    def __init__(self, targets: Iterable[Target] = ()) -> None:
+        self._attempts = dict.fromkeys(targets, _Attempt(0.0, 0.0))
+
+    def __iter__(self) -> Iterator[Target]:
+        """The targets at this moment."""
+        return iter(list(self._attempts))
+
+    def add(self, target: Target, now: float) -> None:
+        """Queue a target. One that is waiting keeps its backoff."""
+        if len(self._attempts) < _MOST:
+            self._attempts.setdefault(target, _Attempt(now, 0.0))
+
+    def due(self, now: float) -> Target | None:
+        """The target that has been due for longest, if any is."""
+        target = min(self._attempts, key=self._attempts.__getitem__, default=None)
+        return target if target is not None and self._attempts[target].due_at <= now else None
+
+    def postpone(self, target: Target, now: float) -> None:
+        """Try a target again later, after an attempt that achieved nothing."""
+        self.add(target, now)
+        if (attempt := self._attempts.get(target)) is not None:
+            longest_s = max(_LONGEST_PAUSE_S, _PAUSE_PER_SUSPECT_S * len(self._attempts))
+            pause_s = min(max(2 * attempt.pause_s, _FIRST_PAUSE_S), longest_s)
+            self._attempts[target] = _Attempt(now + pause_s, pause_s)
+
+    def remove(self, target: Target) -> None:
+        """Drop a target, if it is queued."""
+        self._attempts.pop(target, None)
