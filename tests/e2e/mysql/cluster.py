@@ -90,7 +90,7 @@ class MysqlCluster(LocalCluster):
     @contextmanager
     def another(self, verb, name, *options, kind=None):
         """Another cluster of the fleet, by `boreal create`, `clone` or `restore`; then dropped."""
-        home = directory_of(self.directory, name)
+        home = directory_of(self.config.fleet, name)
         try:
             self.boreal(verb, name, *options)
             yield (kind or MysqlCluster)(home)

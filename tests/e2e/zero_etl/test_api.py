@@ -73,7 +73,7 @@ def test_status_events_and_alarms_while_the_warehouse_is_down(fleet, account, cr
 
     def alarm_is(state):
         alarms = cloudwatch.describe_alarms(AlarmNames=["stopped"], StateValue=state)
-        return alarms["MetricAlarms"]
+        return bool(alarms["MetricAlarms"])
 
     def lag():
         now = datetime.now(UTC)
@@ -81,7 +81,7 @@ def test_status_events_and_alarms_while_the_warehouse_is_down(fleet, account, cr
         found = cloudwatch.get_metric_statistics(
             **metric, **period, MetricName="IntegrationLag", Statistics=["Average"]
         )
-        return found["Datapoints"]
+        return found["Datapoints"] or None
 
     rds, cloudwatch = account.client("rds"), account.client("cloudwatch")
     with replicated(account, create("watched", verb="clone"), "watched") as copy:
