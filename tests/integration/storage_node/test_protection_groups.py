@@ -275,10 +275,11 @@ async def test_an_evicted_node_rebuilds_once_three_others_are_sound(fleet, monke
     monkeypatch.setitem(engines.MODULES, "toy", toy_engine.__name__)
     volumes, evicted = [VOLUME, "clone"], fleet.nodes["sn-7"]
     await asyncio.gather(*(fleet.load(name, each) for name in RUNNING[:3] for each in volumes))
+    for name in ("sn-3", "sn-4"):
+        fleet.nodes[name].stop()
     await fleet.create("sn-7", start=WAL_SEGMENT_BYTES)  # the others begin after its end
     await fleet.load("sn-7", "clone")
-    for name in ("sn-3", "sn-4", "sn-7"):
-        fleet.nodes[name].stop(signal.SIGTERM)
+    evicted.stop()
     layout = VolumeLayout(root=evicted.data_dir / "volumes" / "clone")
     clone = Segment(layout)
     clone.set_base(Base(VOLUME, WAL_SEGMENT_BYTES))
