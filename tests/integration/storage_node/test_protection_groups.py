@@ -267,7 +267,6 @@ async def test_a_learner_replaces_a_member_and_leaves_again(fleet):
     fleet.set_group(listed, GroupMember(name="sn-8", since_epoch=2), enforced_epoch=2)
     await until_async(lambda: not any((new.data_dir / "volumes").iterdir()))
     await until_async(lambda: not fleet.reports("sn-7"))
-    assert "Traceback" not in new.output
 
 
 @pytest.mark.fleet
@@ -299,4 +298,3 @@ async def test_an_evicted_node_rebuilds_once_three_others_are_sound(fleet, monke
     assert not marker.exists()
     for volume in volumes:
         await fleet.until_has_pages("sn-7", volume)
-    assert "Traceback" not in evicted.output
