@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
-from operator import attrgetter
+from itertools import compress
+from operator import attrgetter, ne
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
 import google_crc32c
 
-from boreal.types import Lsn, PageKey, RelationFork
+from boreal.types import BlockNumber, Lsn, PageKey, RelationFork
 from storage_node.index.chains import Chains, collect_chains
 from storage_node.index.entries import fork_key, page_key
 from storage_node.index.layer_file import SealedLayer
@@ -186,6 +187,18 @@ class IndexView:
             tables=[layer.pages for layer in self._memory],
             last_written=self._last_written,
         )
+
+    def changed(self, fork: RelationFork, blocks: range, since: int, lsn: int) -> list[int]:
+        """The blocks with an image, a record or a new origin after the record end `since`."""
+        state = self.fork_at(fork, lsn)
+        rows = newest_images(self._images, state.key, blocks, lsn)
+        found = {block for block, image_lsn in positions_of_rows(rows) if image_lsn > since}
+        bounds = self.chains(state.key, blocks, [since] * len(blocks), lsn).bounds
+        found.update(compress(blocks, map(ne, bounds, bounds[1:])))
+        if state.origin > since:
+            pages = (PageKey(fork, BlockNumber(block)) for block in blocks)
+            found.update(page.block for page in pages if self.origin(page, lsn).since > since)
+        return sorted(found)
 
     def clears(self, page: PageKey, since: int = 0) -> tuple[MapClears, ...]:
         """The cached bits of the page's MAP_CLEAR entries, from memory; may be partial."""

@@ -22,6 +22,7 @@ _READ_S: Final = 45.0
 """The deadline of a read, which may take much redo."""
 
 _T = TypeVar("_T")
+_Runs = Sequence[tuple[RelationFork, range]]
 
 
 class CopySources:
@@ -79,29 +80,38 @@ class CopySources:
 
         return dict(sorted(await self._from_any("ListRelations", lsn, ask)))
 
+    async def changes(self, since: Lsn, lsn: Lsn, runs: _Runs) -> _Runs:
+        """The runs that ListChanges answers. Raises as `fetch` does."""
+
+        async def ask(stub: _Stub, ref: common_pb2.VolumeRef) -> storage_pb2.ListChangesResponse:
+            request = storage_pb2.ListChangesRequest(
+                volume=ref, lsn=lsn, ranges=ranges_to_wire(runs), since_lsn=since
+            )
+            return await stub.ListChanges(request, timeout=_READ_S)
+
+        return [
+            (fork_from_wire(run.fork), range(run.first_block, run.first_block + run.count))
+            for run in (await self._from_any("ListChanges", lsn, ask)).ranges
+        ]
+
     async def fetch(
-        self, lsn: Lsn, runs: Iterable[tuple[RelationFork, range]], digests: bytes = b""
+        self, lsn: Lsn, runs: _Runs, digests: bytes = b""
     ) -> list[storage_pb2.ImportPagesRequest]:
         """The runs that FetchPages answers.
 
         BelowLogStart if the peers no longer have that point, Unreachable for any other failure.
         """
-        ranges = [
-            storage_pb2.PageRange(fork=fork_to_wire(fork), first_block=run.start, count=len(run))
-            for fork, run in runs
-            if run
-        ]
 
         async def ask(
             stub: _Stub, ref: common_pb2.VolumeRef
         ) -> list[storage_pb2.ImportPagesRequest]:
             request = storage_pb2.FetchPagesRequest(
-                volume=ref, lsn=lsn, ranges=ranges, digests=digests
+                volume=ref, lsn=lsn, ranges=ranges_to_wire(runs), digests=digests
             )
             call = stub.FetchPages(request, timeout=_READ_S)
             return [run async for message in call for run in (message, *message.more)]
 
-        return await self._from_any("FetchPages", lsn, ask) if ranges else []
+        return await self._from_any("FetchPages", lsn, ask) if runs else []
 
     async def _from_all(
         self, what: str, ask: Callable[[_Stub, common_pb2.VolumeRef], Awaitable[_T]]
@@ -163,6 +173,20 @@ def lsn_to_copy(states: Iterable[storage_pb2.IndexState], log_start: int = 0) ->
         f"the peers need the pages as of {format_lsn(needed[-1])}, before the WAL here begins",
         start_lsn=log_start,
     )
+
+
+def newest_pins(states: Iterable[storage_pb2.IndexState]) -> dict[VolumeId, Lsn]:
+    """What any peer has pinned. If they differ, one has missed that a reader started over."""
+    ascending = sorted((lsn, name) for state in states for name, lsn in state.points.items())
+    return {VolumeId(name): Lsn(lsn) for lsn, name in ascending}
+
+
+def ranges_to_wire(runs: _Runs) -> list[storage_pb2.PageRange]:
+    """The message form of runs of blocks."""
+    return [
+        storage_pb2.PageRange(fork=fork_to_wire(fork), first_block=run.start, count=len(run))
+        for fork, run in runs
+    ]
 
 
 def base_to_wire(base: Base | None) -> storage_pb2.BaseVolume | None:

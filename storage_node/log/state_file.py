@@ -25,6 +25,8 @@ _IMAGE_FILES_FORMAT = 4
 """An older release must not mistake its compressed pages for damaged ones."""
 _MEMBERSHIP_FORMAT = 5
 """Every volume now: an older release would not enforce its membership epoch."""
+FOREIGN_LSN = Lsn(1)
+"""Of initial pages to which no WAL may be applied. It lies before the start of every WAL."""
 
 
 class Base(NamedTuple):
@@ -37,8 +39,8 @@ class Base(NamedTuple):
 
     @property
     def initial_lsn(self) -> Lsn:
-        """The LSN of those pages in the branch's index. No WAL may be applied to foreign ones."""
-        return Lsn(1) if self.foreign else self.lsn
+        """The LSN of those pages in the branch's index."""
+        return FOREIGN_LSN if self.foreign else self.lsn
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -16,7 +16,7 @@ from boreal.rpc.generated import storage_pb2
 from boreal.threads import in_thread
 from boreal.types import Lsn, VolumeId
 from storage_node.index.copy_plan import CopyPlan, read_plan, write_plan
-from storage_node.log.copy_sources import CopySources, base_from_wire, lsn_to_copy
+from storage_node.log.copy_sources import CopySources, base_from_wire, lsn_to_copy, newest_pins
 from storage_node.log.state_file import Base
 from storage_node.pages.reader_points import is_copy_point, is_reader_point
 from storage_node.pages.volume import PageVolume
@@ -42,9 +42,8 @@ async def plan_copy(
     states = await sources.states()
     lsn = lsn_to_copy(states, volume.shared.start)
     pins = {
-        VolumeId(name): Lsn(point)
-        for state in states
-        for name, point in state.points.items()
+        name: point
+        for name, point in newest_pins(states).items()
         if is_reader_point(name) or name in relatives
     }
     size_bytes = sum((await sources.relations(lsn)).values()) * volume.page_bytes

@@ -1,4 +1,4 @@
-"""Bulk page transfer: a volume's initial import, export to a peer, and detaching a branch."""
+"""Bulk page transfer: a volume's initial import, exports to others, and detaching a branch."""
 
 from __future__ import annotations
 
@@ -29,6 +29,8 @@ from storage_node.pages.throttle import Throttle
 from storage_node.pages.volume import PageVolume, Runs
 
 DIGEST_BYTES: Final = 16
+_MAX_GAP: Final = 4
+"""Comparing so many unchanged pages costs less than another run."""
 _MIN_GAIN: Final = 1.5
 """Detaching must free at least this multiple of the space that the copy takes."""
 _WRITE_BACK_BYTES: Final = 32 * 1024 * 1024
@@ -90,6 +92,18 @@ async def differing(
             message.more.extend(_message(run, lsn) for run in found[1:])
             yield message
         await asyncio.sleep(0)
+
+
+def changes(volume: PageVolume, runs: Runs, since: Lsn, lsn: Lsn) -> Runs:
+    """The parts of some runs that may have changed (ListChangesRequest)."""
+    found: list[tuple[RelationFork, range]] = []
+    for fork, blocks in runs:
+        parts: list[range] = []
+        for block in volume.changed(fork, blocks, since, lsn):
+            first = parts.pop().start if parts and block - parts[-1].stop <= _MAX_GAP else block
+            parts.append(range(first, block + 1))
+        found += [(fork, part) for part in parts]
+    return found
 
 
 def page_digests(pages: bytes | bytearray, page_bytes: int) -> list[bytes]:

@@ -4,7 +4,8 @@ The result is what garbage collection leaves behind, so nothing else needs to kn
 
 1. The initial pages are those of a base volume on this node, or else an import of the oldest point.
 2. For each later point, oldest first, the index gets the fork sizes, and an image of each page that
-   would otherwise read differently than on the peers. Digests tell which those are.
+   would otherwise read differently than on the peers. Digests tell which those are. A peer's index
+   spares comparing the pages that have not changed since the previous point.
 3. The last point is the lowest readable LSN, and the WAL is indexed from there on.
 
 Every batch is durable before the position moves past it, and all peers hold the points pinned. So
@@ -33,7 +34,8 @@ from storage_node.index.imported_pages import CopiedRun, Imported
 from storage_node.index.page_images import Refusal, image_row, refusal_row
 from storage_node.index.page_index import PageIndex, Tables
 from storage_node.index.relation_metadata import RelationMetadata
-from storage_node.log.copy_sources import CopySources
+from storage_node.log.copy_sources import CopySources, newest_pins
+from storage_node.log.state_file import FOREIGN_LSN
 from storage_node.pages.copying import DIGEST_BYTES, check_free_space, page_digests
 from storage_node.pages.initial_pages import InitialPages
 from storage_node.pages.materialize import Materializer
@@ -68,10 +70,10 @@ async def copy_from_peers(
     if gauges is None:
         raise NotIndexedYet(f"{volume.volume} has no pages yet, and no plan", indexed_lsn=0)
     with suppress(NotIndexedYet):
-        pins = {name: lsn for each in await sources.states() for name, lsn in each.points.items()}
-        for name in filter(is_reader_point, pins.keys() - volume.points.keys()):
-            with suppress(BelowLogStart, MalformedRequest):  # the reader does without this node
-                await volume.pin_reader_point(reader_of(name), Lsn(pins[name]))
+        for name, lsn in newest_pins(await sources.states()).items():
+            if is_reader_point(name) and lsn > volume.points.get(name, 0):
+                with suppress(BelowLogStart, MalformedRequest):  # the reader does without this node
+                    await volume.pin_reader_point(reader_of(name), lsn)
     return gauges.lowest
 
 
@@ -150,13 +152,19 @@ class _Copy:
             changes = _size_changes(view.relations(lsn), sizes, lsn)
         await _store_position(index, lsn, compared, changes)
 
-        async def differences(batch: Runs) -> tuple[int, list[tuple[bytes, bytes]]]:
+        # The pages here are the volume's as of `since`, unless foreign, or a point was skipped.
+        since = index.lowest
+        known = since != FOREIGN_LSN and not any(since < point < lsn for point in self._points)
+
+        async def differences(whole: Runs) -> tuple[int, list[tuple[bytes, bytes]]]:
+            batch = await self._sources.changes(since, lsn, whole) if known else whole
             digests = []
             for fork, blocks in batch:
                 digests += _digests(index, materializer, fork, blocks, lsn)
                 await asyncio.sleep(0)
             runs = await self._fetch(lsn, batch, b"".join(digests))
-            return len(digests), [row for run in runs for row in _rows(index, run, lsn)]
+            rows = [row for run in runs for row in _rows(index, run, lsn)]
+            return sum(len(blocks) for _, blocks in whole), rows
 
         total = sum(sizes.values())
         rest = _batches(_without_first(sizes, compared), self._volume.page_bytes)

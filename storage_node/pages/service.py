@@ -16,9 +16,9 @@ from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import Epoch, Lsn
 from storage_node.config import check_volume_id
 from storage_node.index.copy_plan import is_being_copied
-from storage_node.log.copy_sources import CopySources, base_to_wire
+from storage_node.log.copy_sources import CopySources, base_to_wire, ranges_to_wire
 from storage_node.pages.copy_planner import plan_copy
-from storage_node.pages.copying import copy_parent_pages, differing, exported, take_import
+from storage_node.pages.copying import changes, copy_parent_pages, differing, exported, take_import
 from storage_node.pages.direct import Tickets
 from storage_node.pages.peer_copy import copy_from_peers
 from storage_node.pages.reader_points import is_copy_point
@@ -91,6 +91,16 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
         await volume.wait_for(Lsn(request.lsn), Epoch(0), _time_left(context))
         async for message in differing(volume, runs, Lsn(request.lsn), request.digests):
             yield message
+
+    async def ListChanges(
+        self, request: storage_pb2.ListChangesRequest, context: _Context
+    ) -> storage_pb2.ListChangesResponse:
+        """The pages that may have changed between two LSNs."""
+        runs = requested_runs((r.fork, r.first_block, r.count) for r in request.ranges)
+        volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
+        await volume.wait_for(Lsn(request.lsn), Epoch(0), _time_left(context))
+        found = changes(volume, runs, Lsn(request.since_lsn), Lsn(request.lsn))
+        return storage_pb2.ListChangesResponse(ranges=ranges_to_wire(found))
 
     async def PinCopy(
         self, request: storage_pb2.PinCopyRequest, context: _Context

@@ -32,7 +32,7 @@ from storage_node.index.ingest import Ingest
 from storage_node.index.page_index import PageIndex
 from storage_node.index.stored_run import StoredRun
 from storage_node.log.encrypted_reader import open_log
-from storage_node.log.state_file import Base, read_state
+from storage_node.log.state_file import FOREIGN_LSN, Base, read_state
 from storage_node.pages.compaction import Compaction
 from storage_node.pages.garbage_collection import GarbageCollector
 from storage_node.pages.initial_pages import InitialPages, move_pages
@@ -295,6 +295,16 @@ class PageVolume:
         made = self._readable(lsn)
         with made.index.view() as view:
             return made.materializer.stored_run(view, fork, blocks, lsn, max_redo=max_redo)
+
+    def changed(self, fork: RelationFork, blocks: range, since: Lsn, lsn: Lsn) -> Sequence[int]:
+        """The blocks that may differ between two LSNs; all, unless the earlier state is kept."""
+        index = self._readable(lsn).index
+        # The truncations that hide initial pages are never collected.
+        initial = since == index.imported_lsn and since != FOREIGN_LSN
+        if not (initial or since >= index.lowest or since in index.branch_points.values()):
+            return blocks
+        with index.view() as view:
+            return view.changed(fork, blocks, since, lsn)
 
     async def pin_branch_point(self, branch: VolumeId, lsn: Lsn) -> None:
         """Pin the pages at `lsn` while the branch is on this node. BelowLogStart: too late."""

@@ -687,6 +687,59 @@ class FetchPagesRequest(_message.Message):
 Global___FetchPagesRequest: _TypeAlias = FetchPagesRequest  # noqa: Y015
 
 @_typing.final
+class ListChangesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VOLUME_FIELD_NUMBER: _builtins.int
+    LSN_FIELD_NUMBER: _builtins.int
+    RANGES_FIELD_NUMBER: _builtins.int
+    SINCE_LSN_FIELD_NUMBER: _builtins.int
+    lsn: _builtins.int
+    since_lsn: _builtins.int
+    """a record's end; a page that did not exist then counts as zeros"""
+    @_builtins.property
+    def volume(self) -> _common_pb2.VolumeRef: ...
+    @_builtins.property
+    def ranges(self) -> _containers.RepeatedCompositeFieldContainer[Global___PageRange]:
+        """as in FetchPagesRequest"""
+
+    def __init__(
+        self,
+        *,
+        volume: _common_pb2.VolumeRef | None = ...,
+        lsn: _builtins.int = ...,
+        ranges: _abc.Iterable[Global___PageRange] | None = ...,
+        since_lsn: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lsn", b"lsn", "ranges", b"ranges", "since_lsn", b"since_lsn", "volume", b"volume"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListChangesRequest: _TypeAlias = ListChangesRequest  # noqa: Y015
+
+@_typing.final
+class ListChangesResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RANGES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def ranges(self) -> _containers.RepeatedCompositeFieldContainer[Global___PageRange]: ...
+    def __init__(
+        self,
+        *,
+        ranges: _abc.Iterable[Global___PageRange] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ranges", b"ranges"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListChangesResponse: _TypeAlias = ListChangesResponse  # noqa: Y015
+
+@_typing.final
 class PinCopyRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -497,6 +497,11 @@ class StoragePagesStub:
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.FetchPagesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.FromString,
                 _registered_method=True)
+        self.ListChanges = channel.unary_unary(
+                '/boreal.StoragePages/ListChanges',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ListChangesRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ListChangesResponse.FromString,
+                _registered_method=True)
         self.PinCopy = channel.unary_unary(
                 '/boreal.StoragePages/PinCopy',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.PinCopyRequest.SerializeToString,
@@ -582,6 +587,14 @@ class StoragePagesServicer:
 
     def FetchPages(self, request, context):
         """The peer's side of CopyPages: those of some pages that differ from the caller's, in order.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListChanges(self, request, context):
+        """Those of some pages that may have changed between two LSNs, found without reading them. All of
+        them if the earlier state is not kept.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -687,6 +700,11 @@ def add_StoragePagesServicer_to_server(servicer, server):
                     servicer.FetchPages,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.FetchPagesRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.SerializeToString,
+            ),
+            'ListChanges': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListChanges,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ListChangesRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_storage__pb2.ListChangesResponse.SerializeToString,
             ),
             'PinCopy': grpc.unary_unary_rpc_method_handler(
                     servicer.PinCopy,
@@ -850,6 +868,33 @@ class StoragePages:
             '/boreal.StoragePages/FetchPages',
             boreal_dot_rpc_dot_generated_dot_storage__pb2.FetchPagesRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_storage__pb2.ImportPagesRequest.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListChanges(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.StoragePages/ListChanges',
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.ListChangesRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_storage__pb2.ListChangesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -225,6 +225,10 @@ class StoragePagesStub:
     """
     FetchPages: _grpc.UnaryStreamMultiCallable[_storage_pb2.FetchPagesRequest, _storage_pb2.ImportPagesRequest]
     """The peer's side of CopyPages: those of some pages that differ from the caller's, in order."""
+    ListChanges: _grpc.UnaryUnaryMultiCallable[_storage_pb2.ListChangesRequest, _storage_pb2.ListChangesResponse]
+    """Those of some pages that may have changed between two LSNs, found without reading them. All of
+    them if the earlier state is not kept.
+    """
     PinCopy: _grpc.UnaryUnaryMultiCallable[_storage_pb2.PinCopyRequest, _storage_pb2.PinCopyResponse]
     """Pins points for ten minutes, in place of the holder's former ones; calling again renews them.
     A point whose pages are already gone is skipped.
@@ -284,6 +288,10 @@ class StoragePagesAsyncStub(StoragePagesStub):
     """
     FetchPages: _aio.UnaryStreamMultiCallable[_storage_pb2.FetchPagesRequest, _storage_pb2.ImportPagesRequest]  # type: ignore[assignment]
     """The peer's side of CopyPages: those of some pages that differ from the caller's, in order."""
+    ListChanges: _aio.UnaryUnaryMultiCallable[_storage_pb2.ListChangesRequest, _storage_pb2.ListChangesResponse]  # type: ignore[assignment]
+    """Those of some pages that may have changed between two LSNs, found without reading them. All of
+    them if the earlier state is not kept.
+    """
     PinCopy: _aio.UnaryUnaryMultiCallable[_storage_pb2.PinCopyRequest, _storage_pb2.PinCopyResponse]  # type: ignore[assignment]
     """Pins points for ten minutes, in place of the holder's former ones; calling again renews them.
     A point whose pages are already gone is skipped.
@@ -364,6 +372,16 @@ class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_storage_pb2.ImportPagesRequest], _abc.AsyncIterator[_storage_pb2.ImportPagesRequest]]:
         """The peer's side of CopyPages: those of some pages that differ from the caller's, in order."""
+
+    @_abc_1.abstractmethod
+    def ListChanges(
+        self,
+        request: _storage_pb2.ListChangesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_storage_pb2.ListChangesResponse, _abc.Awaitable[_storage_pb2.ListChangesResponse]]:
+        """Those of some pages that may have changed between two LSNs, found without reading them. All of
+        them if the earlier state is not kept.
+        """
 
     @_abc_1.abstractmethod
     def PinCopy(

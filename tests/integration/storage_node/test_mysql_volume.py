@@ -28,6 +28,7 @@ from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
 from storage_node.pages.copying import exported, take_import
 from tests.support.storage_node.batch_kit import compare_batches
+from tests.support.storage_node.copy_kit import Node, append_wal
 from tests.support.storage_node.mysql_history import SYSTEM, ZEROS, MysqlHistory, misfit
 from tests.support.storage_node.page_volume_kit import (
     EPOCH,
@@ -102,6 +103,24 @@ async def check(volume, snapshot, lsn=None):
     assert not wrong
     files = snapshot.state.files.values()
     assert set(volume.relations(lsn)) <= {fork_of(file.number, file.space) for file in files}
+
+
+@pytest.mark.fleet
+async def test_a_copy_has_the_point_that_a_reader_pinned(tmp_path):
+    history = MysqlHistory(1, 300)
+    first, pinned, horizon, last = (history.snapshots[n] for n in (0, 1, -2, -1))
+    async with Node(tmp_path / "source") as source, Node(tmp_path / "copy") as copy:
+        metadata = VolumeMetadata(system_identifier=SYSTEM, start=START, engine="mysql")
+        segment = source.log.create(VOLUME, EPOCH, metadata)
+        import_pages(segment, first.lsn, first.pages)
+        append_wal(segment, START, history.wal, START + len(history.wal))
+        await check(source.pages.opened(VOLUME), last)
+        await source.pages.opened(VOLUME).pin_reader_point("db-2", pinned.lsn)
+        segment.shared.gc_horizon = horizon.lsn
+        await copy.replace(source, [VOLUME])
+        assert copy.pages.opened(VOLUME).gauges.lowest == horizon.lsn > pinned.lsn
+        for snapshot in (pinned, horizon, last):
+            await check(copy.pages.opened(VOLUME), snapshot)
 
 
 async def test_pages_are_right_before_and_after_garbage_collection(config, history, segment):

@@ -7,26 +7,43 @@ drops, copied databases and pages beyond redo. Every page is compared with the h
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import shutil
+import signal
+from contextlib import AsyncExitStack, closing, suppress
 from copy import deepcopy
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
 
 from boreal import engines
-from boreal.errors import BelowLogStart, CorruptData, MalformedRequest, UnknownVolume, Unreachable
+from boreal.errors import (
+    BelowLogStart,
+    CorruptData,
+    MalformedRequest,
+    NotIndexedYet,
+    UnknownOutcome,
+    UnknownVolume,
+    Unreachable,
+)
 from boreal.rpc.edge import calling, fork_to_wire, open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
-from boreal.types import PAGE_BYTES, VolumeId
+from boreal.types import PAGE_BYTES, Fork, PageKey, RelationFork, VolumeId
 from storage_node.check.node import check_volume
-from storage_node.log.state_file import Base
+from storage_node.index.imported_pages import PageStore
+from storage_node.log.page_copy import copy_pages
+from storage_node.log.state_file import Base, VolumeMetadata
+from storage_node.log.volumes import Volumes
 from storage_node.pages import peer_copy
+from storage_node.pages import process as page_process
 from storage_node.pages.copying import copy_parent_pages
-from tests.support.storage_node.copy_kit import Node
+from tests.support.ports import free_ports
+from tests.support.storage_node.copy_kit import Node, append_wal
 from tests.support.storage_node.history import History
-from tests.support.storage_node.history_kit import RETAIN_BYTES
-from tests.support.storage_node.page_volume_kit import EPOCH
+from tests.support.storage_node.history_kit import RETAIN_BYTES, history_store
+from tests.support.storage_node.page_volume_kit import EPOCH, storage_config
 from tests.support.storage_node.segment_kit import new_keys
 from tests.support.waiting import TIMEOUT_S, until_async
 
@@ -42,18 +59,16 @@ fleet, long = pytest.mark.fleet, pytest.mark.long
 async def new_node(tmp_path, monkeypatch):
     monkeypatch.setitem(engines.MODULES, "history", "tests.support.storage_node.copy_kit")
     monkeypatch.setattr(peer_copy, "BATCH_BYTES", BATCH_PAGES * PAGE_BYTES)
-    nodes = []
+    numbers = count()
 
     async def new(*, encrypted=False):
-        directory = tmp_path / f"sn-{len(nodes)}"
+        directory = tmp_path / f"sn-{next(numbers)}"
         directory.mkdir()
-        nodes.append(Node(directory, new_keys(directory) if encrypted else None))
-        return await nodes[-1].start()
+        keys = new_keys(directory) if encrypted else None
+        return await nodes.enter_async_context(Node(directory, keys))
 
-    yield new
-    for node in nodes:
-        await node.stop()
-        node.log.close()
+    async with AsyncExitStack() as nodes:
+        yield new
 
 
 def grow(history, log_bytes):
@@ -178,11 +193,11 @@ async def test_a_branch_on_a_sibling_stores_what_differs_and_can_be_detached(new
     await assert_serves(await copy.start(), states)
 
 
-async def with_reader(new_node, count):
+async def with_reader(new_node, how_many):
     """Nodes with the same volume, which has a reader's point below its GC horizon."""
     history = History(5)
     states = [grow(history, 60_000), grow(history, 30_000)]
-    nodes = [await new_node() for _ in range(count)]
+    nodes = [await new_node() for _ in range(how_many)]
     for node in nodes:
         node.create(PARENT, history)
         await node.append(PARENT, history)
@@ -233,6 +248,7 @@ async def test_a_copy_resumes_after_restarts_and_with_another_source(new_node):
     await assert_serves(copy, {PARENT: states})
 
 
+@fleet
 async def test_the_peers_keep_the_copied_points_and_take_over(new_node):
     (first, second), history, states = await with_reader(new_node, 2)
     copy = await new_node()
@@ -255,9 +271,68 @@ async def test_the_peers_keep_the_copied_points_and_take_over(new_node):
 
     await copy.copy(PARENT, first, second)
     copy.rejoin(PARENT)
-    await assert_serves(copy, {PARENT: states})
+    await assert_serves(copy, {PARENT: states[1:]})
     assert set(second.pages.opened(PARENT).points) == {"reader/db-2", "reader/db-3"}
-    assert copy.pages.opened(PARENT).points["reader/db-3"] == horizon.lsn
+    assert copy.pages.opened(PARENT).points == second.pages.opened(PARENT).points
+
+
+async def test_only_the_pages_that_changed_are_compared(new_node):
+    source, copy, history = await new_node(), await new_node(), History(7)
+    source.create(PARENT, history)
+    states = [grow(history, 30_000), *(grow(history, 100) for _ in range(5))]
+    await source.append(PARENT, history)
+    for number, state in enumerate(states):
+        await source.pages.opened(PARENT).pin_reader_point(f"db-{number}", state.lsn)
+    source.segment(PARENT).shared.gc_horizon = states[-1].lsn
+    await copy.replace(source, [PARENT])
+    await assert_serves(copy, {PARENT: states})
+    assert source.asked < 1.5 * sum(states[0].sizes.values())
+
+
+@fleet
+async def test_a_copy_resumes_after_kill_9_of_either_side(tmp_path):
+    """Real page processes; 64 MiB of numbered pages."""
+    fork, history = RelationFork(1663, 5, 7, Fork.MAIN), History(1)
+    history.imported = {fork: b"".join(n.to_bytes(4) * (PAGE_BYTES // 4) for n in range(8192))}
+    configs = [storage_config(tmp_path / name, *free_ports(2)) for name in ("source", "copy")]
+    theirs, own = map(Volumes, configs)
+    metadata = VolumeMetadata(system_identifier=4711, start=history.start)
+    origin = theirs.create(PARENT, EPOCH, metadata)
+    history_store(origin, history).close()
+    own.begin_rebuild(PARENT, metadata, origin.state)
+    segment, sources = dict(own)[PARENT], [configs[0].address(configs[0].pages_port)]
+    for each in (origin, segment):
+        append_wal(each, history.start, history.wal.data, history.wal.end)
+
+    async def copied():
+        with suppress(Unreachable, UnknownOutcome, NotIndexedYet):
+            return await copy_pages(configs[1], own, PARENT, segment, sources, ())
+
+    processes, seen = [page_process.start(config) for config in configs], [0]
+    copying = asyncio.create_task(until_async(copied, "the copy"))
+
+    def moved():
+        now = segment.shared.copied_bytes
+        assert now >= seen[-1]
+        return now if now > seen[-1] or copying.done() else None
+
+    try:
+        for victim in (1, 0):
+            seen.append(await until_async(moved, "progress"))
+            os.kill(processes[victim].pid, signal.SIGKILL)
+            processes[victim].stop()
+            processes[victim] = page_process.start(configs[victim])
+        await until_async(lambda: moved() and copying.done(), "the end")
+        assert await copying == history.import_lsn
+    finally:
+        await interrupt(copying)
+        for process in processes:
+            process.stop()
+        theirs.close()
+        own.close()
+    with closing(PageStore(segment.layout.pages, engines.lookup().pages)) as store:
+        pages = [store.page(PageKey(fork, block)) for block in range(8192)]
+    assert b"".join(pages) == history.imported[fork]
 
 
 async def expire_copy_pins(node):
@@ -320,8 +395,8 @@ async def test_bad_requests_are_refused(new_node):
     await node.append(PARENT, history)
     ref, (fork, blocks) = volume_ref(PARENT, EPOCH), next(iter(history.sizes.items()))
 
-    async def fetch(count, digests=b""):
-        ranges = [storage_pb2.PageRange(fork=fork_to_wire(fork), count=count)]
+    async def fetch(pages, digests=b""):
+        ranges = [storage_pb2.PageRange(fork=fork_to_wire(fork), count=pages)]
         request = storage_pb2.FetchPagesRequest(
             volume=ref, lsn=history.import_lsn, ranges=ranges, digests=digests
         )

@@ -70,6 +70,13 @@ class Node:
         self.before_fetch = lambda: asyncio.sleep(0)
         self._running = None
 
+    async def __aenter__(self):
+        return await self.start()
+
+    async def __aexit__(self, *_error):
+        await self.stop()
+        self.log.close()
+
     @property
     def address(self):
         return self.config.address(self.config.pages_port)
@@ -114,7 +121,7 @@ class Node:
         """Append the rest of the history's WAL, and wait until it is indexed."""
         segment, end = self.segment(volume), history.wal.end
         at, epoch = segment.state.scl, segment.state.lineage.last.epoch
-        _append(segment, at, history.wal.data[at - history.start :], end)
+        append_wal(segment, at, history.wal.data[at - history.start :], end)
         await self.pages.opened(volume).wait_for(end, epoch, TIMEOUT_S)
 
     async def branch(self, parent, volume):
@@ -146,7 +153,7 @@ class Node:
         metadata = replace(theirs.metadata, base=None)
         self.log.begin_rebuild(volume, metadata, replace(theirs.state, start=start))
         wal = theirs.reader.read(start, theirs.state.scl)
-        _append(self.segment(volume), start, wal, theirs.state.vdl)
+        append_wal(self.segment(volume), start, wal, theirs.state.vdl)
 
     async def copy(self, volume, *sources):
         """The page copy of a joining segment."""
@@ -207,7 +214,7 @@ def _page(pages, fork, block, lsn):
         return None
 
 
-def _append(segment, at, data, vdl):
+def append_wal(segment, at, data, vdl):
     epoch = segment.state.lineage.last.epoch
     for piece in range(0, len(data), 1 << 20):
         segment.stage(epoch, at + piece, bytes(data[piece : piece + (1 << 20)]), vdl)
