@@ -52,6 +52,7 @@ class Admission:
         if key not in self._contested or self._contested[key][0] != report.incarnation:
             self._contested[key] = report.incarnation, heartbeats
         if heartbeats - self._contested[key][1] >= _PROOF_OF_LIFE:
+            del self._contested[key]
             raise identity.name_in_use(known, report.member)
         raise NotNow(f"{name} may still run at {known.log_address}")
 
@@ -72,6 +73,7 @@ class Admission:
                 raise NotNow(f"the former {name} cannot be replaced yet: {why}")
         changed = [changes.announced(group, fleet, name, name) for group in groups]
         self._nodes.register(node, *changed)
+        self._driver.wake()
         for group in changed:
             self._driver.events.replacement_started(
                 group.id, name, name, "another node has taken its name"

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 from dataclasses import dataclass
 
+from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import fleet_pb2
 from boreal.rpc.generated.control_pb2 import Branch, StorageHeartbeatResponse
 from boreal.types import NodeName, VolumeId
@@ -24,8 +25,8 @@ class _Assignment:
     answer: StorageHeartbeatResponse
     """Without `groups`, `branches` and `given_up`."""
     groups: list[fleet_pb2.ProtectionGroup]
-    given_up: list[VolumeId] | None = None
-    """None until it is asked for."""
+    surplus: list[VolumeId] | None = None
+    """The volumes that the node holds and need not; None until they are asked for."""
 
 
 class Assignments:
@@ -57,11 +58,10 @@ class Assignments:
     def answer(self, name: NodeName, known_version: str) -> StorageHeartbeatResponse:
         """The node's answer, but for the backups' WAL retention."""
         assignment = self._of(name)
-        if assignment.given_up is None:
-            assignment.given_up = self._given_up(name)
-        answer = StorageHeartbeatResponse(
-            branches=self.branches(name), given_up=assignment.given_up
-        )
+        if assignment.surplus is None:
+            assignment.surplus = self._surplus(name)
+        given_up = [volume for volume in assignment.surplus if self._may_delete(name, volume)]
+        answer = StorageHeartbeatResponse(branches=self.branches(name), given_up=given_up)
         answer.MergeFrom(assignment.answer)
         if answer.groups_version != known_version:
             answer.groups.extend(assignment.groups)
@@ -69,7 +69,7 @@ class Assignments:
 
     def note_other_volumes(self, name: NodeName) -> None:
         """The node may hold other volumes than before."""
-        self._of(name).given_up = None
+        self._of(name).surplus = None
 
     def _of(self, name: NodeName) -> _Assignment:
         index, revision = self._catalog.volumes, self._registry.revision
@@ -104,16 +104,33 @@ class Assignments:
         )
         return _Assignment(answer=answer, groups=groups)
 
-    def _given_up(self, name: NodeName) -> list[VolumeId]:
-        held, index = self._nodes.copies(name), self._index
-        if self._registry.nodes[name].state is NodeState.REMOVED:
-            return sorted(held)  # also those of clusters that are forgotten by now
+    def _surplus(self, name: NodeName) -> list[VolumeId]:
+        # A removed node may also hold volumes of clusters that are forgotten by now.
+        removed = self._registry.nodes[name].state is NodeState.REMOVED
 
         def has_left(volume: VolumeId) -> bool:
-            group = self._nodes.group(index.groups.get(volume))
+            group = self._nodes.group(self._index.groups.get(volume))
             return group is not None and name not in group.members and name not in group.holders
 
-        return sorted(volume for volume in held if volume in index.given_up or has_left(volume))
+        held, given_up = self._nodes.copies(name), self._index.given_up
+        return sorted(each for each in held if removed or each in given_up or has_left(each))
+
+    def _may_delete(self, name: NodeName, volume: VolumeId) -> bool:
+        """Whether the other nodes' reports confirm that a surplus copy is not needed.
+
+        They do not if the control plane's state was lost, or restored from an old copy.
+        """
+        copy = self._nodes.copies(name).get(volume)
+        if copy is None or volume in self._index.given_up:
+            return copy is not None
+        group = self._nodes.group(self._index.groups.get(volume))
+        if group is None:
+            return not self._nodes.may_hold(volume)
+        if copy.in_progress:
+            return True
+        copies = (self._nodes.copies(member).get(volume) for member in group.members)
+        counting = sum(bool(each and each.promised) for each in copies)
+        return counting >= SIX_WAY.write and copy.membership_epoch <= group.epoch
 
 
 def _protection_group(group: Group, family: Family) -> fleet_pb2.ProtectionGroup:

@@ -1,7 +1,9 @@
 """The state machine that replaces one member of a protection group by another. Pure.
 
-    none ──► COPYING ──► ANNOUNCED ──► JOINING ──► none
-      ▲─cancel──┘ ▲──────────┴──the new member dies──┘
+    (none) --BEGIN--> COPYING --ANNOUNCE--> ANNOUNCED --ENFORCE--> JOINING --FINISH--> (none)
+
+CANCEL leads back from COPYING. From ANNOUNCED and JOINING there is no way back: a new member that
+fails is replaced in turn, by another BEGIN.
 
 `advance` depends only on the stored group and on what the nodes report, and the driver commits each
 result before anyone hears of it. So a control plane that restarts between two steps goes on with
@@ -11,12 +13,13 @@ group available, and keep a predecessor's copies until its successor has its own
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Final
 
 from boreal.quorum import SIX_WAY
+from boreal.quorum.membership import barrier_quorum
 from boreal.types import NodeName
 from control_plane.fleet import placement
 from control_plane.fleet.model import Fleet, Group, GroupView, Joiner, Learner, NodeState, NodeView
@@ -70,9 +73,8 @@ def advance(view: GroupView, fleet: Fleet, busy: Container[NodeName] = ()) -> Tr
 def announced(group: Group, fleet: Fleet, leaving: NodeName, joining: NodeName) -> Group:
     """The group with `joining` in the place of `leaving`, which may have the same name."""
     members = {name: since for name, since in group.members.items() if name != leaving}
-    former = group.joiner
-    predecessors = tuple(dict.fromkeys((*(former.predecessors if former else ()), leaving)))
-    replacing = not all(_is_gone(fleet[name]) for name in predecessors)
+    predecessors = _predecessors(group, leaving)
+    replacing = _may_answer(fleet, predecessors)
     return replace(
         group,
         members=dict(sorted({**members, joining: group.epoch + 1}.items())),
@@ -89,9 +91,10 @@ def unsafe_reason(view: GroupView, fleet: Fleet, leaving: NodeName) -> str:
     others = [fleet[name] for name in group.members if name != leaving]
     if outdated := [*view.outdated, *(n.name for n in others if n.alive and n.outdated)]:
         return f"an earlier release runs on {', '.join(outdated)}; upgrade it first"
+    if stale := _stale_reason(view, fleet):
+        return stale
     member = fleet[leaving]
-    all_gone = announced(group, fleet, leaving, leaving).joiner
-    fewest = SIX_WAY.write if all_gone and all_gone.replacing else SIX_WAY.read
+    fewest = barrier_quorum(SIX_WAY, replacing=_may_answer(fleet, _predecessors(group, leaving)))
     for volume in view.volumes:
         # A member that still counts is not given up for a group without any reserve.
         needed = len(others) if member.is_sound(volume) or not _is_known(member) else fewest
@@ -120,12 +123,32 @@ def no_successor_reason(fleet: Fleet, leaving: NodeView) -> str:
     )
 
 
+def _stale_reason(view: GroupView, fleet: Fleet) -> str:
+    """A membership epoch must not be given out twice, and a real member must not be a learner."""
+    for name in view.group.members:
+        copies = fleet[name].copies
+        for volume in view.volumes:
+            if volume in copies and copies[volume].membership_epoch > view.group.epoch:
+                return f"{volume} has had later members: the control plane's state is an old copy"
+    return ""
+
+
 def _is_known(node: NodeView) -> bool:
     return node.alive or node.lost
 
 
 def _is_gone(node: NodeView) -> bool:
     return node.node.gone and not node.alive
+
+
+def _predecessors(group: Group, leaving: NodeName) -> tuple[NodeName, ...]:
+    """All that have left since the last change was finished, once `leaving` has."""
+    earlier = group.joiner.predecessors if group.joiner else ()
+    return tuple(dict.fromkeys((*earlier, leaving)))
+
+
+def _may_answer(fleet: Fleet, names: Iterable[NodeName]) -> bool:
+    return not all(_is_gone(fleet[name]) for name in names)
 
 
 def _urgency(node: NodeView) -> tuple[bool, bool]:
@@ -137,7 +160,7 @@ def _draining(group: Group, fleet: Fleet) -> list[NodeView]:
     """The members that may be replaced next, the most urgent first."""
     members = [fleet[name] for name in group.members]
     if group.joiner:
-        members = [node for node in members if node.name == group.joiner.name and node.lost]
+        members = [node for node in members if node.name == group.joiner.name]
     draining = (node for node in members if node.node.state is NodeState.DRAINING)
     return sorted(draining, key=_urgency, reverse=True)
 
@@ -151,15 +174,21 @@ def _begin(view: GroupView, fleet: Fleet, busy: Container[NodeName]) -> Transiti
         if not found:
             why = why or no_successor_reason(fleet, leaving)
             continue
-        for volume in view.volumes:
-            if sum(fleet[name].is_sound(volume) for name in group.members) < SIX_WAY.read:
-                return Wait(f"fewer than {SIX_WAY.read} members have a sound copy of {volume}")
         if found[0].name in busy:  # another one would be faster, and end up with too much
             return Wait()
+        if unfit := _stale_reason(view, fleet) or _no_source_reason(view, fleet):
+            return Wait(unfit)
         learner = Learner(name=found[0].name, leaving=leaving.name)
         why = "it is silent" if leaving.node.automatic else "it is being drained"
         return Transition(action=Action.BEGIN, group=replace(group, learner=learner), why=why)
     return Wait(why)
+
+
+def _no_source_reason(view: GroupView, fleet: Fleet) -> str:
+    for volume in view.volumes:
+        if sum(fleet[name].is_sound(volume) for name in view.group.members) < SIX_WAY.read:
+            return f"fewer than {SIX_WAY.read} members have a sound copy of {volume}"
+    return ""
 
 
 def _copy(view: GroupView, fleet: Fleet, learner: Learner) -> Transition | Wait:
@@ -189,7 +218,7 @@ def _behind_reason(view: GroupView, learner: NodeView) -> str:
 
 def _cancel_reason(group: Group, fleet: Fleet, learner: Learner) -> str:
     leaving, new = fleet[learner.leaving], fleet[learner.name]
-    if leaving.node.state is not NodeState.DRAINING or (group.joiner and leaving.alive):
+    if leaving.node.state is not NodeState.DRAINING:
         return f"{leaving.name} stays"
     if leaving.node.target not in {"", new.name}:
         return f"{leaving.node.target} was chosen instead"
@@ -213,12 +242,13 @@ def _join(view: GroupView, fleet: Fleet, joiner: Joiner) -> Transition | Wait:
             return Wait(f"{', '.join(view.unaware)} must hear of the new members")
         return Transition(action=Action.ENFORCE, group=replace(group, enforced_epoch=group.epoch))
     # The word about a node of the joiner's name is not about its predecessor of that name.
-    if joiner.replacing and all(n != new.name and _is_gone(fleet[n]) for n in joiner.predecessors):
+    may_answer = new.name in joiner.predecessors or _may_answer(fleet, joiner.predecessors)
+    if joiner.replacing and not may_answer:
         relaxed = replace(group, joiner=replace(joiner, replacing=False))
         return Transition(action=Action.RELAX, group=relaxed)
     if why := _uncounted_reason(view, new):
         return Wait(why)
-    return Transition(action=Action.FINISH, group=replace(group, joiner=None, learner=None))
+    return Transition(action=Action.FINISH, group=replace(group, joiner=None))
 
 
 def _uncounted_reason(view: GroupView, joiner: NodeView) -> str:

@@ -28,7 +28,8 @@ from control_plane.runtime import Runtime
 
 TICK_S: Final = 1.0
 _BUSY_TICK_S: Final = 0.2
-"""While a node is silent or is being drained."""
+_BUSY_S: Final = 15.0
+"""For this long after a step, ticks are frequent. A change that is blocked must cost little."""
 COPIES_AT_ONCE: Final = 4
 """How many groups a node copies at a time, so that its own commits keep their share of its disk."""
 
@@ -67,6 +68,7 @@ class FleetDriver:
         self._lost_at: dict[NodeName, tuple[float, int]] = {}
         """When each silent node was first seen lost, and how many heartbeats it had sent."""
         self._announced_at: dict[GroupId, float] = {}
+        self._busy_until = self._clock()
         self._woken = asyncio.Event()
         self._registry.on_change = self._tell_clusters
         self._registry.adopt(catalog.volumes.families)
@@ -93,6 +95,10 @@ class FleetDriver:
                 async with asyncio.timeout(pause_s):
                     await self._woken.wait()
 
+    def wake(self) -> None:
+        """Have the next tick come at once."""
+        self._woken.set()
+
     def tick(self) -> bool:
         """Take one step for each node and each group; return whether more is to be expected."""
         self._registry.adopt(self._catalog.volumes.families)
@@ -103,22 +109,21 @@ class FleetDriver:
             fleet = self.fleet()
         self._advance_groups(fleet)
         self._catalog.forget_dropped(self._nodes.may_hold)
-        return bool(self.waiting) or any(
-            node.node.state is NodeState.DRAINING for node in fleet.values()
-        )
+        return bool(self.waiting) and self._clock() < self._busy_until
 
     def fleet(self) -> dict[NodeName, NodeView]:
         """Every node at this moment."""
         now, fleet = self._clock(), self._nodes.views()
         for name, view in fleet.items():
             report, heartbeats = self._nodes.report(name), self._nodes.heartbeats[name]
-            if not view.lost:
+            # After an outage the nodes come back one by one, and each gets its full time.
+            if not view.lost or replacement.outage_reason(fleet, view):
                 self._lost_at.pop(name, None)
             elif name not in self._lost_at or self._lost_at[name][1] != heartbeats:
                 self._lost_at[name] = now, heartbeats
             fleet[name] = replace(
                 view,
-                silent_s=now - self._lost_at[name][0] if view.lost else 0.0,
+                silent_s=now - self._lost_at[name][0] if name in self._lost_at else 0.0,
                 knows_groups=report is not None
                 and report.groups_version == self.assignments.groups_version(name),
             )
@@ -195,6 +200,7 @@ class FleetDriver:
                     copying[new.name] += 1
         self.waiting = waiting
         if steps:
+            self._busy_until = now + _BUSY_S
             self._registry.save(groups=[step.group for _, step in steps])
         for before, step in steps:
             self._note(before, step)
@@ -223,10 +229,6 @@ class FleetDriver:
                 for entry in self._catalog.entries_of(group_id):
                     entry.service.changed.notify()
         self._changed.notify()
-
-    def wake(self) -> None:
-        """Have the next tick come at once."""
-        self._woken.set()
 
 
 def _copying(view: GroupView, fleet: Mapping[NodeName, NodeView]) -> NodeName | None:

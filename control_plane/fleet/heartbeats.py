@@ -87,7 +87,7 @@ class StorageHeartbeats:
 
     def _wal_retention(self) -> StorageHeartbeatResponse:
         backup_lsn = self._backup_lsn()
-        if self._retention is None or self._retention[0] is not backup_lsn:
+        if self._retention is None or self._retention[0] != backup_lsn:
             self._retention = backup_lsn, StorageHeartbeatResponse(backup_lsn=backup_lsn)
         return self._retention[1]
 

@@ -158,7 +158,7 @@ class NodeView:
     outdated: bool = False
     """It runs an earlier release, which knows no membership epochs."""
     silent_s: float = 0.0
-    """How long this control plane has seen it lost, without the time in which it did not run."""
+    """How long it has been lost, without outages and the time that this process did not run."""
     knows_groups: bool = True
     """It sent its last report after it had heard of the present state of its groups."""
 

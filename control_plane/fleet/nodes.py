@@ -83,7 +83,7 @@ class StorageNodes:
         return report.points if report else {}
 
     def may_hold(self, volume: VolumeId) -> bool:
-        """Whether some node may have the volume. A removed one deletes everything anyway."""
+        """Whether some node that is not removed may have the volume."""
         reports = [self._reports.get(node.name) for node in self.registry.present()]
         return not reports or any(
             each is None or volume in each.copies or volume in each.coming for each in reports

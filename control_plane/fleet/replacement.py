@@ -1,6 +1,6 @@
 """The states of a node: drained by an operator or after a long silence, removed, and back. Pure.
 
-ACTIVE ◄──► DRAINING ──► REMOVED ──► ACTIVE
+ACTIVE <--> DRAINING --> REMOVED --> ACTIVE
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from boreal.errors import BadUsage
+from boreal.quorum import SIX_WAY
 from boreal.types import NodeName
 from control_plane.fleet import placement
 from control_plane.fleet.changes import no_successor_reason
@@ -36,7 +37,7 @@ def drained(
         view.node,
         state=NodeState.REMOVED if removed else NodeState.DRAINING,
         automatic=False,
-        target=NodeName(target),
+        target=target,
         gone=gone or view.node.gone,
     )
     leaving = replace(view, node=node)
@@ -83,15 +84,27 @@ def is_overdue(view: NodeView, replace_after_s: float) -> bool:
     return view.lost and 0 < replace_after_s <= view.silent_s
 
 
-def held_reason(fleet: Fleet, view: NodeView, groups: Collection[Group]) -> str:
-    """Why a silent node is not replaced automatically; empty if nothing stands in the way."""
-    present = [each for each in fleet.values() if each.node.state is not NodeState.REMOVED]
+def outage_reason(fleet: Fleet, view: NodeView) -> str:
+    """Why a node's silence is likely part of an outage that will end; empty if it is not."""
+    present = _present(fleet)
     silent = sum(not each.alive for each in present)
     if not any(each.alive for each in present if each.zone == view.zone):
         return f"all of zone {view.zone} is silent"
     if silent * _OUTAGE_SHARE >= len(present):
         return f"{silent} of {len(present)} storage nodes are silent"
+    return ""
+
+
+def held_reason(fleet: Fleet, view: NodeView, groups: Collection[Group]) -> str:
+    """Why a silent node is not replaced automatically; empty if nothing stands in the way."""
+    if outage := outage_reason(fleet, view):
+        return outage
     own = [group for group in groups if view.name in group.members]
-    if own and not any(placement.successors(fleet, view, group.members) for group in own):
+    has_successor = any(placement.successors(fleet, view, group.members) for group in own)
+    if (own and not has_successor) or len(_present(fleet)) <= SIX_WAY.copies:
         return no_successor_reason(fleet, view)
     return ""
+
+
+def _present(fleet: Fleet) -> list[NodeView]:
+    return [each for each in fleet.values() if each.node.state is not NodeState.REMOVED]

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
 from grpc import aio
 
@@ -17,6 +18,9 @@ from control_plane.fleet import replacement
 from control_plane.fleet.driver import FleetDriver
 from control_plane.fleet.model import Fleet, Group, Node, NodeState, NodeView
 from control_plane.fleet.nodes import StorageNodes
+
+_FIRST_REPORTS_S: Final = 5.0
+_POLL_S: Final = 0.1
 
 _Context = aio.ServicerContext[Any, Any]
 
@@ -42,6 +46,7 @@ class StorageFleetService(fleet_pb2_grpc.StorageFleetServicer):
         self, request: fleet_pb2.DrainNodeRequest, context: _Context
     ) -> fleet_pb2.DrainNodeResponse:
         """Begin or cancel a drain."""
+        await self._first_reports()
         before = self._node(request.name)
         if request.cancel and (request.target or request.gone):
             raise BadUsage("cancelling a drain takes only the node's name")
@@ -84,6 +89,13 @@ class StorageFleetService(fleet_pb2_grpc.StorageFleetServicer):
             nodes=[self._summary(fleet, view) for view in fleet.values()],
             changes=[change for group in groups for change in self._changes(group)],
         )
+
+    async def _first_reports(self) -> None:
+        """After a start, give the nodes time to report: one of them may be the successor."""
+        for _ in range(round(_FIRST_REPORTS_S / _POLL_S)):
+            if all(view.alive or view.lost for view in self._nodes.views().values()):
+                return
+            await asyncio.sleep(_POLL_S)
 
     def _node(self, name: str) -> Node:
         nodes = self._registry.nodes

@@ -1,8 +1,8 @@
 """Derives RDS events from the control plane's event log and from changes of the catalog. Pure.
 
-The log has failovers, backtracks, backups, restores and lost instances. Creation, deletion, stop
-and pause show as a difference between a resource's last settled phase and its current one,
-whichever front end caused it.
+The log has failovers, backtracks, backups, restores, storage repairs and lost instances. Creation,
+deletion, stop and pause show as a difference between a resource's last settled phase and its
+current one, whichever front end caused it.
 """
 
 from __future__ import annotations
@@ -121,6 +121,7 @@ _LOGGED_CATEGORIES: Final = {
     "BACKTRACK": "backtrack",
     "PROMOTED": "migration",
     "UPGRADE": "maintenance",
+    "STORAGE_DAMAGED": "failure",
 }
 """By the name of the entry's kind, or else by its first word."""
 

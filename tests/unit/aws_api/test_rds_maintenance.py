@@ -105,3 +105,17 @@ def test_events_have_the_ids_of_aws(rds, entry):
     assert {each.category for each in events} == {"maintenance"}
     assert events[0].message.startswith("Upgrade started: ")
     assert not derive(progress, rds.context.watched, {}, 0)[0]
+
+
+def test_events_of_storage_nodes_are_those_of_the_cluster(rds, entry):
+    rds.reconcile()
+    _, progress = derive(None, rds.context.watched, {}, 0)
+    kinds = (Event.STORAGE_REPAIRED, Event.STORAGE_DAMAGED, Event.STORAGE_REPLACEMENT_STARTED)
+    logged = [Event(kind=each, instance="sn-1") for each in kinds]
+    logs = {rds.cluster("app")["DbClusterResourceId"]: logged}
+    events, _ = derive(progress, rds.context.watched, logs, 0)
+    assert [(each.source, each.category, each.code) for each in events] == [
+        ("app", "notification", "BOREAL-EVENT-0033"),
+        ("app", "failure", "BOREAL-EVENT-0034"),
+        ("app", "notification", "BOREAL-EVENT-0036"),
+    ]
