@@ -66,4 +66,6 @@ def _relatives(volumes: Volumes, segment: Segment, family: Collection[VolumeId])
         == (own.system_identifier, own.engine, own.must_encrypt)
     }
     bases = [segments[name].metadata.base for name in found]
-    return found | {base.volume for base in bases if base is not None}
+    # One that was deleted while it was being copied gets no more WAL.
+    complete = {name for name, each in segments.items() if not each.joining}
+    return found | {base.volume for base in bases if base and base.volume in complete}
