@@ -108,9 +108,7 @@ def decide(
     ahead = [
         name
         for name, peer in peers.items()
-        if peer.lineage == own.lineage
-        and (joining or not peer.fenced)
-        and peer.scl > own.scl
+        if peer.lineage == own.lineage and (joining or not peer.fenced) and peer.scl > own.scl
     ]
     if not ahead:
         return None
@@ -243,7 +241,9 @@ class CatchUp:
                 self.wake()
             else:
                 peer = positions[step.peer]
-                await (self._pull_fenced if peer.fenced else self._pull)(volume, segment, step, peer)
+                await (self._pull_fenced if peer.fenced else self._pull)(
+                    volume, segment, step, peer
+                )
                 watch.avoid.clear()
         except (BorealError, OSError) as error:
             watch.avoid.add(step.peer)

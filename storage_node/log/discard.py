@@ -47,6 +47,7 @@ async def discard_copy(node: NodeParts, volume: VolumeId, why: str, *, sound_pee
         directories = [volumes.discard(each) for each in before]
     finally:
         node.on_change()
+        node.membership.changed.set()  # an abandoned parent may have lost its last branch
     for directory in filter(None, directories):
         await asyncio.to_thread(shutil.rmtree, directory)
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -104,11 +104,11 @@ class JoiningCopy:
         RejoinBarrier.of(SIX_WAY, others.values())
         return others
 
-    async def fill(self, segment: Segment) -> None:
-        """Copy the pages and the bundles."""
+    async def fill(self, segment: Segment, relatives: Collection[VolumeId] = ()) -> None:
+        """Copy the bundles, and the pages that it cannot share with one of `relatives`."""
         self._lowest = segment.state.start
         if segment.metadata.pages:
-            self._lowest = await self._copy_pages(segment, await self._others())
+            self._lowest = await self._copy_pages(segment, await self._others(), relatives)
         others = await self._others()
         segment.note_end(max(other.vdl for other in others.values()))
         await self._copy_bundles(segment, others)
@@ -122,12 +122,13 @@ class JoiningCopy:
             raise Unreachable("no storage node with pages responds")
         return [peers.pages_address(name) for name in names]
 
-    async def _copy_pages(self, segment: Segment, others: Others) -> Lsn:
+    async def _copy_pages(
+        self, segment: Segment, others: Others, relatives: Collection[VolumeId] = ()
+    ) -> Lsn:
         """Have the page process copy the pages; return the lowest readable LSN."""
         volume, node = self._volume, self._node
-        family = node.membership.family(volume)
         copying = asyncio.create_task(
-            copy_pages(node.config, node.volumes, volume, segment, self._sources(others), family)
+            copy_pages(node.config, node.volumes, volume, segment, self._sources(others), relatives)
         )
         try:
             while True:

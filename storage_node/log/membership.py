@@ -136,6 +136,8 @@ class Membership:
                 while not (group := self.group_of(volume)) or group.epoch < membership_epoch:
                     await self.next_answer()
         group = self.group_of(volume)
+        if volume in self.volumes:
+            raise NotNow(f"volume {volume} is complete; this storage node copies it from its peers")
         if group is None or group.epoch < membership_epoch or not self.may_create(volume):
             raise NotNow(
                 f"this storage node is not a full member of the protection group of {volume}; "

@@ -28,6 +28,8 @@ _LOG_TIMEOUT_SECONDS = 30.0
 _BUNDLE_TIMEOUT_SECONDS = 30.0
 _SILENT_SECONDS = 2.0
 """A peer that timed out is not asked for this long, or each of many volumes would wait for it."""
+_UNUSED_SECONDS = 120.0
+"""Longer than any call: closing a connection cancels the tasks that are in one."""
 _ANY_EPOCH = Epoch((1 << 63) - 1)
 
 Positions = dict[NodeName, storage_pb2.Position]
@@ -40,7 +42,7 @@ class Peers:
         self._membership = membership
         self._channels: dict[str, aio.Channel] = {}
         """By address."""
-        self._callees: dict[str, NodeName] = {}
+        self._used_at: dict[str, float] = {}
         self._silent_until: dict[NodeName, float] = {}
 
     def with_pages(self, volume: VolumeId) -> frozenset[NodeName]:
@@ -57,9 +59,19 @@ class Peers:
 
     async def close(self) -> None:
         """Close the connections."""
-        self._callees.clear()
+        self._used_at.clear()
         while self._channels:
             await self._channels.popitem()[1].close(None)
+
+    async def close_unused(self) -> None:
+        """Close the connections that have not been used for a while, such as a former peer's."""
+        unused_since = time.monotonic() - _UNUSED_SECONDS
+        unused = [address for address, at in self._used_at.items() if at < unused_since]
+        channels = [self._channels.pop(address) for address in unused]
+        for address in unused:
+            del self._used_at[address]
+        for channel in channels:
+            await channel.close(None)
 
     async def positions(self, volume: VolumeId) -> dict[NodeName, SegmentState]:
         """The states of the peers that respond and whose copies of the volume count."""
@@ -67,7 +79,7 @@ class Peers:
 
     async def all_positions(self, volumes: Collection[VolumeId]) -> dict[VolumeId, Positions]:
         """The positions of several volumes, with one call to each peer."""
-        await self._close_outdated()
+        await self.close_unused()
         asked: dict[NodeName, list[VolumeId]] = {}
         for volume in volumes:
             for peer in self._membership.peers_of(volume):
@@ -193,16 +205,8 @@ class Peers:
             raise Unreachable(f"{name} shares no protection group with this node")
         if peer.log_address not in self._channels:
             self._channels[peer.log_address] = open_channel(peer.log_address)
-        self._callees[peer.log_address] = name
+        self._used_at[peer.log_address] = time.monotonic()
         return self._channels[peer.log_address]
-
-    async def _close_outdated(self) -> None:
-        """Close the connections to nodes that have moved or are no longer peers."""
-        for address, name in list(self._callees.items()):
-            peer = self._membership.peer(name)
-            if (peer is None or peer.log_address != address) and self._callees.pop(address, None):
-                # Without a grace period, closing would cancel the tasks that are in a call.
-                await self._channels.pop(address).close(_POSITION_TIMEOUT_SECONDS)
 
 
 def states_of(positions: Positions) -> dict[NodeName, SegmentState]:

@@ -31,8 +31,10 @@ _PAGE_COPIES: Final = 3
 """How many volumes copy their pages at a time."""
 _SHORT_STEPS: Final = 8
 """How many volumes are created or take their barrier at a time."""
-_STUCK_AFTER: Final = 4
-"""A volume stops waiting for an earlier one of its family that has failed this many times."""
+_WAIT_FAILURES: Final = 4
+"""A volume stops waiting for an earlier one of its family that fails this many times meanwhile."""
+_STUCK_FAILURES: Final = 16
+"""After so many failures, about a minute, a parent's branches are copied without its pages."""
 
 _log = logs.Log()
 
@@ -90,6 +92,7 @@ class Rebuild:
                 while True:
                     await self._discard_useless()
                     self._assign_jobs(tasks)
+                    await self._node.peers.close_unused()
                     with suppress(TimeoutError):
                         async with asyncio.timeout(TICK_S):
                             await self._membership.next_answer()
@@ -171,13 +174,25 @@ class Rebuild:
         if segment.joining and not segment.copied:
             await self._until_turn(volume)
             async with self._page_copies:
-                await copy.fill(segment)
+                await copy.fill(segment, self._relatives(volume))
             self._note_advance()
         while segment.joining:
             await copy.until_member(segment)
             async with self._short_steps:
                 barrier = await copy.take_barrier(segment)
             await copy.clear(segment, barrier)
+
+    def _relatives(self, volume: VolumeId) -> list[VolumeId]:
+        """The volumes whose pages this one may share."""
+        stuck = {
+            each
+            for each, job in self._jobs.items()
+            if job.failures >= _STUCK_FAILURES and not self._is_copied(each)
+        }
+        return [each for each in self._membership.family(volume) if each not in stuck]
+
+    def _is_copied(self, volume: VolumeId) -> bool:
+        return (segment := self._volumes.get(volume)) is not None and segment.copied
 
     async def _until_turn(self, volume: VolumeId) -> None:
         """Wait until the whole family has segments, and the earlier volumes have their pages.
@@ -188,7 +203,7 @@ class Rebuild:
         family = self._membership.family(volume)
         earlier = set(family[: family.index(volume)]) if volume in family else set()
         failure_limits = {
-            each: job.failures + (_STUCK_AFTER if each in earlier else 1)
+            each: job.failures + (_WAIT_FAILURES if each in earlier else 1)
             for each in family
             if (job := self._jobs.get(each)) and each != volume
         }

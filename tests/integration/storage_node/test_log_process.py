@@ -86,14 +86,15 @@ async def test_a_node_is_ready_only_while_it_has_every_volume(tmp_path: Path) ->
         try:
             await started(node)
             await until_async(lambda: is_ready(node))  # a new fleet has no volume
-            control.volumes = [VolumeId("vol-1"), VolumeId("vol-2")]
-            async with asyncio.timeout(TIMEOUT_S):
-                while await is_ready(node):
-                    await asyncio.sleep(0.05)
             async with log_client(node.address) as client:
-                for volume in control.volumes:
-                    assert not await is_ready(node)
-                    await LogClient(stub=client.stub, volume=volume).create(1, START)
+                await client.create(1, START)
+                control.volumes = [VolumeId("vol-1"), VolumeId("vol-2")]
+                async with asyncio.timeout(TIMEOUT_S):
+                    while await is_ready(node):
+                        await asyncio.sleep(0.05)
+                with pytest.raises(NotNow, match="copies it from its peers"):
+                    await LogClient(stub=client.stub, volume=VolumeId("vol-2")).create(1, START)
+            control.volumes = [VolumeId("vol-1")]
             await until_async(lambda: is_ready(node))
         finally:
             node.stop()

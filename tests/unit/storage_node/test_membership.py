@@ -34,7 +34,7 @@ def answer(nodes, *groups, version="1"):
 def group(numbers, *, since_epoch=0, replacing=False, **fields):
     members = [GroupMember(name=f"sn-{n}") for n in numbers]
     members[0].since_epoch, members[0].replacing = since_epoch, replacing
-    return ProtectionGroup(volume_ids=["a"], members=members, **fields)
+    return ProtectionGroup(volume_ids=["a", "new"], members=members, **fields)
 
 
 def learned(*answers):
@@ -76,11 +76,13 @@ def test_a_new_member_creates_nothing_until_its_predecessor_is_out():
 
 async def test_a_creation_waits_for_the_group_that_its_caller_knows(monkeypatch):
     membership = learned(answer(7, group(range(1, 7))))
-    creation = asyncio.create_task(membership.check_creation("a", 1))
+    creation = asyncio.create_task(membership.check_creation("new", 1))
     await asyncio.sleep(0)
     assert not creation.done()
     membership.learn(OWN, answer(7, group(range(1, 7), since_epoch=1), version="2"))
     await creation
+    with pytest.raises(NotNow, match="is complete"):
+        await membership.check_creation("a", 1)
     monkeypatch.setattr(module, "_ANNOUNCEMENT_S", 0)
     with pytest.raises(NotNow, match="not a full member"):
         await membership.check_creation("b", 0)
