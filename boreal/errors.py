@@ -23,7 +23,7 @@
     │   └── BadUsage               a command was given something that can't work; says what would
     ├── Failed                   it was tried and did not happen
     │   ├── CorruptData            a checksum or structure does not hold; never served
-    │   │   ├── DamagedIndex         ... in a node's page index; a restart makes it again
+    │   │   ├── DamagedIndex         ... in a node's page index, which is made again from the WAL
     │   │   ├── MissingObject        ... an object of the archive is not there: names it
     │   │   ├── DamagedObject        ... in an object of the archive: names it
     │   │   └── CorruptWal           ... in the log: names the LSN
@@ -186,7 +186,7 @@ class CorruptData(Failed):
 
 
 class DamagedIndex(CorruptData):
-    """The index can be rebuilt from the WAL: restart the storage node."""
+    """A layer of the index is damaged. The node rebuilds it from the WAL."""
 
 
 class MissingObject(CorruptData):

@@ -4,31 +4,37 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 from boreal.encryption import NO_CIPHER, VolumeCipher
 from boreal.engines.interface import PageFormat
-from boreal.errors import BorealError, CorruptData, NotMaterializable
-from boreal.types import BlockNumber, Lsn, PageKey, format_lsn
+from boreal.errors import BorealError, CorruptData
+from boreal.types import Lsn, format_lsn
 from storage_node.check.log import CheckedLog
 from storage_node.check.report import Report
 from storage_node.config import VolumeLayout
 from storage_node.index.copy_plan import is_being_copied
-from storage_node.index.entries import PAGE_KEY_BYTES, page_of_key, start_of
-from storage_node.index.image_files import LOCATION
+from storage_node.index.entries import PAGE_KEY_BYTES, start_of
 from storage_node.index.image_store import FILES_TABLE, ImageStore
 from storage_node.index.imported_pages import PageStore
 from storage_node.index.layer_file import SealedLayer, layer_path
+from storage_node.index.page_images import lsn_of_row
 from storage_node.index.page_index import StoredIndex, stored_index
+from storage_node.index.store_check import (
+    LMDB_DAMAGE,
+    Fault,
+    UsageCheck,
+    damaged_row,
+    inspect,
+    record_bytes,
+    row_page,
+)
 from storage_node.log.state_file import Base
 
-_STAYS = "nothing: the file is not compacted until its pages are replaced. Check the disk"
 _START = "start the node: it rebuilds this layer from its WAL"
-_SERVED_BY_PEERS = (
-    "nothing on this node: it refuses the page and its peers serve it, until the page's next base "
-    "or image. Check the disk"
-)
+_SCRUB = "start the node and run `boreal storage scrub`: it repairs the page from a peer"
 
 
 def check_pages(
@@ -49,8 +55,8 @@ def check_pages(
         return  # nothing was imported yet
     try:
         store = PageStore(layout.pages, page_format, cipher, readonly=True)
-    except BorealError as error:
-        report.damage(error.message)
+    except (BorealError, *LMDB_DAMAGE) as error:
+        report.damage(str(error))
         return
     try:
         if store.imported is not None:
@@ -58,23 +64,18 @@ def check_pages(
         first = store.imported.lsn if store.imported else base.initial_lsn if base else None
         if first is not None and not is_being_copied(layout.pages):
             _check_index(layout.pages / "index", first, log, report, page_format, cipher)
+    except LMDB_DAMAGE as error:
+        report.damage(f"LMDB in {layout.pages} is damaged: {error}")
     finally:
         store.close()
 
 
 def _check_imports(store: PageStore, report: Report) -> None:
-    _check_files(store.images, report)
-    for fork, blocks in store.imported.forks if store.imported else ():
-        read = 0
-        for block in range(blocks):
-            try:
-                store.page(PageKey(fork, BlockNumber(block)))
-                read += 1
-            except NotMaterializable:
-                read += 1  # left out when it was copied
-            except BorealError as error:
-                report.damage(error.message)
-        report.count("imported pages", read)
+    with store.images.database.begin() as transaction:
+        stored = sum(1 for _ in _checked_keys(store.images, transaction, report))
+    report.count("imported pages", stored)
+    if stored != store.page_count:
+        report.damage(f"{store.directory} has {stored} imported pages of {store.page_count}")
 
 
 # --- the index -----------------------------------------------------------------------------------
@@ -94,7 +95,6 @@ def _check_index(
         with stored_index(path, page_format, cipher) as index:
             _check_layers(path, index, log, report)
             _check_images(index, log, report)
-            _check_files(index.store, report)
     except CorruptData as error:
         again = "remove pages/index and start the node: it is rebuilt from the WAL"
         report.damage(error.message, again if log.start <= imported else "")
@@ -108,13 +108,9 @@ def _check_layers(path: Path, index: StoredIndex, log: CheckedLog, report: Repor
             f"the page index needs the WAL from {format_lsn(reaches)}, "
             f"which begins at {format_lsn(log.start)}",
         )
+    for gap in index.gaps():
+        report.damage(gap)
     for begin, end in index.layers:
-        if begin != reaches:
-            report.damage(
-                f"the layers of the page index leave out {format_lsn(reaches)} to "
-                f"{format_lsn(begin)}",
-            )
-        reaches = end
         try:
             layer = SealedLayer(layer_path(path, begin, end))
         except (CorruptData, FileNotFoundError) as error:
@@ -124,10 +120,10 @@ def _check_layers(path: Path, index: StoredIndex, log: CheckedLog, report: Repor
             _check_entries(layer, log, report)
         finally:
             layer.close()
-    if reaches != index.sealed_to or index.sealed_to > log.end:
+    if index.sealed_to > log.end:
         report.damage(
-            f"the page index says that it reaches to {format_lsn(index.sealed_to)}; its layers end "
-            f"at {format_lsn(reaches)}, the WAL at {format_lsn(log.end)}",
+            f"the page index says that it reaches to {format_lsn(index.sealed_to)}; the WAL ends "
+            f"at {format_lsn(log.end)}",
         )
 
 
@@ -151,36 +147,35 @@ def _contains(ascending: array[int], number: int) -> bool:
     return at < len(ascending) and ascending[at] == number
 
 
+def _checked_keys(store: ImageStore, transaction: Any, report: Report) -> Iterator[bytes]:
+    """Check each record and each file's live bytes, and yield the keys."""
+    converted = FILES_TABLE in store.database.tables  # else of an older release
+    files = store.usage(transaction) if converted else []
+    usage = UsageCheck(store, files)
+    for key, location in store.cursor(transaction):
+        usage.add(location)
+        report.advance(record_bytes(location))
+        _, fault = inspect(store, key, location)
+        if fault is Fault.ROW or (page := row_page(key)) is None:
+            report.damage(damaged_row(store, key))
+            continue
+        if fault is not None:
+            imported = len(key) == PAGE_KEY_BYTES
+            what = (
+                f"the imported page {page}"
+                if imported
+                else f"the image of {page} at {format_lsn(lsn_of_row(key))}"
+            )
+            wrong = "has a damaged head" if fault is Fault.HEAD else "does not match its checksum"
+            report.damage(f"{what} {wrong}", _SCRUB)
+        yield key
+    for mismatch in usage.mismatches(files):
+        report.damage(mismatch)
+
+
 def _check_images(index: StoredIndex, log: CheckedLog, report: Report) -> None:
     """Check that each page image is intact and not ahead of the WAL."""
-    for image in index.images():
+    for key in _checked_keys(index.store, index.transaction, report):
         report.count("materialized pages")
-        if not (valid := image.valid) or image.lsn > log.end:
-            what = "is ahead of the WAL" if valid else "does not match its checksum"
-            page = page_of_key(image.key[:PAGE_KEY_BYTES])
-            report.damage(
-                f"the image of {page} at {format_lsn(image.lsn)} {what}",
-                _SERVED_BY_PEERS,
-            )
-
-
-def _check_files(store: ImageStore, report: Report) -> None:
-    """Check what compaction relies on: each record's head, and each file's live bytes."""
-    if FILES_TABLE not in store.database.tables:
-        return  # of an older release
-    live, heads = Counter[int](), Counter[int]()
-    with store.database.begin() as transaction:
-        listed = {file.number: file.live_bytes for file in store.usage(transaction)}
-        for key, location in store.cursor(transaction):
-            if len(location) == LOCATION.size:
-                number, offset, length = LOCATION.unpack(location)
-                head = store.format.head(key, length)
-                live[number] += length
-                heads[number] += store.files.read(number, offset, len(head)) != head
-    for number in sorted(listed.keys() | live.keys()):
-        path = store.files.path(number)
-        report.advance(live[number])
-        if heads[number]:
-            report.damage(f"{heads[number]} records in {path} have a damaged head", _STAYS)
-        if listed.get(number) != live[number]:
-            report.damage(f"{path} has {live[number]} live bytes, not {listed.get(number, 0)}")
+        if (lsn := lsn_of_row(key)) > log.end:
+            report.damage(f"the image of {row_page(key)} at {format_lsn(lsn)} is ahead of the WAL")

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import struct
 from collections.abc import Iterable, Sequence
-from itertools import accumulate, chain, compress, repeat
+from itertools import accumulate, chain, compress, repeat, takewhile
 from typing import Any, Final, NamedTuple
 
 from storage_node.index.database import Database
@@ -88,6 +88,12 @@ class ImageStore:
     def cursor(self, transaction: Any) -> Any:
         """A cursor over keys and locations. A location is valid while its transaction is open."""
         return transaction.cursor(self.database.tables[self._table])
+
+    def rows_of(self, transaction: Any, prefix: bytes) -> list[tuple[bytes, bytes]]:
+        """The keys that begin with `prefix`, and their locations."""
+        cursor = self.cursor(transaction)
+        rows = cursor.iternext() if cursor.set_range(prefix) else ()
+        return list(takewhile(lambda row: row[0].startswith(prefix), rows))
 
     def count(self, transaction: Any) -> int:
         """The number of keys."""

@@ -1,7 +1,7 @@
 """The imported pages: a volume's initial contents.
 
 They have their own store (storage_node.index.image_store), under the page's key. An import is valid
-once its marker file, `imports.seal`, is durable; after that no page changes.
+once its marker file, `imports.seal`, is durable; after that only a repair changes a row.
 """
 
 from __future__ import annotations
@@ -43,6 +43,8 @@ _MARKER = struct.Struct("<IQQQ")
 """CRC, import LSN, forks, pages."""
 _LEFT_OUT = b"-"
 """The note in place of a page that the source could not materialize."""
+LOST = b"lost"
+"""The note in place of a damaged page. The index has images wherever it is still read."""
 _MAX_GAP_BLOCKS = 65_536
 
 
@@ -260,6 +262,8 @@ class PageStore:
             stored = images.content(key, location)
         if stored is None:
             raise CorruptData(f"the imported page {page} does not match its checksum")
+        if stored == LOST:
+            raise CorruptData(f"the imported page {page} was damaged on this node")
         if stored == _LEFT_OUT:
             raise NotMaterializable(
                 f"{page} could not be materialized on the node it was copied from", lsn=0
@@ -286,6 +290,31 @@ class PageStore:
             images.fill(
                 run, list(map(place_of.__getitem__, found)), list(found), list(found.values())
             )
+
+    async def replace(self, rows: Sequence[tuple[bytes, bytes]]) -> None:
+        """Durably store pages or notes under keys of the complete import. DiskFull."""
+        if not self.images.database.sync:
+            self._close_images()
+            self._open_images(sync=True)
+        images = self.images
+        images.files.close()  # a file that was lost is created again
+
+        def work() -> None:
+            with images.database.begin(write=True) as transaction:
+                images.put(transaction, rows)
+
+        with raising_no_space():
+            await images.database.write(work)
+        images.changed.set()
+
+    def verify(self) -> None:
+        """CorruptData if the marker or the forks' sizes of a complete import are damaged."""
+        if self._imported is None:
+            return
+        if not self._marker_path.exists():
+            raise CorruptData(f"{self._marker_path} is missing")
+        if dict(self._read_marker().forks) != dict(self._imported.forks):
+            raise CorruptData(f"the imported sizes in {self._path} have changed")
 
     def close(self) -> None:
         """Close the files."""

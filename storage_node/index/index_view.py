@@ -107,6 +107,10 @@ class IndexView:
         """Every fork that exists at `lsn`, with its size in blocks."""
         return self.metadata.relations(lsn)
 
+    def suspect(self, page: PageKey) -> None:
+        """Have a page repaired, because something that is stored of it is damaged."""
+        self._index.suspects.add_page(page)
+
     def is_record_end(self, lsn: int) -> bool:
         """Whether a record is known to end at `lsn`; False: it may or may not."""
         return lsn == self.indexed or any(layer.end == lsn for layer in self._layers)

@@ -15,7 +15,8 @@ import os
 import struct
 from array import array
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -77,6 +78,13 @@ class LayerImage:
 
     def write(self, directory: Path) -> Path:
         """Write the file durably. After an OSError it may be partial, but is unreferenced."""
+        path = layer_path(directory, self._layer.begin, self._layer.end)
+        self.write_to(path)
+        sync_directory(directory)
+        return path
+
+    def write_to(self, path: Path) -> None:
+        """Write and sync the file under any name."""
         layer = self._layer
         head = _HEAD.pack(
             _MAGIC,
@@ -89,15 +97,12 @@ class LayerImage:
             self._filter_bytes,
         )
         index = bytes(self._index)
-        path = layer_path(directory, layer.begin, layer.end)
         with path.open("wb") as file:
             file.write(_CRC.pack(google_crc32c.value(head)) + head)
             file.write(self._blocks)
             file.write(_CRC.pack(google_crc32c.value(index)) + index)
             file.flush()
             os.fsync(file.fileno())
-        sync_directory(directory)
-        return path
 
 
 class SealedLayer:
@@ -106,6 +111,8 @@ class SealedLayer:
     def __init__(self, path: Path, *, verify: bool = True) -> None:
         """CorruptData if it is damaged or incomplete; `verify` reads all of it."""
         self.path = path
+        self.on_damage: Callable[[SealedLayer], None] = lambda _layer: None
+        """Called whenever a read meets damage."""
         self._descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
             self._read_index()
@@ -167,6 +174,15 @@ class SealedLayer:
                 yield block[at : at + PAGE_KEY_BYTES], end - before
                 before = end
 
+    def replace_file(self, path: Path) -> None:
+        """Move an intact copy of the file into its place. DamagedIndex if it is another layer."""
+        with closing(SealedLayer(path, verify=False)) as copy:
+            if copy._index != self._index:  # noqa: SLF001
+                raise DamagedIndex(f"the WAL does not yield the layer {self.path} again")
+            path.replace(self.path)
+            os.dup2(copy._descriptor, self._descriptor, inheritable=False)  # noqa: SLF001
+        sync_directory(self.path.parent)
+
     def close(self) -> None:
         """Release the file."""
         os.close(self._descriptor)
@@ -224,9 +240,10 @@ class SealedLayer:
 
     def damaged(self, what: str) -> DamagedIndex:
         """The error for damage at this part of the file."""
+        self.on_damage(self)
         return DamagedIndex(
-            f"the page index in {self.path} is damaged at {what}; restart the storage node to have "
-            "it rebuilt from the WAL"
+            f"the page index in {self.path} is damaged at {what}; the storage node rebuilds it "
+            "from the WAL"
         )
 
 

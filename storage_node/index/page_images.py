@@ -5,7 +5,7 @@ the newest image at or below an LSN is one seek. An image includes every record 
 ends at or below its LSN. After garbage collection it is the only copy.
 
 If a page cannot be materialized (an unsupported record, or damage), a refusal is stored instead.
-Reads then fail for that reason until the page's next base record.
+Reads then fail for that reason until the page's next base record, or until it is repaired.
 """
 
 from __future__ import annotations
@@ -81,8 +81,8 @@ class PageImage(NamedTuple):
                 lsn=lsn,
             )
         raise CorruptData(
-            f"{page} was lost in garbage collection: it, or the WAL, was damaged on this node. "
-            "Read it from another storage node"
+            f"{page} was lost: it, or the WAL, was damaged on this node. Until it is repaired, "
+            "read it from another storage node"
         )
 
 
@@ -114,6 +114,11 @@ def image_row(
 def refusal_row(page_key: bytes, lsn: int, reason: Refusal, about: int) -> tuple[bytes, bytes]:
     """The key and content of a refusal."""
     return page_key + _LSN.pack(lsn), _REFUSAL.pack(reason, about)
+
+
+def is_loss(content: bytes) -> bool:
+    """Whether an image's content is a refusal because of damage."""
+    return len(content) == _REFUSAL.size and _REFUSAL.unpack(content)[0] == Refusal.DAMAGED
 
 
 def last_image(store: ImageStore, cursor: Any, page_key: bytes, lsn: int) -> PageImage | None:

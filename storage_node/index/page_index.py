@@ -52,6 +52,7 @@ from storage_node.index.page_images import (
 )
 from storage_node.index.page_table import LISTED
 from storage_node.index.relation_metadata import RelationMetadata, initial_sizes
+from storage_node.index.suspects import Suspects
 
 _MIN_LAYER_BYTES = 64 * 1024
 _LAYERS_RETAINED = 16
@@ -115,6 +116,7 @@ class PageIndex:
         self._sealed_to = self._lowest = imported.lsn
         self.layers: Sequence[SealedLayer] = ()
         """Oldest first. Replaced, never changed."""
+        self.suspects = Suspects()
         self.last_written = LastWrittenLsns(Lsn(0))
         """Bounds which sealed layers may hold a page."""
         self.forks_at: dict[tuple[RelationFork, int], ForkAt] = {}
@@ -233,6 +235,26 @@ class PageIndex:
         """A consistent snapshot, for a `with` block that contains no `await`."""
         return IndexView(self._database.begin(), self)
 
+    def verify(self) -> None:
+        """CorruptData if the header, the list of layers or the pinned points are damaged."""
+        with self._database.begin() as transaction:
+            stored = StoredIndex(self.images, transaction)
+            header = _HEADER.unpack(transaction.get(_HEADER_KEY))
+            points = set(transaction.cursor(self.tables.branch_points))
+        # A commit may be ahead of the memory. Pins are in memory first, and leave it last.
+        layers = {(x.begin, x.end) for x in (*self.layers, *self.memory)}
+        pinned = {(name.encode(), _U64.pack(lsn)) for name, lsn in self.branch_points.items()}
+        if gaps := stored.gaps():
+            raise CorruptData(gaps[0])
+        if not (
+            header[:2] == (_FORMAT, self.imported_lsn)
+            and self._lowest <= header[3] <= self._pending_lowest
+            and stored.sealed_to in {self._sealed_to, self.layer.begin}
+            and layers.issuperset(stored.layers)
+            and pinned >= points
+        ):
+            raise CorruptData(f"the page index in {self._path} differs from what was written")
+
     # --- writing -------------------------------------------------------------------------------
 
     def freeze(self) -> None:
@@ -258,6 +280,7 @@ class PageIndex:
             return SealedLayer(path, verify=False), image.listed
 
         sealed, listed = await self._write(work)
+        sealed.on_damage = self.suspects.add_layer
         self.last_written.mark(listed)
         self.layers = (*self.layers, sealed)
         self._sealed_to = sealed.end
@@ -456,6 +479,8 @@ class PageIndex:
                     ) from error
                 self._rewind(begin, [end for first, end in rows if first >= begin])
                 break
+        for layer in opened:
+            layer.on_damage = self.suspects.add_layer
         self.layers = tuple(opened)
         self.last_written = LastWrittenLsns(self._sealed_to)
         kept = {layer.path for layer in opened}
@@ -490,11 +515,20 @@ class StoredIndex:
         self.layers = _layer_rows(transaction, tables[_TABLE_NAMES.layers])
         """Where each sealed layer begins and ends, the oldest first."""
         self.store = store
-        self._images = store.cursor(transaction)
+        self.transaction = transaction
+
+    def gaps(self) -> list[str]:
+        """Where the layers do not follow each other, up to `sealed_to`."""
+        begins = [*(begin for begin, _ in self.layers[1:]), self.sealed_to]
+        return [
+            f"the layers of the page index leave out {format_lsn(end)} to {format_lsn(begin)}"
+            for (_, end), begin in zip(self.layers, begins, strict=False)
+            if end != begin
+        ]
 
     def images(self) -> Iterator[PageImage]:
         """Every page image, including damaged ones."""
-        for key, location in self._images:
+        for key, location in self.store.cursor(self.transaction):
             yield PageImage(key, Lsn(lsn_of_row(key)), location, self.store)
 
 

@@ -13,6 +13,7 @@ import asyncio
 import mmap
 import time
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from typing import Final
 
 import lmdb
@@ -133,6 +134,8 @@ class Compaction:
         self._waiting = 0
         self._shorten_chains_at = 0.0
         self._collect_at = 0.0
+        self.exclusive = asyncio.Lock()
+        """Held while images are made or layers dropped, here or by a repair."""
         self.held = ""
         """Why garbage collection is blocked; empty if it is not."""
 
@@ -144,6 +147,8 @@ class Compaction:
     async def run(self) -> None:
         """Work until cancelled. Whatever fails is logged and tried again."""
         self._shared.gc_cutoff = self._index.gc_cutoff
+        self._index.suspects.publish = partial(setattr, self._shared, "page_suspects")
+        self._shared.page_suspects = len(self._index.suspects)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._repeat(self._seal, self._frozen))
             tasks.create_task(self._repeat(self._maintain, self._awake))
@@ -211,13 +216,14 @@ class Compaction:
         return True
 
     async def _maintain(self) -> bool:
-        await self._count()
-        due = self._index.frozen is not None or time.monotonic() >= self._shorten_chains_at
-        if due or self._idle_materializer.quiet:
-            await self._shorten_chains()
-            self._shorten_chains_at = time.monotonic() + BUSY_PAUSE_S
-        collected = await self._collect_garbage()
-        return await self._idle_materializer.run() or collected
+        async with self.exclusive:
+            await self._count()
+            due = self._index.frozen is not None or time.monotonic() >= self._shorten_chains_at
+            if due or self._idle_materializer.quiet:
+                await self._shorten_chains()
+                self._shorten_chains_at = time.monotonic() + BUSY_PAUSE_S
+            collected = await self._collect_garbage()
+            return await self._idle_materializer.run() or collected
 
     def _add_candidates(self, keys: Iterable[bytes]) -> None:
         candidates = self._candidates

@@ -133,7 +133,7 @@ class GarbageCollector:
             (keys[place], batch.ends[place]) for place in built.places if batch.run.lsns[place]
         ]
         for place, error in built.failures:
-            self._rows.append(_refusal(batch.page(place), job.gc_horizon, error))
+            self._rows.append(self._refusal(batch.page(place), job.gc_horizon, error))
             self._superseded.append((keys[place], job.gc_horizon))
             self.refused += 1
         return len(built.places)
@@ -179,20 +179,20 @@ class GarbageCollector:
             with self._index.view() as view:
                 content = self._materializer.page(view, source, Lsn(lsn - 1))
         except BorealError as error:
-            self._rows.append(_refusal(page, lsn, error))
+            self._rows.append(self._refusal(page, lsn, error))
         else:
             if content is not None and content != bytes(len(content)):
                 self._rows.append(image_row(key, lsn, content, self._index.page_format))
 
-
-def _refusal(page: PageKey, lsn: Lsn, error: BorealError) -> tuple[bytes, bytes]:
-    """The refusal of a page that can never be materialized. Raises any other error."""
-    if isinstance(error, NotMaterializable):
-        reason = Refusal.UNKNOWN_RECORD
-    elif isinstance(error, CorruptData) and not isinstance(error, RedoFailed | DamagedIndex):
-        # Waiting does not repair it; other nodes have the page.
-        _log.error("page is lost on this node", page=str(page), error=error.message)
-        reason = Refusal.DAMAGED
-    else:
-        raise error  # the WAL is intact, and a later attempt or a fixed release may replay it
-    return refusal_row(page_key(page), lsn, reason, error.details.get("lsn", 0))
+    def _refusal(self, page: PageKey, lsn: Lsn, error: BorealError) -> tuple[bytes, bytes]:
+        """The refusal of a page that cannot be materialized here. Raises any other error."""
+        if isinstance(error, NotMaterializable):
+            reason = Refusal.UNKNOWN_RECORD
+        elif isinstance(error, CorruptData) and not isinstance(error, RedoFailed | DamagedIndex):
+            # Blocking until a peer has repaired it could fill the disk.
+            _log.error("page is lost on this node", page=str(page), error=error.message)
+            self._index.suspects.add_page(page)
+            reason = Refusal.DAMAGED
+        else:
+            raise error  # the WAL is intact, and a later attempt or a fixed release may replay it
+        return refusal_row(page_key(page), lsn, reason, error.details.get("lsn", 0))

@@ -219,7 +219,7 @@ class IdleMaterializer:
 
 
 def _keys_of(layer: SealedLayer) -> Iterator[bytes]:
-    """The layer's page keys, up to any damage. A restart rebuilds the layer and comes back here."""
+    """The layer's page keys, up to any damage. The other pages merely get no image."""
     try:
         yield from layer.page_keys()
     except CorruptData as error:

@@ -270,6 +270,20 @@ class Materializer:
                 return bytes(self._page_bytes), start, number
         return None, Lsn(0), 0
 
+    def record_boundary(self, view: IndexView, page: PageKey, lsn: Lsn) -> Lsn:
+        """Where an image of the page at `lsn` belongs: at `lsn`, unless that is within a record of
+        the page, which is then still to be applied.
+        """
+        if not view.is_record_end(lsn):
+            for entry in view.entries(page, view.gc_cutoff, lsn)[-1:]:
+                if self._ends_past(view, start_of(entry), lsn):
+                    return start_of(entry)
+        return lsn
+
+    def forget_pages(self) -> None:
+        """Empty the page cache, because some pages were wrong."""
+        self._cache.clear()
+
     def _ends_past(self, view: IndexView, start: Lsn, lsn: Lsn) -> bool:
         """Whether the record that begins at `start`, before `lsn`, ends past it."""
         if view.is_record_end(lsn):
@@ -324,14 +338,21 @@ class Materializer:
                 if older is not None and older.lsn < origin.since:
                     older = None
                 before = origin.since if older is None else older.lsn
-                if before < view.gc_cutoff or before == image.lsn:
+                lost = before < view.gc_cutoff or before == image.lsn
+                if lost or not image.valid:
+                    view.suspect(page)
+                if lost:
                     raise
                 _log.error("page image is damaged", page=str(page), error=error.message)
                 return self._base_page(view, page, older, origin)
-        if origin.source is not None:
-            copied = self.page(view, origin.source, Lsn(origin.since - 1))
-        else:
-            copied = self.initial.page(page) if origin.imported else None
+        try:
+            if origin.source is not None:
+                copied = self.page(view, origin.source, Lsn(origin.since - 1))
+            else:
+                copied = self.initial.page(page) if origin.imported else None
+        except CorruptData:
+            view.suspect(page)
+            raise
         # No history: PostgreSQL does not WAL-log extending a fork with empty pages.
         return copied if copied is not None else bytes(self._page_bytes), origin.since
 

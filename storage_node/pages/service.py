@@ -29,6 +29,7 @@ from storage_node.pages.reads import (
     split_runs,
     wait_budget_s,
 )
+from storage_node.pages.scrub import Scrubber
 from storage_node.pages.volumes import PageVolumes
 
 _RELATIONS_PER_MESSAGE = 2000
@@ -42,6 +43,7 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
     def __init__(self, volumes: PageVolumes, tickets: Tickets) -> None:
         self._volumes = volumes
         self._tickets = tickets
+        self._scrubber = Scrubber(volumes)
 
     async def ImportPages(
         self,
@@ -146,6 +148,21 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
                 digest.add(map(run.page, range(len(run.present))))
             await asyncio.sleep(0)
         return storage_pb2.PageDigest(sha256=digest.result())
+
+    async def GetPage(
+        self, request: storage_pb2.GetPageRequest, context: _Context
+    ) -> storage_pb2.Page:
+        """One page, for a peer's repair."""
+        ((fork, _),) = requested_runs([(request.fork, request.block, 1)])
+        volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
+        await volume.wait_for(Lsn(request.lsn), Epoch(0), _time_left(context))
+        return storage_pb2.Page(content=volume.page(fork, request.block, Lsn(request.lsn)))
+
+    async def ScrubPages(
+        self, request: storage_pb2.ScrubPagesRequest, context: _Context
+    ) -> storage_pb2.ScrubPagesResponse:
+        """One step of a scrub pass, or of the repair of what reads have found."""
+        return await self._scrubber.step(request)
 
     async def ListRelations(
         self, request: storage_pb2.ListRelationsRequest, context: _Context

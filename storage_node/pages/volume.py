@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from boreal import engines
+from boreal.engines.interface import Engine
 from boreal.errors import (
     BelowLogStart,
     BorealError,
@@ -48,7 +49,7 @@ Runs = Sequence[tuple[RelationFork, range]]
 
 
 @dataclass(frozen=True, slots=True)
-class _Materialization:
+class Materialization:
     """The components that exist once a volume's import is complete."""
 
     index: PageIndex
@@ -129,7 +130,7 @@ class PageVolume:
         self.store = PageStore(layout.pages, self._engine.pages, self._cipher)
         self._log = open_log(layout, self._engine.log, self._cipher)
         self._woken_at: tuple[int, ...] = ()
-        self._materialization: _Materialization | None = None
+        self._materialization: Materialization | None = None
         self._imported = asyncio.Event()
         self.base = stored.metadata.base
         """A branch's parent; None if the initial pages are in `store`."""
@@ -360,6 +361,11 @@ class PageVolume:
         return "" if made is None or made.ingest.failure is None else made.ingest.failure.message
 
     @property
+    def materialization(self) -> Materialization:
+        """For the scrubber. UnknownVolume once it is closed, NotIndexedYet before the import."""
+        return self._made()
+
+    @property
     def reads(self) -> Materializer | None:
         """The materializer, for its counters. None before the import."""
         return None if self._materialization is None else self._materialization.materializer
@@ -369,6 +375,15 @@ class PageVolume:
         """How well this volume's own pages compress; see `stored_share`."""
         imported = () if self.store.imported is None else (self.store.images,)
         return stored_share((self._made().index.images, *imported))
+
+    @property
+    def engine(self) -> Engine:
+        """The formats of its WAL and pages."""
+        return self._engine
+
+    def read_wal(self, start: Lsn, end: Lsn) -> bytes:
+        """The verified bytes [start, end). CorruptWal."""
+        return self._log.read(start, end)
 
     @property
     def gauges(self) -> IndexGauges | None:
@@ -445,7 +460,7 @@ class PageVolume:
         )
         return index, materializer
 
-    def _make(self, imported: Imported, initial: InitialPages) -> _Materialization:
+    def _make(self, imported: Imported, initial: InitialPages) -> Materialization:
         log, shared, engine = self._log, self.shared, self._engine
         index, materializer = self.open_index(imported, initial, shared.start)
         collector = GarbageCollector(
@@ -480,11 +495,11 @@ class PageVolume:
                 for store in (index.images, *self.store.reclaimable)
             ),
         )
-        return _Materialization(
+        return Materialization(
             index, ingest, materializer, compaction, collector, ReaderPoints(index), tasks
         )
 
-    def _made(self) -> _Materialization:
+    def _made(self) -> Materialization:
         """UnknownVolume once the volume is closed, NotIndexedYet before the import."""
         if not self.store.open:
             raise UnknownVolume(f"{self.volume} was dropped")
@@ -492,7 +507,7 @@ class PageVolume:
             raise NotIndexedYet(f"the pages of {self.volume} are not imported here", indexed_lsn=0)
         return self._materialization
 
-    def _readable(self, lsn: Lsn) -> _Materialization:
+    def _readable(self, lsn: Lsn) -> Materialization:
         """Like `_made`; BelowLogStart if pages at `lsn` are no longer kept."""
         made = self._made()
         index = made.index

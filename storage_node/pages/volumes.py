@@ -44,6 +44,12 @@ class PageVolumes:
 
     async def get(self, volume: str, epoch: Epoch) -> PageVolume:
         """The volume, opened if it is new here. UnknownVolume, StaleEpoch, CorruptData."""
+        known = await self.current(volume)
+        known.check_epoch(epoch)
+        return known
+
+    async def current(self, volume: str) -> PageVolume:
+        """Like `get`, without an epoch check."""
         layout = self._config.volume(VolumeId(volume))
         known = self._open.get(VolumeId(volume))
         if known is not None and known.gone:
@@ -52,7 +58,6 @@ class PageVolumes:
             known = self._open.get(VolumeId(volume))  # another call may have reopened it
         if known is None:
             known = self._open_volume(VolumeId(volume), layout)
-        known.check_epoch(epoch)
         return known
 
     def ready(self, volume: str, epoch: Epoch, lsn: Lsn) -> PageVolume | None:

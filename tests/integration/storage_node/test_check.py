@@ -251,9 +251,9 @@ def _image_file_gone(node: StoppedNode) -> None:
         (_content, "does not match its hash", "volumes/vol-1"),
         (_content_gone, "no content", "volumes/vol-1"),
         (_seal, "imports.seal is damaged", "volumes/vol-1"),
-        (_imported_page, "imported page", "volumes/vol-1"),
-        (_image_file_gone, "imported page", "volumes/vol-1"),
-        (_record_head, "damaged head", "not compacted"),
+        (_imported_page, "imported page", "storage scrub"),
+        (_image_file_gone, "imported page", "storage scrub"),
+        (_record_head, "damaged head", "storage scrub"),
     ],
 )
 def test_every_damage_is_found(

@@ -1,0 +1,113 @@
+"""Checks of an image store that the scrubber and the offline check share.
+
+LMDB has no checksums. But each record repeats its key and length, and its checksum covers the key,
+so the files tell when LMDB is wrong.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import Counter
+from collections.abc import Iterable
+from enum import Enum, auto
+from typing import Final
+
+import lmdb
+
+from boreal.types import PageKey
+from storage_node.index.entries import PAGE_KEY_BYTES, page_of_key
+from storage_node.index.image_files import LOCATION
+from storage_node.index.image_store import FileUsage, ImageStore
+
+LMDB_DAMAGE: Final = (
+    lmdb.BadValsizeError,
+    lmdb.CorruptedError,
+    lmdb.CursorFullError,
+    lmdb.IncompatibleError,
+    lmdb.InvalidError,
+    lmdb.PageNotFoundError,
+    lmdb.VersionMismatchError,
+    struct.error,
+)
+"""What reading a damaged LMDB raises, if it raises anything."""
+
+
+class Fault(Enum):
+    """What is wrong with a row of a store."""
+
+    VALUE = auto()
+    """The page or note is lost."""
+    HEAD = auto()
+    """It is readable, but compaction cannot get past its record."""
+    ROW = auto()
+    """The record is intact; the key or the length in LMDB is not."""
+
+
+def inspect(store: ImageStore, key: bytes, location: bytes) -> tuple[bytes | None, Fault | None]:
+    """A row's verified page or note, if it has one, and its fault, if it has one."""
+    if len(key) != store.format.key_bytes:
+        return None, Fault.ROW
+    if len(location) != LOCATION.size:  # of the old format
+        content = store.content(key, location)
+        return content, Fault.VALUE if content is None else None
+    number, offset, length = LOCATION.unpack(location)
+    record = store.files.read(number, offset, length)
+    content = store.format.decode(key, record)
+    if content is not None:
+        return content, None if record.startswith(store.format.head(key, length)) else Fault.HEAD
+    data = store.files.read(number, offset, 2 * store.format.page_bytes)
+    own_key, _, own_length = next(store.format.records(data), (key, 0, 0))
+    intact = store.format.decode(own_key, data[:own_length]) is not None
+    return None, Fault.ROW if intact else Fault.VALUE
+
+
+def row_page(key: bytes) -> PageKey | None:
+    """The page that a row's key names; None if it names none."""
+    try:
+        return page_of_key(key[:PAGE_KEY_BYTES])
+    except (ValueError, struct.error):
+        return None
+
+
+def record_bytes(location: bytes) -> int:
+    """What a row's record takes on the disk."""
+    return LOCATION.unpack(location)[2] if len(location) == LOCATION.size else len(location)
+
+
+def damaged_row(store: ImageStore, key: bytes) -> str:
+    """The description of `Fault.ROW`."""
+    return f"LMDB in {store.database.directory} is damaged at the key {key.hex()}"
+
+
+class UsageCheck:
+    """Compares the table `files` with all locations, which may be added over several transactions.
+
+    Compaction deletes a file once it has no live bytes, so a wrong count can lose pages.
+    """
+
+    def __init__(self, store: ImageStore, before: Iterable[FileUsage]) -> None:
+        """`before` is the table as of the first location."""
+        self._store = store
+        self._before = {file.number: file for file in before}
+        self._live = Counter[int]()
+
+    def add(self, location: bytes) -> None:
+        """Count one row."""
+        if len(location) == LOCATION.size:
+            number, _, length = LOCATION.unpack(location)
+            self._live[number] += length
+
+    def mismatches(self, after: Iterable[FileUsage]) -> list[str]:
+        """What is wrong with the files whose records did not change meanwhile."""
+        listed = {file.number: file for file in after}
+        last = max(self._before, default=0)
+        found = []
+        for number in sorted(listed.keys() | self._live.keys()):
+            file = listed.get(number)
+            came_and_went = file is None and last < number < max(listed, default=0)
+            expected = 0 if file is None else file.live_bytes
+            unchanged = file == self._before.get(number) and not came_and_went
+            if unchanged and (live := self._live[number]) != expected:
+                path = self._store.files.path(number)
+                found.append(f"{path} has {live} live bytes, not {expected}")
+        return found

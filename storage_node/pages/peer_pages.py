@@ -1,0 +1,171 @@
+"""The pages of a volume on the other storage nodes, for the scrubber and for repairs."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
+from typing import Final, TypeVar
+
+from grpc import aio
+
+from boreal.errors import (
+    BelowLogStart,
+    BorealError,
+    CorruptData,
+    NotMaterializable,
+    QuorumUnavailable,
+    StaleEpoch,
+    UnknownVolume,
+)
+from boreal.rpc.edge import calling, fork_from_wire, fork_to_wire, open_channel, volume_ref
+from boreal.rpc.generated import common_pb2, storage_pb2, storage_pb2_grpc
+from boreal.types import Lsn, PageKey, RelationFork, format_lsn
+from storage_node.pages.volume import PageVolume, Runs
+
+_CALL_S: Final = 5.0
+_ABOUT_THE_REQUEST: Final = (BelowLogStart, CorruptData, NotMaterializable, UnknownVolume)
+"""After any other error a peer is silent: it is not asked again."""
+
+_T = TypeVar("_T")
+Question = Callable[["storage_pb2_grpc.StoragePagesAsyncStub", common_pb2.VolumeRef], Awaitable[_T]]
+
+
+class NoPeerHasIt(BelowLogStart):
+    """Every peer has answered that it does not keep pages at that LSN."""
+
+
+def outvoting(own: Hashable | None, answers: Mapping[str, Hashable]) -> list[str] | None:
+    """The peers that outvote this node, whose answer is `own`, or None if it has none.
+
+    It takes two that agree, and more than agree on anything else. Empty if this node is in that
+    majority or nobody contradicts it; None if there is no majority.
+    """
+    groups: dict[Hashable, list[str]] = {} if own is None else {own: [""]}
+    for peer, answer in answers.items():
+        groups.setdefault(answer, []).append(peer)
+    first, second, *_ = [*sorted(groups.values(), key=len, reverse=True), [], []]
+    if len(first) == len(second) > 0:
+        return None
+    return [] if "" in first or len(first) == 1 else first
+
+
+class PeerPages:
+    """Connections to some peers, for one step. Close it afterwards."""
+
+    def __init__(self, volume: PageVolume, addresses: Sequence[str]) -> None:
+        self._volume = volume
+        self._epoch = volume.shared.promised
+        self._channels: dict[str, aio.Channel] = {}
+        self.addresses = list(addresses)
+        """In the order in which they are asked."""
+        self.silent: dict[str, BorealError] = {}
+        self.lost_s = 0.0
+        """The time spent waiting for silent peers."""
+
+    async def aclose(self) -> None:
+        """Close the connections."""
+        for channel in self._channels.values():
+            await channel.close(None)
+
+    async def ask(self, peer: str, question: Question[_T]) -> _T | BorealError:
+        """A peer's answer or error."""
+        if peer in self.silent:
+            return self.silent[peer]
+        if peer not in self._channels:
+            self._channels[peer] = open_channel(peer)
+        stub = storage_pb2_grpc.StoragePagesStub(self._channels[peer])
+        began, epoch = time.monotonic(), self._epoch
+        try:
+            with calling(peer, "a read of pages"):
+                return await question(stub, volume_ref(self._volume.volume, epoch))
+        except _ABOUT_THE_REQUEST as error:
+            return error
+        except BorealError as error:
+            # Indexed WAL is the same under every later epoch.
+            promised = error.details.get("promised_epoch", 0)
+            if not isinstance(error, StaleEpoch) or promised <= epoch:
+                self.lost_s += time.monotonic() - began
+                self.silent[peer] = error
+                return error
+        self._epoch = max(self._epoch, promised)
+        return await self.ask(peer, question)
+
+    async def poll(self, question: Question[_T], own: _T | None) -> dict[str, _T]:
+        """The answers of all peers that have one; of the first only, if it is `own`."""
+        answers: dict[str, _T] = {}
+        for peer in self.addresses:
+            answer = await self.ask(peer, question)
+            if not isinstance(answer, BorealError):
+                answers[peer] = answer
+                if answer == own and len(answers) == 1:
+                    break
+            await asyncio.sleep(0)
+        return answers
+
+    async def page(self, page: PageKey, lsn: Lsn) -> bytes | NotMaterializable:
+        """A page that exists at `lsn`, or why no node can materialize it.
+
+        NoPeerHasIt. BelowLogStart if that holds of some peers, else QuorumUnavailable.
+        """
+        errors: list[BorealError] = []
+        for peer in self.addresses:
+            answer = await self.ask(peer, _page_of(page, lsn))
+            if isinstance(answer, BorealError):
+                errors.append(answer)
+            elif len(answer) == self._volume.page_bytes:
+                return answer
+            else:
+                errors.append(CorruptData(f"{peer} has no such page"))
+        for error in errors:
+            if isinstance(error, NotMaterializable):
+                return error
+        starts = [x.details.get("start_lsn", 0) for x in errors if isinstance(x, BelowLogStart)]
+        start_lsn = min(starts, default=0)
+        if errors and all(isinstance(error, BelowLogStart | UnknownVolume) for error in errors):
+            raise NoPeerHasIt(f"no peer keeps pages as of {format_lsn(lsn)}", start_lsn=start_lsn)
+        why = "no peer supplies it: " + (", ".join(x.code for x in errors) or "none has pages")
+        raise BelowLogStart(why, start_lsn=start_lsn) if starts else QuorumUnavailable(why)
+
+
+def digest_of(runs: Runs, lsn: Lsn) -> Question[bytes]:
+    """The digest of some pages. The peer waits until it knows by itself that `lsn` is durable."""
+    ranges = [
+        storage_pb2.PageRange(fork=fork_to_wire(fork), first_block=blocks.start, count=len(blocks))
+        for fork, blocks in runs
+    ]
+
+    async def question(
+        stub: storage_pb2_grpc.StoragePagesAsyncStub, volume: common_pb2.VolumeRef
+    ) -> bytes:
+        request = storage_pb2.DigestPagesRequest(volume=volume, ranges=ranges, lsn=lsn)
+        return (await stub.DigestPages(request, timeout=_CALL_S)).sha256
+
+    return question
+
+
+def relations_at(lsn: Lsn) -> Question[frozenset[tuple[RelationFork, int]]]:
+    """Every fork with its size."""
+
+    async def question(
+        stub: storage_pb2_grpc.StoragePagesAsyncStub, volume: common_pb2.VolumeRef
+    ) -> frozenset[tuple[RelationFork, int]]:
+        request = storage_pb2.ListRelationsRequest(volume=volume, lsn=lsn)
+        found: set[tuple[RelationFork, int]] = set()
+        async for sizes in stub.ListRelations(request, timeout=_CALL_S):
+            found.update((fork_from_wire(size.fork), size.blocks) for size in sizes.relations)
+        return frozenset(found)
+
+    return question
+
+
+def _page_of(page: PageKey, lsn: Lsn) -> Question[bytes]:
+    async def question(
+        stub: storage_pb2_grpc.StoragePagesAsyncStub, volume: common_pb2.VolumeRef
+    ) -> bytes:
+        request = storage_pb2.GetPageRequest(
+            volume=volume, fork=fork_to_wire(page.relation), block=page.block, lsn=lsn
+        )
+        return (await stub.GetPage(request, timeout=_CALL_S)).content
+
+    return question
