@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import os
 import signal
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
@@ -238,7 +239,7 @@ async def test_a_learner_replaces_a_member_and_leaves_again(fleet):
 
     # Three members enforce the new epoch, and one of them is fenced and has the most WAL.
     away = fleet.nodes["sn-4"]
-    away.stop()
+    os.kill(away.pid, signal.SIGSTOP)
     fleet.write(3)
     async with log_client(fleet.nodes["sn-1"].address) as log:
         await fleet.append("sn-1")
@@ -249,7 +250,7 @@ async def test_a_learner_replaces_a_member_and_leaves_again(fleet):
     await until_async(lambda: "enforce membership epoch 1; it takes 4" in new.output)
     assert not any(map(counts, fleet.reports("sn-7").values()))
 
-    await asyncio.to_thread(away.start)
+    os.kill(away.pid, signal.SIGCONT)
     await fleet.until_reported("sn-7", volumes, counts)
     async with log_client(new.address) as log, open_channel(new.address) as channel:
         with pytest.raises(StaleMembership):
