@@ -1,31 +1,46 @@
-"""The simulator's parts: self-identifying log bytes, messages, segments, writers and rules."""
+"""The simulator's parts: self-identifying log bytes, messages, groups, segments and writers."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from math import inf
+from typing import TypeVar
 
 from boreal.quorum import (
-    SIX_WAY,
-    Accepted,
     DurabilityTracker,
     Lineage,
+    Members,
     RecoveryPlan,
     RejoinBarrier,
     SegmentState,
-    choose_source,
-    plan_recovery,
 )
-from boreal.quorum.terms import next_term, term_of, term_start
 from boreal.types import Epoch, Lsn, NodeName
 
 NODES = tuple(NodeName(f"sn-{number}") for number in range(1, 7))
+"""The first members."""
+SPARE_NODES = tuple(NodeName(f"sn-{number}") for number in range(7, 10))
 FIRST_EPOCH = Epoch(1)
 LOG_START = Lsn(0)
+MAX_APPEND_BYTES = 40
+
+T = TypeVar("T")
+
+Choose = Callable[[int], int]
+"""`choose(n)` picks a number from 0 to n - 1."""
 
 
 class Violation(AssertionError):
     """An invariant of the volume does not hold."""
+
+
+def pick(choose: Choose, options: Sequence[T]) -> T:
+    return options[choose(len(options))]
+
+
+def some(choose: Choose, options: Sequence[T], *, at_most: int) -> list[T]:
+    rest = list(options)
+    return [rest.pop(choose(len(rest))) for _ in range(choose(1 + min(at_most, len(rest))))]
 
 
 def record(epoch: Epoch, at: int, size: int) -> bytes:
@@ -40,88 +55,6 @@ def record_end(log: bytes | bytearray) -> Lsn:
     while end < len(log) and end + log[end] <= len(log):
         end += log[end]
     return Lsn(end)
-
-
-class Rules:
-    """The rules the simulated processes obey: those of boreal.quorum.
-
-    A test of the simulator itself plugs in a subclass with one rule wrong.
-    """
-
-    adopt_cuts_first = True
-    """Whether a node discards the bytes that part before it makes the new lineage durable."""
-
-    trim_says_so_first = True
-    """Whether a node makes its new start durable before it drops the log below."""
-
-    def created(self, newest: Epoch) -> SegmentState:
-        return SegmentState.created(FIRST_EPOCH, LOG_START)
-
-    def restarted(self, state: SegmentState) -> SegmentState:
-        return state
-
-    def barrier(self, others: Collection[SegmentState]) -> RejoinBarrier:
-        return RejoinBarrier.of(SIX_WAY, others)
-
-    def clear(self, barrier: RejoinBarrier, state: SegmentState) -> SegmentState | None:
-        return barrier.clear(state)
-
-    def lost(self, tracker: DurabilityTracker, node: NodeName) -> None:
-        """A writer is told by a segment that it holds nothing of the volume."""
-        tracker.lost(node)
-
-    def fence(self, state: SegmentState, epoch: Epoch) -> SegmentState:
-        return state.fence(epoch)
-
-    def adopt(self, state: SegmentState, epoch: Epoch, lineage: Lineage) -> SegmentState:
-        return state.adopt(epoch, lineage)
-
-    def append(self, state: SegmentState, epoch: Epoch, at: Lsn, length: int, vdl: Lsn) -> Accepted:
-        return state.append(epoch, at, length, vdl)
-
-    def told_durable(self, state: SegmentState, epoch: Epoch, end: Lsn) -> SegmentState:
-        """GetPagesRequest.lineage_epoch: a record's end known to be durable under `epoch`."""
-        if epoch > state.lineage.last.epoch:
-            return state
-        return replace(state, vdl=max(state.vdl, min(end, state.scl)))
-
-    def check_source_of_catch_up(self, state: SegmentState, epoch: Epoch) -> None:
-        state.check_follows(epoch)
-
-    def check_catch_up(self, state: SegmentState, lineage: Lineage) -> None:
-        state.catch_up_from(lineage)
-
-    floor_at_record_end = True
-    """Whether the floor a writer tells is a record's end."""
-
-    def floor(self, tracker: DurabilityTracker) -> Lsn | None:
-        """What nobody needs the log below: durable, and held by all."""
-        held = tracker.held_everywhere
-        return None if held is None else min(held, tracker.vdl)
-
-    def trim(self, state: SegmentState, floor: Lsn) -> SegmentState:
-        return state.trim(min(floor, state.vdl))
-
-    def choose(self, epoch: Epoch, answers: Mapping[NodeName, SegmentState]) -> NodeName:
-        return choose_source(SIX_WAY, epoch, answers)
-
-    def plan(
-        self, epoch: Epoch, answers: Mapping[NodeName, SegmentState], end: Lsn
-    ) -> RecoveryPlan:
-        return plan_recovery(SIX_WAY, epoch, answers, end)
-
-    def promotion_epoch(self, highest: Epoch) -> Epoch:
-        """The first writer's epoch on a replica volume, which has adopted `highest`."""
-        return Epoch(term_start(next_term(term_of(highest))) + 1)
-
-    def may_serve(self, plan: RecoveryPlan, positions: Mapping[NodeName, SegmentState]) -> bool:
-        return plan.carried_out(SIX_WAY, positions)
-
-    def first_vdl(self, plan: RecoveryPlan) -> Lsn:
-        return plan.end
-
-    def counts(self, plan: RecoveryPlan, position: SegmentState) -> bool:
-        return position.lineage == plan.lineage
 
 
 # --- messages ----------------------------------------------------------------------------------
@@ -147,6 +80,7 @@ class Append:
     at: Lsn
     data: bytes
     vdl: Lsn
+    sent_at: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -196,6 +130,8 @@ class Answer:
     state: SegmentState
     data: bytes = b""
     gap: bool = False
+    silent_s: float = 0.0
+    """Since the node last accepted an append."""
 
 
 Body = Call | Answer | TellDurable | Trim | Pull | Chunk
@@ -208,25 +144,66 @@ class Message:
     node: NodeName
     epoch: Epoch
     body: Body
+    group: Group | None = None
+    """The writer's view when it sent the call; None between peers, who count nothing."""
 
 
 # --- processes ---------------------------------------------------------------------------------
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Group:
+    """One version of the protection group. Every process acts on the last one that it learned."""
+
+    version: int
+    members: Members
+    epoch: int = 0
+    with_pages: frozenset[NodeName]
+    enforced: int = 0
+    learner: NodeName | None = None
+    learner_version: int = 0
+    """The version that made it the learner."""
+    leaving: NodeName | None = None
+    """The member that the learner is to replace."""
+    joining: NodeName | None = None
+    """The newest member, until it has reported that it counts."""
+    replacing: bool = False
+    """Of `joining`."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Report:
+    """What the control plane last heard from a node."""
+
+    version: int
+    copying: bool
+    counts: bool
+    membership_epoch: int
+
+
 @dataclass(slots=True, kw_only=True)
 class Segment:
-    """A storage node's part in it. `state` and `log` are on disk."""
+    """A storage node's part in it. `state`, `log` and `joining` are on disk."""
 
     name: NodeName
+    group: Group
     state: SegmentState | None = None
     log: bytearray = field(default_factory=bytearray)
     """From the volume's first byte, for comparison; nobody is given what lies below `dropped`."""
     dropped: Lsn = LOG_START
     up: bool = True
-    lost: bool = False
-    """Its disk was, and it does not hold again what makes it a copy."""
+    isolated: bool = False
+    """From the control plane."""
+    joining: bool = False
+    """It has no copy, or one that has not cleared its barrier. It refuses everybody."""
+    since_epoch: int = 0
+    """Of the member as which its copy began to count."""
+    lost_version: int = 0
+    """The control plane's version when it lost or dropped its last copy."""
+    positions: dict[NodeName, SegmentState] = field(default_factory=dict)
+    """The answers so far to the poll for its barrier."""
     barrier: RejoinBarrier | None = None
-    """What it must hold for that."""
+    heard_at: float = -inf
     checked: SegmentState | None = None
     """The state the invariants were last checked in; no byte changes without a new one."""
     indexed: bytes = b""
@@ -238,22 +215,69 @@ class Segment:
             raise Violation(f"{self.name} was never created")
         return self.state
 
+    @property
+    def answers(self) -> bool:
+        return self.up and not self.joining
+
 
 @dataclass(slots=True, kw_only=True)
 class Writer:
     """A writer incarnation. Its step shows in what it has: answers, source, plan, tracker."""
 
     epoch: Epoch
+    group: Group
     alive: bool = True
-    reach: tuple[NodeName, ...] = NODES
-    """The nodes its messages get to, for now."""
+    isolated: bool = False
+    """From the control plane."""
+    unreachable: Sequence[NodeName] = ()
     answers: dict[NodeName, SegmentState] = field(default_factory=dict)
+    silent_s: dict[NodeName, float] = field(default_factory=dict)
     source: NodeName | None = None
+    admits_at: float = inf
+    """When the leases of all earlier writers have expired, by its reckoning."""
     plan: RecoveryPlan | None = None
     positions: dict[NodeName, SegmentState] = field(default_factory=dict)
     tracker: DurabilityTracker | None = None
+    contacts: dict[NodeName, float] = field(default_factory=dict)
+    lease_until: float = -inf
     log: bytearray = field(default_factory=bytearray)
     """From the volume's first byte, for comparison; it can send what lies at or past `first`."""
     first: Lsn = LOG_START
     sent: dict[NodeName, Lsn] = field(default_factory=dict)
     vdl: Lsn = LOG_START
+
+
+@dataclass(slots=True, kw_only=True)
+class Reader:
+    """A process that works out what is durable from positions, which it gets one by one."""
+
+    group: Group
+    positions: dict[NodeName, SegmentState] = field(default_factory=dict)
+
+
+@dataclass(slots=True, kw_only=True)
+class World:
+    """All processes, the messages between them, and one clock."""
+
+    groups: list[Group]
+    """Every version that the control plane has stored."""
+    segments: dict[NodeName, Segment]
+    reader: Reader
+    writers: dict[Epoch, Writer] = field(default_factory=dict)
+    messages: list[Message] = field(default_factory=list)
+    now: float = 0.0
+
+    @property
+    def group(self) -> Group:
+        return self.groups[-1]
+
+    def newer_view(self, group: Group, choose: Choose) -> Group:
+        """What a heartbeat brings: mostly the present version, or any other since `group`."""
+        return self.group if choose(4) else pick(choose, self.groups[group.version :])
+
+    def counting(self) -> list[NodeName]:
+        """The present members that are not joining."""
+        return [name for name in self.group.members if not self.segments[name].joining]
+
+    def send(self, node: NodeName, epoch: Epoch, body: Body, group: Group | None = None) -> None:
+        self.messages.append(Message(node=node, epoch=epoch, body=body, group=group))

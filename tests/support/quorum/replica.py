@@ -15,9 +15,10 @@ import random
 from itertools import islice
 
 from boreal.quorum import Lineage, RecoveryPlan
-from boreal.types import Epoch, Lsn, NodeName
-from tests.support.quorum.parts import FIRST_EPOCH, NODES, Rules, Violation, Writer
-from tests.support.quorum.simulator import Action, Choose, Simulation, random_actions
+from boreal.types import Epoch, Lsn
+from tests.support.quorum.parts import FIRST_EPOCH, NODES, Choose, Violation, Writer
+from tests.support.quorum.rules import Rules
+from tests.support.quorum.simulator import Action, Simulation, chooser, random_actions
 
 _REPLICA_PACE = 4
 """Its actions for each of the source's, until the promotion. With fewer it would never keep up."""
@@ -27,7 +28,7 @@ class ReplicaSimulation(Simulation):
     """The replica's fleet. Its control plane starts no writer before `promote`."""
 
     def __init__(self, source: Simulation, rules: Rules | None = None) -> None:
-        super().__init__(rules)
+        super().__init__(rules, spare_nodes=1)
         self.source = source
         self.own_epochs: list[Epoch] = []
         """Those that its own control plane has allocated."""
@@ -41,15 +42,14 @@ class ReplicaSimulation(Simulation):
         if writer.epoch in self.own_epochs:
             super().write(writer, size)
 
-    def start_writer(self, reach: tuple[NodeName, ...] = NODES) -> Writer:
+    def next_epoch(self) -> Epoch:
         """The first call is the promotion."""
         if self.own_epochs:
             epoch = Epoch(self.own_epochs[-1] + 1)
         else:
             epoch = self.rules.promotion_epoch(max(self.writers))
         self.own_epochs.append(epoch)
-        self.writers[epoch] = Writer(epoch=epoch, reach=reach)
-        return self.writers[epoch]
+        return epoch
 
     def replicate(self, choose: Choose) -> None:
         """A replicator reads durable records from one writer of the source, present or past."""
@@ -76,7 +76,8 @@ class ReplicaSimulation(Simulation):
     def _copy(self, lineage: Lineage, log: bytes) -> None:
         epoch, start = lineage.last
         plan = RecoveryPlan(lineage=lineage, end=start, source=NODES[-1])
-        replicator = self.writers.setdefault(epoch, Writer(epoch=epoch, plan=plan))
+        fresh = Writer(epoch=epoch, group=self.world.group, plan=plan)
+        replicator = self.writers.setdefault(epoch, fresh)
         replicator.log += log[len(replicator.log) :]
         replicator.alive = True  # it keeps no state, so a restarted one is the same
 
@@ -86,17 +87,18 @@ def run_replica_seed(
 ) -> ReplicaSimulation:
     """One run, decided by `seed` alone: `actions` on the source, and more on the replica."""
     rng = random.Random(seed)
+    choose = chooser(rng)
     source = Simulation(rules)
     replica = ReplicaSimulation(source, rules)
     promote_at = rng.randrange(actions // 4, actions)
-    on_replica = iter(random_actions(rng, _REPLICA_PACE * actions))
+    on_replica = iter(random_actions(rng, _REPLICA_PACE * actions, changes=not rng.randrange(3)))
     for step, on_source in enumerate(random_actions(rng, actions)):
-        source.act(on_source, rng.randrange)
+        source.act(on_source, choose)
         if not rng.randrange(8):
-            replica.replicate(rng.randrange)
+            replica.replicate(choose)
         if step == promote_at:
-            replica.start_writer()
+            replica.start_writer(replica.world.group)
         for action in islice(on_replica, 1 if replica.own_epochs else _REPLICA_PACE):
-            replica.act(action, rng.randrange)
+            replica.act(action, choose)
     replica.settle()
     return replica

@@ -23,7 +23,8 @@ from boreal.quorum import (
 )
 from boreal.types import Epoch, Lsn, NodeName
 from tests.quorum.__main__ import play, seeds_of
-from tests.support.quorum.parts import Rules, Violation
+from tests.support.quorum.parts import Violation
+from tests.support.quorum.rules import Rules
 from tests.support.quorum.simulator import run_seed
 
 SEEDS = 3000
@@ -165,7 +166,9 @@ class ReadersBelievedAnywhere(Rules):
 class RejoinByOneOther(Rules):
     """Whoever answers first will do."""
 
-    def barrier(self, others: Collection[SegmentState]) -> RejoinBarrier:
+    def barrier(
+        self, others: Collection[SegmentState], since_epoch: int, *, replacing: bool
+    ) -> RejoinBarrier:
         first = min(others, key=lambda state: state.position, default=None)
         return RejoinBarrier.of(SIX_WAY, [first] * 4 if first else [])
 

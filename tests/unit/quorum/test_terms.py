@@ -8,8 +8,9 @@ import pytest
 
 from boreal.quorum.terms import Term, next_term, term_of, term_start
 from boreal.types import Epoch
-from tests.support.quorum.parts import Rules, Violation
+from tests.support.quorum.parts import Violation
 from tests.support.quorum.replica import run_replica_seed
+from tests.support.quorum.rules import Rules
 
 
 def test_a_promotion_outranks_every_epoch_of_its_source():
