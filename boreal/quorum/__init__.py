@@ -1,8 +1,8 @@
-"""The quorum protocol: lineage, segment state, durability (VDL), recovery and lease. No I/O.
+"""The quorum protocol: lineage, segments, durability (VDL), recovery, lease, membership.
 
 A volume's log is one byte stream, stored on six segments. A byte range is *durable* once four of
 them hold it. Each writer has its own volume epoch. This package alone decides what a writer may do
-to the log that its predecessors left.
+to the log that its predecessors left. It does no I/O.
 
 Safety claim, which the simulator checks over every interleaving it reaches: **a record whose end
 was once at or below a VDL is in every later writer's log, unchanged. So two writers never both get
@@ -17,19 +17,24 @@ an older epoch afterwards. It then takes the log with the highest position. By i
 epochs in between, that log holds the range. (This is Raft's election restriction: the lineage entry
 acts as the new leader's first entry, so the SCL alone must never decide.)
 
-The proof needs five conditions that a segment cannot check by itself:
+The proof needs six conditions that a segment cannot check by itself:
 - An epoch makes one recovery plan. A writer that abandons a recovery, or restarts, needs a new
   epoch.
 - A writer counts nothing until its whole log up to T is on a write quorum under its own lineage
   (`RecoveryPlan.carried_out`). Four copies under older log epochs are not durable: an absent
   segment may return with a newer log epoch and fewer bytes (Raft, figure 8).
-- Log is dropped only below a durable record's end that all six hold (`SegmentState.trim`,
-  `DurabilityTracker.held_everywhere`). So a later writer's log reaches back to where it diverges
-  from any other segment, and a lagging segment finds what it lacks at a peer.
+- Log is dropped only below a durable record's end that all members hold but the evicted, of which
+  there are at most two (`DurabilityTracker.held_everywhere`), and only by a segment that has
+  it. So a later writer's log reaches back to where it diverges from any other segment, and a
+  lagging segment finds what it lacks at a peer. An evicted one may not. Its position is still true,
+  so it may answer a fence; it gets ahead only by discarding its copy (`may_discard`), which is a
+  lost disk.
 - Every segment begins with the epoch that created the volume (`SegmentState.created`), even if it
   is created later: with the current epoch, an empty segment would outrank all others.
-- A segment that lost its data answers nothing until it has caught up (`rejoin`), and no writer
-  counts it meanwhile (`DurabilityTracker.lost`).
+- A segment that lost its data, or replaces a member, answers nothing until it has caught up
+  (`rejoin`), and no writer counts it meanwhile (`DurabilityTracker.lost`).
+- The four segments of a quorum are members of one list. `membership` shows that quorums of
+  different lists then intersect as those of one list do.
 
 A *replica volume* is filled by a replicator instead of a writer, with the durable records and the
 lineage of a source. Those never change, so all its segments hold prefixes of one byte string and no

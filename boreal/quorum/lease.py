@@ -12,6 +12,8 @@ fenced node, which received the writer's message before the fence. So:
 - each node's answer to Fence says how long ago it last accepted a writer's message; the shortest of
   these times bounds the fenced writer's lease.
 
+`membership` shows why this also holds when the two have different member lists.
+
 Each side reads only its own monotonic clock. The clocks' rates must agree to within DRIFT. Times
 are seconds of the caller's clock.
 """

@@ -1,4 +1,52 @@
-"""Membership epochs: replacing one member of a protection group by another."""
+"""Membership epochs: replacing a member of a protection group, without stopping the writer.
+
+A member list has six nodes, each with the membership epoch at which it joined (`since_epoch`). The
+highest of them is the list's epoch. A change replaces one member F by G and raises the epoch from m
+to m+1. To the volume it is a lost disk (`rejoin`), with one difference: F may go on answering for
+ever, to callers that never hear of the change. So the other members shut those callers out first.
+
+Rules:
+1. A call whose answer is counted carries the epoch of the caller's list. A segment refuses an older
+   one than it has stored (`SegmentState.check_membership`). It stores what the control plane
+   enforces, durably, and never a lower one.
+2. G refuses everybody until it has cleared a barrier, taken from four of the five others, each of
+   which had stored m+1 when it answered (`RejoinBarrier.of`). That goes for every volume on which F
+   may have answered: G begins none of them empty, and uses no copy from an earlier membership.
+3. A caller counts one list at a time. Before it sends a call under a new list, it discards all
+   that the `departed` members told it, and it ignores their late answers.
+4. G counts the writer as last heard when it took its barrier.
+5. A member that lost or discarded its copy takes its barrier under a list that it learned after the
+   loss, and stores the epoch enforced with that list before it answers.
+
+Claim: whatever four members of any list acknowledged or promised, four members of every later list
+hold too, or refuse to answer. Then the proof in this package's docstring holds for any two writers,
+whatever lists they have.
+
+Proof, for one change; the rest is induction.
+- Until G counts, a quorum of list m+1 is four of the five common members. It is a quorum of list m
+  as well, so the two lists are one system, and no caller needs to hear of the change in time.
+- Once G has its barrier, four of the common members refuse epoch m, also after a lost disk (5).
+  Lists up to m have at most two nodes left: F and the fifth. They complete no new quorum.
+- A quorum of list m, whenever its answers arrive, has three of the common members. At least two of
+  them are in G's barrier, and they answered before they stored m+1. So the barrier covers it, and G
+  stands in for F.
+- An answer of F that was not part of a quorum of list m may be missing from the barrier. By (3) it
+  is never added to answers under list m+1.
+
+The lease (`lease`) rests on three nodes, not four, which is why the barrier takes four members and
+not three. With three, F and the other two could renew a stale writer's lease for ever, while a
+successor fences those three and G. With four, one of any three contacts of list m is older than G's
+barrier. A successor's fence either has four common members, of which one is among those contacts,
+or it has G, whose answer covers them by (4).
+
+If F is destroyed, a barrier of three leaves two nodes to list m, and is enough. That is the
+operator's word (`gone`), and the only thing here that is taken on trust. It must hold for every
+predecessor since the last completed change: a G that never counted says nothing about its F.
+
+Safety needs no timer and no confirmation from an instance. That the control plane copies first,
+changes one member at a time, and tells the instances before it enforces an epoch, only keeps the
+volume available.
+"""
 
 from __future__ import annotations
 

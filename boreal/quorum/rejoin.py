@@ -7,6 +7,8 @@ Anything acknowledged or promised with its help before the loss is also on three
 and any three that answer include one of those (3 + 3 > 5). Anything acknowledged after they
 answered did not count on it. This also holds with two or three segments rejoining at once: each is
 missing from the holders, but also from those that can answer.
+
+A new member joins in the same way, in place of its predecessor (`membership`).
 """
 
 from __future__ import annotations

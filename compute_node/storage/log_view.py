@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from boreal.errors import QuorumUnavailable
 from boreal.quorum import SIX_WAY, Lineage, SegmentState
+from boreal.quorum.terms import term_of, term_start
 from boreal.types import Epoch, Lsn, NodeName
 from compute_node.storage.client import SegmentPosition
 
@@ -62,11 +63,15 @@ def _durable(lineage: Lineage, states: Iterable[SegmentState]) -> Lsn:
     It is the highest VDL that a node knows, or the SCL of a write quorum if that is higher. The
     latter counts only from the last writer's start on (see DurabilityTracker). The positions may be
     from different moments, because under one lineage a segment never loses WAL.
+
+    A segment that a writer has fenced does not count: it may have been rebuilt since, with WAL that
+    this writer is about to truncate. The fence of a new term truncates nothing.
     """
     told, scls = Lsn(0), list[Lsn]()
     for state in states:
         told = max(told, state.vdl)
-        scls.append(state.scl)
+        if not state.fenced or state.promised == term_start(term_of(state.promised)):
+            scls.append(state.scl)
     if len(scls) < SIX_WAY.write:
         return told
     quorum_scl = sorted(scls, reverse=True)[SIX_WAY.write - 1]

@@ -1,8 +1,9 @@
 """`python -m tests.quorum 1-1000,5000`: plays the simulator with many seeds (`make simulate`).
 
 A run is decided by its seed alone: faults of network and disk at random, then a calm in which the
-volume must come to rest. Each seed plays one volume, and then a replica volume that is promoted
-beside its source. Its digest is of all that the nodes and writers hold at the end.
+volume must come to rest. Each seed plays one volume on six nodes, one on more nodes whose members
+change, and a replica volume that is promoted beside its source. Its digest is of all
+that the nodes and writers hold at the end.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from concurrent.futures import ProcessPoolExecutor
 from boreal.errors import Internal
 from tests.support.quorum.parts import Violation
 from tests.support.quorum.replica import run_replica_seed
-from tests.support.quorum.simulator import Simulation, run_seed
+from tests.support.quorum.simulator import Simulation, run_fleet_seed, run_seed
 
 _ACTIONS = 600
 _SHOWN = 20
@@ -41,7 +42,7 @@ def digest(simulation: Simulation) -> str:
 def play(seed: int) -> tuple[int, str, str]:
     """The seed, its digest, and what went wrong; one of the two is empty."""
     try:
-        runs = (run_seed(seed, actions=_ACTIONS), run_replica_seed(seed, actions=_ACTIONS))
+        runs = [run(seed, actions=_ACTIONS) for run in (run_seed, run_fleet_seed, run_replica_seed)]
         return seed, "-".join(map(digest, runs)), ""
     except (Violation, Internal) as error:
         return seed, "", f"{type(error).__name__}: {error}"

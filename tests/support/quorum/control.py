@@ -40,7 +40,7 @@ class Control:
             if not choose(12):
                 self._store(learner=None, leaving=None)
             elif report and self._rules.may_announce(group, report):
-                self._announce(group.leaving, group.learner, gone=not choose(5))
+                self.announce(group.leaving, group.learner, gone=not choose(5))
         elif group.joining is None:
             self._begin(pick(choose, list(group.members)), choose)
         elif not choose(12):
@@ -64,7 +64,8 @@ class Control:
             learner = pick(choose, spare)
             self._store(learner=learner, leaving=leaving, learner_version=group.version + 1)
 
-    def _announce(self, leaving: NodeName, learner: NodeName, *, gone: bool) -> None:
+    def announce(self, leaving: NodeName, learner: NodeName, *, gone: bool) -> None:
+        """Put the learner in the place of `leaving`."""
         world, group = self._world, self._world.group
         replacing = self._rules.replacing(group, gone=gone)
         # With fewer the new member could never join. Safety does not depend on this.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import replace
 from math import inf
 
 from boreal.errors import QuorumUnavailable
@@ -102,6 +101,7 @@ class Copies:
             if state is not None:
                 enforced = group.enforced if self._rules.enforces_before_it_counts else 0
                 segment.state, segment.joining = state.enforce(enforced), False
+                del segment.log[state.scl :]
                 segment.since_epoch = group.members[segment.name]
                 self._invariants.check(segment)
 

@@ -170,5 +170,5 @@ class Rules:
         return report.version >= group.learner_version and report.copying
 
     def replacing(self, group: Group, *, gone: bool) -> bool:
-        """Whether any predecessor of the learner may still answer, once `group.leaving` has left."""
+        """Whether any predecessor of the learner may still answer; `gone` is of the last one."""
         return not gone or group.replacing

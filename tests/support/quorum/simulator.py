@@ -151,9 +151,7 @@ class Simulation:
             case Action.DELIVER | Action.REPEAT | Action.DROP:
                 self._move_message(action, choose)
             case Action.START:
-                if len(self.writers) < MAX_EPOCHS:
-                    group = self.world.newer_view(self.world.groups[self._oldest_view()], choose)
-                    self._partition(self.start_writer(group), choose, at_most=2)
+                self._start(choose)
             case Action.PULL:
                 late, names = len(messages), list(self.segments)
                 self.nodes.pull(pick(choose, names), pick(choose, names))
@@ -166,9 +164,6 @@ class Simulation:
                 self._nodes_act(action, choose)
             case _:
                 self._strike(action, pick(choose, list(self.segments.values())))
-
-    def _oldest_view(self) -> int:
-        return max(0, self.world.group.version - 6)
 
     # --- nodes
 
@@ -238,6 +233,12 @@ class Simulation:
             self.nodes.receive(message)
 
     # --- writers
+
+    def _start(self, choose: Choose) -> None:
+        """The new writer's member list may be a change or two old already."""
+        if len(self.writers) < MAX_EPOCHS:
+            group = self.world.newer_view(self.world.groups[-7:][0], choose)
+            self._partition(self.start_writer(group), choose, at_most=2)
 
     def start_writer(self, group: Group) -> Writer:
         """The control plane allocates an epoch. Nobody tells the writers before it."""
