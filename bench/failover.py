@@ -45,9 +45,9 @@ from boreal.local import cluster
 from boreal.rpc.generated.control_pb2 import Event
 from boreal.waiting import wait_until
 from lab.deployments.local import LocalDeployment
-from lab.experiment import Action, FaultKind
 from lab.faults.journal import UndoAction
 from lab.faults.schedule import ScheduledFault
+from lab.faults_spec import Action, FaultKind
 from lab.history import Outcome
 from lab.roles import topology_of
 from lab.sessions import retrying

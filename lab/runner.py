@@ -24,12 +24,12 @@ from lab.experiment import (
     TABLES_ARE_INTACT,
     WHOLE_AGAIN,
     Experiment,
-    FaultKind,
     Vocabulary,
 )
 from lab.faults.injector import Injector
 from lab.faults.region_injector import RegionInjector
 from lab.faults.schedule import plan
+from lab.faults_spec import FaultKind
 from lab.result import Fault, Result, Verdict, VerdictStatus
 from lab.roles import WRITER, by_instance, capacities, roles, spans, unhealthy
 from lab.server_crashes import crashes

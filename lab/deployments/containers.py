@@ -25,9 +25,10 @@ from boreal.rpc.edge import error_from_wire
 from boreal.rpc.generated import common_pb2, compute_pb2
 from lab.command import TIMEOUT_S, run
 from lab.deployments.deployment import VerifyResult
-from lab.experiment import Experiment, FaultKind
+from lab.experiment import Experiment
 from lab.faults.journal import UndoAction
 from lab.faults.schedule import ScheduledFault
+from lab.faults_spec import FaultKind
 from lab.roles import Status
 from lab.workloads.ledger import WATCH_OPTION
 from lab.workloads.scan import EVERY_INSTANCE_OPTION

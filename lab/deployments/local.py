@@ -18,12 +18,12 @@ from boreal_cli.reporter import Silent
 from boreal_cli.starting import Start
 from lab.deployments.control_connection import ControlConnection, Request, compare
 from lab.deployments.deployment import VerifyResult
-from lab.experiment import DISK_FAULTS, INSTANCE_FAULTS, NETWORK_FAULTS, FaultKind
 from lab.faults import bits, clone, disks, network, signals
 from lab.faults.journal import UndoAction
 from lab.faults.network_rules import NetworkRules
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import choose
+from lab.faults_spec import DISK_FAULTS, INSTANCE_FAULTS, NETWORK_FAULTS, FaultKind
 from lab.roles import Status, topology_of
 
 _T = TypeVar("_T")

@@ -11,11 +11,11 @@ from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.names import CONTROL
 from boreal.waiting import wait_until
 from lab.deployments.deployment import Deployment
-from lab.experiment import DISK_FAULTS, NETWORK_FAULTS, READER, Action, FaultKind
 from lab.faults import clone
 from lab.faults.journal import Journal, UndoAction
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import choose
+from lab.faults_spec import DISK_FAULTS, NETWORK_FAULTS, READER, Action, FaultKind
 from lab.history import Operation
 from lab.result import Fault
 from lab.roles import topology_of

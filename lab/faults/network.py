@@ -13,9 +13,9 @@ from boreal.local import cluster, command_lines
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.via import VARIABLE
-from lab.experiment import Action, FaultKind
 from lab.faults.network_rules import NetworkRules, Rule
 from lab.faults.proxy import hosts, ports
+from lab.faults_spec import Action, FaultKind
 
 _PROXY = "network"
 """The proxy's process name."""

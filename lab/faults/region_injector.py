@@ -11,12 +11,12 @@ from functools import partial
 from boreal.errors import BorealError, Refused, Unreachable
 from boreal.load_aware_timeout import LoadAwareTimeout
 from lab.deployments.regions import GlobalDeployment
-from lab.experiment import ROLE_CHANGES, Action, FaultKind
 from lab.faults import network
 from lab.faults.injector import TARGET_TIMEOUT_S, Injector
 from lab.faults.network_rules import NetworkRules
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import choose_regions
+from lab.faults_spec import ROLE_CHANGES, Action, FaultKind
 from lab.regions_spec import PRIMARY
 from lab.result import Fault, RoleChange
 

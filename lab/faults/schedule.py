@@ -6,7 +6,7 @@ import random
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from lab.experiment import MIN_REMAINING_S, Action, Trigger
+from lab.faults_spec import MIN_REMAINING_S, Action, Trigger
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

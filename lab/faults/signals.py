@@ -12,7 +12,7 @@ from boreal.errors import BadUsage
 from boreal.local import process_tree
 from boreal.local.processes import LocalProcesses
 from boreal.waiting import wait_until
-from lab.experiment import FaultKind
+from lab.faults_spec import FaultKind
 
 _START_TIMEOUT_S = 10.0
 """How long a fault waits for the server in an instance that is restarting."""

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from boreal.names import ZONES
-from lab.experiment import READER, STORAGE_NODE, WRITER, ZONE, ZONE_NAMES
+from lab.faults_spec import READER, STORAGE_NODE, WRITER, ZONE, ZONE_NAMES
 from lab.regions_spec import PRIMARY, SECONDARY
 
 

@@ -16,8 +16,8 @@ import pytest
 
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.generated import compute_pb2
-from lab.experiment import FaultKind
 from lab.faults.signals import inject
+from lab.faults_spec import FaultKind
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import LocalCluster
 from tests.e2e.roles import ask_control, await_answer, await_replay, settled

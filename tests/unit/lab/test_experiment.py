@@ -12,7 +12,8 @@ import pytest
 
 from boreal.errors import BadUsage
 from lab import builtin_experiments
-from lab.experiment import Action, ExpectationSpec, Experiment, FaultKind, parse
+from lab.experiment import ExpectationSpec, Experiment, parse
+from lab.faults_spec import Action, FaultKind
 from lab.runner import VOCABULARY, unsupported
 from lab.workloads.group import workload
 

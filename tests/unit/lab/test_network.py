@@ -17,10 +17,10 @@ import pytest
 
 from boreal.local import allocation
 from boreal.names import HOST
-from lab.experiment import Action, FaultKind
 from lab.faults.network import rules
 from lab.faults.network_rules import NetworkRules, Rule, is_cut, lag_s
 from lab.faults.proxy import hosts, ports, serve
+from lab.faults_spec import Action, FaultKind
 from tests.support.waiting import TIMEOUT_S
 
 _LONG = 1e12
