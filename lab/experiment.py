@@ -24,8 +24,11 @@ from boreal_cli.size import parse_bytes
 from lab.checkers import Expectation, recovery_point, scaling
 from lab.document import Value, read, suggestion
 from lab.faults_spec import (
+    FLEET_CHANGES,
     MAX_DURATION_S,
+    MEMBERSHIP_CHANGES,
     NETWORK_FAULTS,
+    NEW_NODE,
     NO_REGIONS,
     FaultKind,
     Scope,
@@ -179,14 +182,27 @@ def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experime
         )
     if experiment.expects(recovery_point.NAME) and not regions:
         fields["expectations"].refuse(f"{recovery_point.NAME} {NO_REGIONS}")
-    if FaultKind.CLONE in experiment.fault_kinds:
-        if regions:
-            fields["faults"].refuse("`clone` cannot be combined with `regions`; leave one out")
-        if experiment.needs_proxy:
-            fields["faults"].refuse("`clone` cannot be combined with network faults; leave one out")
-        if all(load.kind != "ledger" for load in loads):
-            fields["faults"].refuse("`clone` is checked by reading a `ledger` workload; add one")
+    if experiment.triggers:
+        _check_faults(experiment, fields["faults"])
     return experiment
+
+
+def _check_faults(experiment: Experiment, faults: Value) -> None:
+    """Refuse faults that do not go with the rest of the file."""
+    kinds = experiment.fault_kinds
+    for kind in sorted(kinds & {FaultKind.CLONE, *FLEET_CHANGES}):
+        if experiment.regions:
+            faults.refuse(f"`{kind}` cannot be combined with `regions`; leave one out")
+        if experiment.needs_proxy:
+            faults.refuse(f"`{kind}` cannot be combined with network faults; leave one out")
+    if FaultKind.CLONE in kinds and all(load.kind != "ledger" for load in experiment.loads):
+        faults.refuse("`clone` is checked by reading a `ledger` workload; add one")
+    actions = (action for each in experiment.triggers for action in each.choices)
+    waits = any(each.awaits or NEW_NODE in (*each.targets, *each.towards) for each in actions)
+    if waits and not kinds & MEMBERSHIP_CHANGES:
+        faults.refuse(
+            f"`while` and `{NEW_NODE}` need a membership change; add `replace` or `drain`"
+        )
 
 
 def _parsed(value: Value, read_by: Callable[[str], _T]) -> _T:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from boreal.names import CONTROL, ENDPOINTS, INSTANCE_NAMES, REPLICATOR, ZONES
+from boreal.names import CONTROL, ENDPOINTS, INSTANCE_NAMES, REPLICATOR, ZONES, is_storage_node
 from lab.document import Value
 from lab.regions_spec import PRIMARY, SECONDARY, RegionsSpec
 
@@ -20,9 +20,13 @@ _NO_READER = "there is no reader; add `cluster: {readers: 1}` at the top"
 NO_REGIONS = "needs a global cluster; add `regions: {secondaries: {us-east-2: }}` at the top"
 
 WRITER, READER, STORAGE_NODE, ZONE = "writer", "reader", "storage-node", "zone"
+NEW_NODE = "new-node"
+"""The storage node that is taking a member's place."""
 ZONE_NAMES = {f"zone-{zone}": zone for zone in sorted(set(ZONES.values()))}
 
-_STORAGE_TARGETS = (STORAGE_NODE, ZONE, *ZONE_NAMES, *ZONES)
+_STORAGE_TARGETS = (STORAGE_NODE, NEW_NODE, ZONE, *ZONE_NAMES, *ZONES)
+COPYING, JOINING = "copying", "joining"
+"""The steps of a membership change that a fault can wait for; the second begins when announced."""
 
 
 class FaultKind(StrEnum):
@@ -49,6 +53,9 @@ class FaultKind(StrEnum):
     LOSSY_NETWORK = "lossy-network"
     FAILOVER = "failover"
     CLONE = "clone"
+    ADD_NODE = "add-node"
+    DRAIN = "drain"
+    REPLACE = "replace"
     SWITCHOVER = "switchover"
     REGION_FAILOVER = "region-failover"
 
@@ -94,7 +101,10 @@ ROLE_CHANGES = frozenset({FaultKind.SWITCHOVER, FaultKind.REGION_FAILOVER})
 """Actions that move a global cluster's primary."""
 _REGION_FAULTS = frozenset({FaultKind.KILL, FaultKind.FREEZE, *NETWORK_FAULTS})
 """Faults whose target may be a whole region."""
-_NOT_UNDONE = frozenset({FaultKind.FAILOVER, FaultKind.CLONE, *ROLE_CHANGES})
+MEMBERSHIP_CHANGES = frozenset({FaultKind.DRAIN, FaultKind.REPLACE})
+FLEET_CHANGES = frozenset({FaultKind.ADD_NODE, *MEMBERSHIP_CHANGES})
+"""Actions that add or remove a storage node."""
+_NOT_UNDONE = frozenset({FaultKind.FAILOVER, FaultKind.CLONE, *ROLE_CHANGES, *FLEET_CHANGES})
 _DEFAULT_DELAY_S = 0.1
 _MAX_DELAY_S = 10.0
 _DEFAULT_LOSS_PERCENT = 5.0
@@ -103,7 +113,7 @@ _NETWORK_FIELDS = {
     "by": frozenset({FaultKind.SLOW_NETWORK}),
     "percent": frozenset({FaultKind.LOSSY_NETWORK}),
 }
-_ACTION_FIELDS = ("for", "in", *_NETWORK_FIELDS, *_FAULT_WORDS)
+_ACTION_FIELDS = ("for", "in", "while", *_NETWORK_FIELDS, *_FAULT_WORDS)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,6 +135,8 @@ class Action:
     """Whether `targets` and `towards` are regions."""
     within: str = ""
     """The region, or its role, whose processes the targets are; empty: the primary."""
+    awaits: str = ""
+    """The step of a membership change at which it begins; empty: at once."""
 
     def __str__(self) -> str:
         joined = ", ".join(self.targets)
@@ -200,6 +212,11 @@ def _action(value: Value, fields: Mapping[str, Value], scope: Scope) -> Action:
     default_s = 0.0 if kind in (FaultKind.RESTART, FaultKind.FAILOVER) else _DEFAULT_FAULT_S
     for_s = fields["for"].duration_s(0, MAX_DURATION_S) if "for" in fields else default_s
     action = replace(_network_action(kind, fields), for_s=for_s)
+    if "while" in fields:
+        if kind is FaultKind.CLONE:
+            fields["while"].refuse("a clone pauses the schedule, so it cannot wait; use `at` alone")
+        step = fields["while"].word((COPYING, JOINING), "step of a membership change")
+        action = replace(action, awaits=step)
     if _names_regions(kind, named, scope):
         return _on_regions(
             action, named, fields, required_regions(scope.regions, named, "this fault")
@@ -291,9 +308,13 @@ def _processes(kind: FaultKind, named: Value, scope: Scope) -> tuple[str, ...]:
         if not readers:
             named.refuse(_NO_READER)
         return (_target(named, readers, (READER, *_instances(readers))),)
+    if kind is FaultKind.ADD_NODE:
+        return (named.word((ZONE, *ZONE_NAMES), "zone"),)
+    if kind in MEMBERSHIP_CHANGES:
+        return (_word(named, (STORAGE_NODE, *ZONE_NAMES, *ZONES), "storage node or zone"),)
     if kind in _STORAGE_FAULTS:
         return tuple(
-            each.word(_STORAGE_TARGETS, "storage node") for each in _named(named, "processes")
+            _word(each, _STORAGE_TARGETS, "storage node") for each in _named(named, "processes")
         )
     known = _targets_of(kind, readers)
     if scope.regions and CONTROL in known:
@@ -322,4 +343,11 @@ def _target(value: Value, readers: int, known: Collection[str]) -> str:
         value.refuse(_NO_READER)
     if word in INSTANCE_NAMES and word not in known:
         value.refuse(f"there is no {word}: with `readers: {readers}` there are {', '.join(known)}")
-    return value.word(known, "process or role")
+    return _word(value, known, "process or role")
+
+
+def _word(value: Value, known: Collection[str], what: str) -> str:
+    """A fleet may have grown, so any storage node's name goes where the first six do."""
+    if STORAGE_NODE in known and is_storage_node(value.text()):
+        return value.text()
+    return value.word(known, what)

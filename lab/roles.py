@@ -39,6 +39,7 @@ def topology_of(status: Status) -> Topology:
     """The processes and roles that a fault can target."""
     found = roles(status)
     processes = (status["control"], status["endpoints"], *status["storage"], *status["compute"])
+    processes += tuple(status.get("other_storage", ()))
     processes += (status["replicator"],) if status.get("replicator") else ()
     letters = dict(zip(sorted({node["zone"] for node in status["storage"]}), "abc", strict=False))
     return Topology(

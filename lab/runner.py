@@ -93,7 +93,9 @@ def run(
     injector = Injector(deployment, clock, over, lambda text: display.log(text, clock()))
     with sampled(_InstanceSampler(deployment, display, clock), clock) as changes, loads:
         faults = run_faults(experiment, seed, injector, over, loads, display, clock)
-        whole = recovery_verdict(experiment, lacking, display)
+        whole = recovery_verdict(
+            experiment, lambda: lacking() or ", ".join(injector.unfinished()), display
+        )
         with display.waiting("reading the final state ..."):
             loads.stop()
             # What follows is the lab's own load.

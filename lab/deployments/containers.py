@@ -28,8 +28,9 @@ from lab.deployments.deployment import VerifyResult
 from lab.experiment import Experiment
 from lab.faults.journal import UndoAction
 from lab.faults.schedule import ScheduledFault
+from lab.faults.targets import Topology
 from lab.faults_spec import FaultKind
-from lab.roles import Status
+from lab.roles import Status, topology_of
 from lab.workloads.ledger import WATCH_OPTION
 from lab.workloads.scan import EVERY_INSTANCE_OPTION
 
@@ -132,6 +133,10 @@ class ContainerDeployment(ABC):
             if each.get("alive", each.get("answers", True)):
                 each["process"] = ProcessState.RUNNING.value
         return status
+
+    def topology(self) -> Topology:
+        """From the status."""
+        return topology_of(self.status())
 
     def fail_over(self, target: str) -> str:
         """Uses a separate probe, so that roles can be sampled meanwhile."""

@@ -10,6 +10,7 @@ from typing import Protocol
 from boreal.rpc.generated import compute_pb2
 from lab.faults.journal import UndoAction
 from lab.faults.schedule import ScheduledFault
+from lab.faults.targets import Topology
 from lab.roles import Status
 
 VerifyResult = tuple[list[str], compute_pb2.VerifySummary | None]
@@ -34,6 +35,9 @@ class Deployment(Protocol):
 
     def status(self) -> Status:
         """The cluster's status, as `boreal status --json` prints it."""
+
+    def topology(self) -> Topology:
+        """The processes and roles that a fault can target."""
 
     def fail_over(self, target: str) -> str:
         """Switch over to `target`, or if empty to the next in line. Returns the new writer."""

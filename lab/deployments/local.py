@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
@@ -11,7 +12,7 @@ from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses, ProcessState
-from boreal.names import CONTROL
+from boreal.names import CONTROL, is_storage_node
 from boreal.rpc.generated import control_pb2
 from boreal_cli import status
 from boreal_cli.reporter import Silent
@@ -22,7 +23,7 @@ from lab.faults import bits, clone, disks, network, signals
 from lab.faults.journal import UndoAction
 from lab.faults.network_rules import NetworkRules
 from lab.faults.schedule import ScheduledFault
-from lab.faults.targets import choose
+from lab.faults.targets import Topology, choose
 from lab.faults_spec import DISK_FAULTS, INSTANCE_FAULTS, NETWORK_FAULTS, FaultKind
 from lab.roles import Status, topology_of
 
@@ -67,6 +68,14 @@ class LocalDeployment:
         """As `boreal status`."""
         config = self.config
         return status.to_json(self._control.call(config, partial(status.gather_by, config)))
+
+    def topology(self) -> Topology:
+        """A zone includes its spare nodes and learners."""
+        found = topology_of(self.status())
+        others = {
+            node.name: node.zone for node in self.config.storage if node.name not in found.zones
+        }
+        return replace(found, other_zones=others)
 
     def fail_over(self, target: str) -> str:
         """As `boreal failover`."""
@@ -113,6 +122,8 @@ class LocalDeployment:
     def undo(self, undo_actions: Mapping[str, UndoAction]) -> None:
         """The control plane goes first, since starting processes depend on it."""
         for name in sorted(undo_actions, key=lambda name: name != CONTROL):
+            if self._was_drained(name):
+                continue
             match undo_actions[name]:
                 case UndoAction.START:
                     self._start(name)
@@ -128,6 +139,9 @@ class LocalDeployment:
                     clone.drop(self.state_dir, name)
                 case UndoAction.RESUME:
                     signal_living(self.processes.resume, (name,))
+
+    def _was_drained(self, name: str) -> bool:
+        return is_storage_node(name) and name not in self.config.storage_names
 
     def _start(self, name: str) -> None:
         self.processes.start(name, network.command_line(self.config, name))
@@ -157,7 +171,7 @@ class LocalDeployment:
         action = scheduled.action
         towards: tuple[str, ...] = ()
         if action.towards:
-            towards = choose(action.towards, topology_of(self.status()), names, scheduled.seed)
+            towards = choose(action.towards, self.topology(), names, scheduled.seed)
             if not towards:
                 return ()
         NetworkRules(self.state_dir).add(*network.rules(action, names, towards))

@@ -5,20 +5,30 @@ from __future__ import annotations
 import secrets
 import threading
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
-from boreal.errors import BorealError, ProcessFailed, Refused, Unreachable
+from boreal.errors import BorealError, Internal, ProcessFailed, Refused, Unreachable
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.names import CONTROL
 from boreal.waiting import wait_until
 from lab.deployments.deployment import Deployment
+from lab.deployments.local import LocalDeployment
 from lab.faults import clone
+from lab.faults.fleet_changes import FleetChanges
 from lab.faults.journal import Journal, UndoAction
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import choose
-from lab.faults_spec import DISK_FAULTS, NETWORK_FAULTS, READER, Action, FaultKind
+from lab.faults_spec import (
+    DISK_FAULTS,
+    FLEET_CHANGES,
+    NETWORK_FAULTS,
+    NEW_NODE,
+    READER,
+    Action,
+    FaultKind,
+)
 from lab.history import Operation
 from lab.result import Fault
-from lab.roles import topology_of
 from lab.workloads import Workload
 
 _FREEZES = {FaultKind.FREEZE, FaultKind.FREEZE_AGENT, FaultKind.FREEZE_SERVER}
@@ -60,11 +70,31 @@ class Injector:
         self._log = log
         self._journal = Journal(deployment.state_dir)
         self._lock = threading.Lock()
+        self._fleet_changes = (
+            FleetChanges(deployment, clock, over, log)
+            if isinstance(deployment, LocalDeployment)
+            else None
+        )
+
+    @property
+    def _fleet(self) -> FleetChanges:
+        if self._fleet_changes is None:
+            raise Internal("storage nodes are added and drained only on a local cluster")
+        return self._fleet_changes
+
+    def unfinished(self) -> list[str]:
+        """What the drains that it began still lack."""
+        return self._fleet_changes.unfinished() if self._fleet_changes else []
 
     def execute(self, scheduled: ScheduledFault) -> Fault:
         """Inject a fault, hold it for its duration, and undo it."""
         action = scheduled.action
-        if action.kind is FaultKind.FAILOVER:
+        hit: tuple[str, ...]
+        if action.awaits and not self._fleet.await_step(action.awaits):
+            began_s, hit = self._clock(), ()
+        elif action.kind in FLEET_CHANGES:
+            began_s, hit = self._fleet.execute(scheduled)
+        elif action.kind is FaultKind.FAILOVER:
             began_s, hit = self._fail_over(action.targets[0])
         else:
             began_s, hit = self._inject(scheduled)
@@ -140,7 +170,9 @@ class Injector:
         timeout = LoadAwareTimeout(TARGET_TIMEOUT_S)
         action = scheduled.action
         while True:
-            present = topology_of(self._deployment.status())
+            present = self._deployment.topology()
+            if NEW_NODE in action.targets:
+                present = replace(present, new_nodes=self._fleet.new_nodes())
             with self._lock:
                 names = choose(action.targets, present, self._journal.open, scheduled.seed)
                 if names:
@@ -154,7 +186,7 @@ class Injector:
         timeout = LoadAwareTimeout(TARGET_TIMEOUT_S)
         refusal = "there is no writer to step down"
         while True:
-            former, began_s = topology_of(self._deployment.status()).writer, self._clock()
+            former, began_s = self._deployment.topology().writer, self._clock()
             if former and former != target:
                 try:
                     writer = self._deployment.fail_over("" if target == READER else target)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from boreal.names import ZONES
-from lab.faults_spec import READER, STORAGE_NODE, WRITER, ZONE, ZONE_NAMES
+from lab.faults_spec import NEW_NODE, READER, STORAGE_NODE, WRITER, ZONE, ZONE_NAMES
 from lab.regions_spec import PRIMARY, SECONDARY
 
 
@@ -22,6 +22,10 @@ class Topology:
     running: frozenset[str]
     zones: Mapping[str, str] = field(default_factory=ZONES.copy)
     """Each storage node's zone: a, b or c. On Kubernetes the scheduler decides."""
+    other_zones: Mapping[str, str] = field(default_factory=dict)
+    """The same for the nodes that are not members of the cluster's protection group."""
+    new_nodes: tuple[str, ...] = ()
+    """The storage nodes that are taking a member's place."""
 
 
 def choose(
@@ -66,20 +70,20 @@ def choose_regions(
 
 def _candidates(word: str, topology: Topology) -> list[tuple[str, ...]]:
     """The groups of processes that a word can stand for."""
-    match word:
-        case _ if word == WRITER:
-            return [(topology.writer,)] if topology.writer else []
-        case _ if word == READER:
-            return [(name,) for name in topology.readers]
-        case _ if word == STORAGE_NODE:
-            return [(name,) for name in ZONES]
-        case _ if word == ZONE:
-            return [_nodes_of(zone, topology) for zone in ZONE_NAMES.values()]
-        case _ if word in ZONE_NAMES:
-            return [_nodes_of(ZONE_NAMES[word], topology)]
-        case _:
-            return [(word,)]
+    if word == ZONE:
+        return [_nodes_of(zone, topology) for zone in ZONE_NAMES.values()]
+    if word in ZONE_NAMES:
+        return [_nodes_of(ZONE_NAMES[word], topology)]
+    roles: dict[str, Iterable[str]] = {
+        WRITER: (topology.writer,) if topology.writer else (),
+        READER: topology.readers,
+        STORAGE_NODE: topology.zones,
+        NEW_NODE: topology.new_nodes,
+    }
+    return [(name,) for name in roles.get(word, (word,))]
 
 
 def _nodes_of(zone: str, topology: Topology) -> tuple[str, ...]:
-    return tuple(name for name, its in topology.zones.items() if its == zone)
+    """Its members, and those of its other nodes that run."""
+    others = {name: its for name, its in topology.other_zones.items() if name in topology.running}
+    return tuple(name for name, its in {**topology.zones, **others}.items() if its == zone)

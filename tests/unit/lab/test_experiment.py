@@ -101,7 +101,7 @@ def test_every_field_is_parsed() -> None:
         ("[{at: 5s, kill: writer, freeze: reader}]", 5, "exactly one of"),
         ("[{at: 5s, full-disk: db-1}]", 5, "storage node"),
         ("kill", 5, "list"),
-        ("\n  - at: 5s\n    kill: [writer, sn-9]", 7, "sn-"),
+        ("\n  - at: 5s\n    kill: [writer, sn-x]", 7, "sn-"),
     ],
 )
 def test_a_wrong_fault_is_refused_with_its_line(faults: str, line: int, told: str) -> None:
