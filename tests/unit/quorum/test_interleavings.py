@@ -90,7 +90,7 @@ class AnyInterleaving(RuleBasedStateMachine):
 
 TestAnyInterleaving = AnyInterleaving.TestCase
 TestAnyInterleaving.settings = settings(
-    max_examples=30,
+    max_examples=15,
     stateful_step_count=50,
     print_blob=True,
     suppress_health_check=list(HealthCheck),

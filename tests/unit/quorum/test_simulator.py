@@ -76,7 +76,7 @@ class FenceOnlyTwo(OwnChoice):
 
 
 class FenceOnlyThree(OwnChoice):
-    """Not wrong: see test_three_fenced_segments_would_do."""
+    """Any three meet any four, but the other three renew the lease of the former writer."""
 
     fenced_nodes = 3
 
@@ -213,31 +213,32 @@ class TrimDropsFirst(Rules):
 @pytest.mark.parametrize(
     ("wrong", "likely_seed"),
     [
-        (SourceByScl, 443),
-        (SourceByLastEntry, 12),
-        (SourceByPromise, 1),
-        (FenceOnlyTwo, 123),
-        (CreatedUnderNewestEpoch, 7),
-        (CountWhoHasNotAdopted, 119),
-        (CountBelowTheStart, 1),
+        (SourceByScl, 85),
+        (SourceByLastEntry, 55),
+        (SourceByPromise, 4),
+        (FenceOnlyTwo, 12),
+        (FenceOnlyThree, 12),
+        (CreatedUnderNewestEpoch, 5),
+        (CountWhoHasNotAdopted, 49),
+        (CountBelowTheStart, 0),
         (ServeBeforeItIsCarriedOut, 0),
-        (AppendWithoutAdopting, 145),
-        (AppendDespitePromise, 2),
+        (AppendWithoutAdopting, 23),
+        (AppendDespitePromise, 1),
         (AdoptKeepsTheTail, 0),
         (AdoptCutsAtNewStart, 1),
-        (AdoptRecordsBeforeItCuts, 9),
-        (PromiseForgotten, 55),
-        (CatchUpWhileFenced, 348),
-        (CatchUpAcrossLineages, 18),
-        (PeerServesAnyone, 18),
-        (ReadersBelievedAnywhere, 165),
-        (RejoinByOneOther, 770),
-        (RejoinEmpty, 0),
+        (AdoptRecordsBeforeItCuts, 39),
+        (PromiseForgotten, 28),
+        (CatchUpWhileFenced, 1024),
+        (CatchUpAcrossLineages, 286),
+        (PeerServesAnyone, 24),
+        (ReadersBelievedAnywhere, 270),
+        (RejoinByOneOther, 0),
+        (RejoinEmpty, 10),
         (TrimWhatIsDurable, 2),
         (TrimWithoutTheSilent, 34),
-        (TrimInsideARecord, 121),
+        (TrimInsideARecord, 66),
         (TrimAllThatIsHere, 2),
-        (TrimDropsFirst, 2),
+        (TrimDropsFirst, 31),
     ],
 )
 def test_a_wrong_rule_is_noticed(wrong: type[Rules], likely_seed: int) -> None:
@@ -255,9 +256,3 @@ def test_a_seed_decides_everything() -> None:
     assert play(5) == play(5)
     assert play(5)[1] != play(6)[1]
     assert list(seeds_of("3,7-9")) == [3, 7, 8, 9]
-
-
-def test_three_fenced_segments_would_do() -> None:
-    """Any three meet any four, so this is no wrong rule, and the simulator does not cry wolf."""
-    for seed in range(100):
-        run_seed(seed, FenceOnlyThree())

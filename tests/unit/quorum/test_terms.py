@@ -38,7 +38,7 @@ class WithoutTerms(Rules):
 
 
 def test_without_terms_a_late_replicator_truncates_acknowledged_records():
-    seed = 22  # about one in forty ends this way
+    seed = 44  # about one in forty ends this way
     run_replica_seed(seed)
     with pytest.raises(Violation, match="lost records it was told are durable"):
         run_replica_seed(seed, WithoutTerms())
