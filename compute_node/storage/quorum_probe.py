@@ -81,6 +81,7 @@ class QuorumProbe:
             if address := self._address(index):
                 with suppress(OSError):  # a timeout too
                     await self._keep_pinging(index, address)
+                    continue  # a new list of members may move every node to another index
             await asyncio.sleep(until_beat_s(self._interval_s / 2))
 
     async def _keep_pinging(self, index: int, address: str) -> None:
