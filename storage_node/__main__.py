@@ -51,6 +51,7 @@ from storage_node.log.page_supervisor import PageProcess, PageSupervisor
 from storage_node.log.rebuild import Rebuild
 from storage_node.log.service import BundlesService, StorageLogService
 from storage_node.log.volumes import Volumes
+from storage_node.node_id import node_id
 from storage_node.scrub.metrics import scrub_metrics
 from storage_node.scrub.scrubber import Scrubber
 
@@ -84,6 +85,7 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
     finished = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, finished.set)
+    own_id = node_id(config.data_dir)
     volumes = Volumes(config)
     membership = Membership()
     pages = PageSupervisor(config.name, start_pages)
@@ -125,6 +127,7 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
         async with metrics, asyncio.TaskGroup() as tasks:
             heartbeat = Heartbeat(
                 config,
+                own_id,
                 volumes,
                 membership,
                 lambda: pages.running,
@@ -138,7 +141,7 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
             jobs.append(tasks.create_task(EpochEnforcer(volumes, membership).run()))
             if not config.keeps_pages:
                 jobs.append(tasks.create_task(LogOnlyGc(volumes, membership).run()))
-            _log.info("storage node started", volumes=[volume for volume, _ in volumes])
+            _log.info("storage node started", id=own_id, volumes=[volume for volume, _ in volumes])
             await finished.wait()
             for job in jobs:
                 job.cancel()

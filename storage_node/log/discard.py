@@ -2,6 +2,9 @@
 
 For the quorum this is a lost disk (boreal.quorum.rejoin). So a copy that counts is discarded only
 while enough of its peers are sound.
+
+A node reports its own copy as unsound before it asks. So of two nodes that decide at once, at least
+one sees the other's intent, and a fault that all six find together cannot delete all copies.
 """
 
 from __future__ import annotations
@@ -9,7 +12,8 @@ from __future__ import annotations
 import asyncio
 import shutil
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Final
 
 from boreal.errors import NotNow, QuorumUnavailable
@@ -19,6 +23,7 @@ from boreal.quorum import SIX_WAY
 from boreal.rpc.generated.storage_pb2 import Position
 from boreal.types import NodeName, VolumeId
 from storage_node.log.joining import NodeParts
+from storage_node.log.segment import Segment
 
 FOR_DAMAGED: Final = SIX_WAY.copies - 1
 """A damaged copy still acknowledges WAL and serves most pages, so it waits for all the others."""
@@ -38,7 +43,8 @@ async def discard_copy(node: NodeParts, volume: VolumeId, why: str, *, sound_pee
     volumes = node.volumes
     before = {each: volumes.get(each) for each in volumes.with_dependents(volume)}
     if counting := [each for each in before if _counts(node, each)]:
-        await _check_peers(node, counting, sound_peers)
+        with _reported_unsound(filter(None, before.values())):
+            await _check_peers(node, counting, sound_peers)
         now = {each: volumes.get(each) for each in volumes.with_dependents(volume)}
         if now != before or counting != [each for each in before if _counts(node, each)]:
             raise NotNow(f"the copy of {volume} or its branches changed meanwhile")
@@ -50,6 +56,18 @@ async def discard_copy(node: NodeParts, volume: VolumeId, why: str, *, sound_pee
         node.membership.changed.set()  # an abandoned parent may have lost its last branch
     for directory in filter(None, directories):
         await asyncio.to_thread(shutil.rmtree, directory)
+
+
+@contextmanager
+def _reported_unsound(segments: Iterable[Segment]) -> Iterator[None]:
+    marked = list(segments)
+    for segment in marked:
+        segment.discard_checks += 1
+    try:
+        yield
+    finally:
+        for segment in marked:
+            segment.discard_checks -= 1
 
 
 def _counts(node: NodeParts, volume: VolumeId) -> bool:

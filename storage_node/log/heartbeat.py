@@ -21,7 +21,6 @@ from storage_node.log.heartbeat_delta import HeartbeatDelta
 from storage_node.log.membership import Membership
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
-from storage_node.node_id import node_id
 
 INTERVAL_SECONDS = 1.0
 """Half the silence after which the control plane suspects the node."""
@@ -38,6 +37,7 @@ class Heartbeat:
     def __init__(
         self,
         config: StorageConfig,
+        node_id: str,
         volumes: Volumes,
         membership: Membership,
         pages_served: Callable[[], bool],
@@ -55,7 +55,7 @@ class Heartbeat:
         self._volumes = volumes
         self._membership = membership
         self._news = news
-        self._id = node_id(config.data_dir)
+        self._id = node_id
         self._disk = DiskUsage(config, volumes)
         self._told_space: fleet_pb2.DiskSpace | None = None
         self._told_scrub: fleet_pb2.ScrubReport | None = None

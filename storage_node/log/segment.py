@@ -91,6 +91,8 @@ class Segment:
         """
         self.copied = False
         """Whether a joining copy has its pages and bundles, and only follows the WAL."""
+        self.discard_checks = 0
+        """How many checks for discarding it are under way (storage_node.log.discard)."""
         if stored.outdated:  # before the page process stores anything
             write_durably(layout.state, self._encode_state(self.metadata, self._state))
         self.known_end = max(self._log.end, lineage.last.start)

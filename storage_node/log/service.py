@@ -49,7 +49,7 @@ def position_of(node: NodeName, segment: Segment) -> storage_pb2.Position:
         encrypted=segment.metadata.must_encrypt,
         engine=segment.metadata.engine,
         membership_epoch=state.membership_epoch,
-        failure=segment.failure,
+        failure="it may be discarded now" if segment.discard_checks else segment.failure,
         floor_lsn=segment.shared.gc_horizon,
     )
 
