@@ -5,6 +5,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -23,11 +24,11 @@ from storage_node.index.layer_file import SealedLayer, layer_path
 from storage_node.index.page_images import lsn_of_row
 from storage_node.index.page_index import StoredIndex, stored_index
 from storage_node.index.store_check import (
-    LMDB_DAMAGE,
     Fault,
     UsageCheck,
     damaged_row,
     inspect,
+    raising_corrupt_data,
     record_bytes,
     row_page,
 )
@@ -54,20 +55,17 @@ def check_pages(
     if not layout.pages.exists():
         return  # nothing was imported yet
     try:
-        store = PageStore(layout.pages, page_format, cipher, readonly=True)
-    except (BorealError, *LMDB_DAMAGE) as error:
-        report.damage(str(error))
-        return
-    try:
-        if store.imported is not None:
-            _check_imports(store, report)
-        first = store.imported.lsn if store.imported else base.initial_lsn if base else None
-        if first is not None and not is_being_copied(layout.pages):
-            _check_index(layout.pages / "index", first, log, report, page_format, cipher)
-    except LMDB_DAMAGE as error:
-        report.damage(f"LMDB in {layout.pages} is damaged: {error}")
-    finally:
-        store.close()
+        with (
+            raising_corrupt_data(layout.pages),
+            closing(PageStore(layout.pages, page_format, cipher, readonly=True)) as store,
+        ):
+            if store.imported is not None:
+                _check_imports(store, report)
+            first = store.imported.lsn if store.imported else base.initial_lsn if base else None
+            if first is not None and not is_being_copied(layout.pages):
+                _check_index(layout.pages / "index", first, log, report, page_format, cipher)
+    except BorealError as error:
+        report.damage(error.message)
 
 
 def _check_imports(store: PageStore, report: Report) -> None:

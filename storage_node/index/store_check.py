@@ -8,18 +8,21 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from enum import Enum, auto
+from pathlib import Path
 from typing import Final
 
 import lmdb
 
+from boreal.errors import DamagedIndex
 from boreal.types import PageKey
 from storage_node.index.entries import PAGE_KEY_BYTES, page_of_key
 from storage_node.index.image_files import LOCATION
 from storage_node.index.image_store import FileUsage, ImageStore
 
-LMDB_DAMAGE: Final = (
+_LMDB_DAMAGE: Final = (
     lmdb.BadValsizeError,
     lmdb.CorruptedError,
     lmdb.CursorFullError,
@@ -28,8 +31,22 @@ LMDB_DAMAGE: Final = (
     lmdb.PageNotFoundError,
     lmdb.VersionMismatchError,
     struct.error,
+    UnicodeDecodeError,
 )
 """What reading a damaged LMDB raises, if it raises anything."""
+
+
+class NeedsRebuild(DamagedIndex):
+    """LMDB is damaged. It has no checksums, so nobody can tell how much of it."""
+
+
+@contextmanager
+def raising_corrupt_data(directory: Path) -> Iterator[None]:
+    """Raise NeedsRebuild in place of the errors of a damaged LMDB below `directory`."""
+    try:
+        yield
+    except _LMDB_DAMAGE as error:
+        raise NeedsRebuild(f"LMDB in {directory} is damaged: {error}") from error
 
 
 class Fault(Enum):

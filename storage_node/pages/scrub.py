@@ -28,18 +28,19 @@ from storage_node.index.imported_pages import LOST
 from storage_node.index.layer_file import SealedLayer
 from storage_node.index.page_images import is_loss
 from storage_node.index.store_check import (
-    LMDB_DAMAGE,
     Fault,
+    NeedsRebuild,
     UsageCheck,
     damaged_row,
     inspect,
+    raising_corrupt_data,
     record_bytes,
     row_page,
 )
 from storage_node.pages.peer_pages import PeerPages
 from storage_node.pages.repair import PAGES_PER_REPAIR
 from storage_node.pages.scrub_comparison import compare_pages, compare_sizes
-from storage_node.pages.scrub_step import NeedsRebuild, Step
+from storage_node.pages.scrub_step import Step
 from storage_node.pages.volume import PageVolume
 from storage_node.pages.volumes import PageVolumes
 
@@ -263,21 +264,24 @@ class Scrubber:
         name = VolumeId(request.volume.volume_id)
         try:
             volume = await self._volumes.current(name)
-        except (CorruptData, *LMDB_DAMAGE) as error:
-            return _needs_rebuild(name, error, [])
+        except CorruptData as error:
+            return _needs_rebuild(name, error.message)
+        if volume.damage:
+            return _needs_rebuild(name, volume.damage)
         if not volume.started or volume.shared.joining:
             return storage_pb2.ScrubPagesResponse()
         began = time.monotonic()
         async with aclosing(PeerPages(volume, request.peers)) as peers:
             step = Step(volume, peers)
             try:
-                position = await self._work(step, request)
+                with raising_corrupt_data(volume.store.directory):
+                    position = await self._work(step, request)
             except Exception as error:
                 if not volume.store.open:
                     raise UnknownVolume(f"{name} was dropped") from error
-                if not isinstance(error, (NeedsRebuild, *LMDB_DAMAGE)):
+                if not isinstance(error, NeedsRebuild):
                     raise
-                return _needs_rebuild(name, error, step.damages)
+                return _needs_rebuild(name, error.message, step.damages)
             busy_s = time.monotonic() - began - peers.lost_s
         for branch in self._volumes:
             for page in (page for of, page in step.left_to_branches if of == branch.volume):
@@ -318,12 +322,12 @@ class Scrubber:
 
 
 def _needs_rebuild(
-    volume: VolumeId, error: Exception, earlier: Sequence[fleet_pb2.Damage]
+    volume: VolumeId, what: str, earlier: Sequence[fleet_pb2.Damage] = ()
 ) -> storage_pb2.ScrubPagesResponse:
     damage = fleet_pb2.Damage(
         volume_id=volume,
         kind="index",
-        what=str(error) if isinstance(error, CorruptData) else f"LMDB is damaged: {error}",
+        what=what,
         why_not="it cannot be repaired in place",
     )
     return storage_pb2.ScrubPagesResponse(damages=[*earlier, damage], needs_rebuild=True)

@@ -15,9 +15,10 @@ from typing import Final
 from boreal.engines.page_digest import digest_pages
 from boreal.errors import BelowLogStart, BorealError, CorruptData, NotMaterializable, RedoFailed
 from boreal.types import BlockNumber, Lsn, PageKey, RelationFork, format_lsn
+from storage_node.index.store_check import NeedsRebuild
 from storage_node.pages.peer_pages import digest_of, outvoting, relations_at
 from storage_node.pages.reads import PAGES_PER_SLICE
-from storage_node.pages.scrub_step import NeedsRebuild, Step
+from storage_node.pages.scrub_step import Step
 from storage_node.pages.volume import Runs
 
 _NO_MAJORITY: Final = "too few nodes with pages answer to tell which one is right"

@@ -10,13 +10,10 @@ from boreal.rpc.generated import fleet_pb2
 from boreal.types import PageKey, VolumeId
 from storage_node.disk import raising_disk_full
 from storage_node.index.layer_file import SealedLayer
+from storage_node.index.store_check import NeedsRebuild
 from storage_node.pages.peer_pages import PeerPages
 from storage_node.pages.repair import Outcome, PageRepair, repair_layer
 from storage_node.pages.volume import PageVolume
-
-
-class NeedsRebuild(DamagedIndex):
-    """LMDB is damaged. It has no checksums, so nobody can tell how much of it."""
 
 
 @dataclass(slots=True)

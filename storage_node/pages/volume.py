@@ -14,6 +14,7 @@ from boreal.engines.interface import Engine
 from boreal.errors import (
     BelowLogStart,
     BorealError,
+    CorruptData,
     IngestStopped,
     MalformedRequest,
     NotIndexedYet,
@@ -31,6 +32,7 @@ from storage_node.index.image_store import stored_share
 from storage_node.index.imported_pages import Imported, PageStore
 from storage_node.index.ingest import Ingest
 from storage_node.index.page_index import PageIndex
+from storage_node.index.store_check import raising_corrupt_data
 from storage_node.index.stored_run import StoredRun
 from storage_node.log.encrypted_reader import open_log
 from storage_node.log.state_file import FOREIGN_LSN, Base, read_state
@@ -135,6 +137,8 @@ class PageVolume:
         self.base = stored.metadata.base
         """A branch's parent; None if the initial pages are in `store`."""
         self._starting: asyncio.Task[None] | None = None
+        self.damage = ""
+        """Why a branch will never start; empty if it may."""
         self._was_joining = self.shared.joining
         if is_being_copied(layout.pages):
             return  # CopyPages starts it
@@ -425,13 +429,17 @@ class PageVolume:
         """Start a branch from its parent's pages, once the parent has indexed that far."""
         while True:
             try:
-                imported, initial = await parent.as_base(base)
-                break
+                with raising_corrupt_data(self._layout.pages):
+                    self._begin(*await parent.as_base(base))
             except (NotIndexedYet, IngestStopped) as error:
                 self.shared.failure = f"its parent volume is not ready: {error.message}"
                 await asyncio.sleep(_PARENT_AGAIN_S)
-        self.shared.failure = ""
-        self._begin(imported, initial)
+            except (BelowLogStart, CorruptData) as error:  # the other volumes must go on
+                self.shared.failure = self.damage = f"its pages do not open: {error.message}"
+                return
+            else:
+                self.shared.failure = ""
+                return
 
     def _begin(self, imported: Imported, initial: InitialPages) -> None:
         self._materialization = self._make(imported, initial)

@@ -10,6 +10,7 @@ from boreal.errors import BorealError, UnknownVolume
 from boreal.observability import logs
 from boreal.types import Epoch, Lsn, VolumeId
 from storage_node.config import StorageConfig, VolumeLayout
+from storage_node.index.store_check import raising_corrupt_data
 from storage_node.pages.volume import PageVolume
 from storage_node.shared_state import SharedState
 
@@ -115,14 +116,15 @@ class PageVolumes:
 
     def _open_volume(self, volume_id: VolumeId, layout: VolumeLayout) -> PageVolume:
         try:
-            volume = PageVolume(
-                volume_id,
-                layout,
-                self._tasks,
-                self.opened,
-                retain_log_bytes=self._config.retain_log_bytes,
-                chain_records=self._config.chain_records,
-            )
+            with raising_corrupt_data(layout.pages):
+                volume = PageVolume(
+                    volume_id,
+                    layout,
+                    self._tasks,
+                    self.opened,
+                    retain_log_bytes=self._config.retain_log_bytes,
+                    chain_records=self._config.chain_records,
+                )
         except FileNotFoundError as error:
             raise UnknownVolume(f"there is no volume {volume_id} on this node") from error
         self._open[volume_id] = volume

@@ -11,7 +11,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -22,9 +22,12 @@ from boreal.engines.postgres.wal import Rmgr
 from boreal.types import PAGE_BYTES, PageKey, VolumeId
 from storage_node.index.entries import page_key
 from storage_node.index.page_images import image_row
-from storage_node.pages.peer_pages import outvoting
+from storage_node.pages.copying import copy_parent_pages
+from storage_node.pages.peer_pages import PeerPages, outvoting
+from storage_node.pages.repair import PageRepair
 from tests.support.ports import free_ports
 from tests.support.storage_node.history import History, HistoryRedo, State
+from tests.support.storage_node.history_kit import Killed, die_at_write
 from tests.support.storage_node.page_scrub_kit import (
     Findings,
     Node,
@@ -37,8 +40,10 @@ from tests.support.storage_node.page_scrub_kit import (
 )
 from tests.support.storage_node.page_volume_kit import VOLUME
 from tests.support.storage_node.segment_kit import new_keys
+from tests.support.waiting import until_async
 from tests.support.wal_builder import body
 
+BRANCH = VolumeId("branch-1")
 _STATES = 12
 
 
@@ -220,6 +225,70 @@ async def test_a_point_that_no_peer_keeps_stays_refused(tmp_path: Path) -> None:
         assert group.faults()[0] == []
         assert wrong_pages(group.node.volume, group.history.states[-1]) == ([], [])
         assert await group.node.offline_check() == []
+
+
+@pytest.mark.parametrize("peers_detached", [False, True])
+async def test_a_branch_reads_a_damaged_page_from_its_base(
+    tmp_path: Path, *, peers_detached: bool
+) -> None:
+    async with grouped(tmp_path, 27, horizons=(0, 0, 0)) as group:
+        state, node = group.history.states[5], group.node
+        for each in node, *group.peers:
+            await each.branch(BRANCH, state.lsn)
+            if peers_detached and each is not node:
+                assert await copy_parent_pages(each.volumes.opened(BRANCH), each.volume, 1 << 40)
+                await each.volume.unpin_branch_point(BRANCH)
+            await each.collect_garbage(group.history.wal.end)
+        group.damage_records(0.5)
+
+        assert (await group.scrub()).unrepaired == []
+        assert bool(node.branches[BRANCH].shared.page_suspects) == peers_detached
+        while node.branches[BRANCH].shared.page_suspects:
+            assert (await group.scrub(BRANCH, suspects_only=True)).unrepaired == []
+
+        assert wrong_pages(node.volumes.opened(BRANCH), state) == ([], [])
+        assert (await group.scrub(BRANCH)).damages == []
+        assert (await group.scrub()).damages == []
+        assert await node.offline_check() == []
+
+
+async def test_a_branch_whose_pin_is_lost_needs_a_rebuild(tmp_path: Path) -> None:
+    async with grouped(tmp_path, 27, horizons=(0, 0, 0)) as group:
+        node = group.node
+        await node.branch(BRANCH, group.history.states[5].lsn)
+        await node.volume.unpin_branch_point(BRANCH)
+        await node.collect_garbage(group.history.wal.end)
+        assert (await group.scrub(BRANCH)).needs_rebuild
+
+        await node.restart()
+        branch = node.volumes.opened(BRANCH)
+        await until_async(lambda: bool(branch.damage))
+        assert (await group.scrub(BRANCH)).needs_rebuild
+
+
+@pytest.mark.parametrize("durable", [False, True])
+@pytest.mark.parametrize("write", [1, pytest.param(2, marks=pytest.mark.long)])
+async def test_a_crash_in_a_repair_loses_nothing(
+    tmp_path: Path, write: int, *, durable: bool
+) -> None:
+    """The first write raises the lowest LSN to the peers'; the second stores the images."""
+    async with grouped(tmp_path, 28, horizons=(6, 11, 11)) as group:
+        group.damage_records(1)
+        _, damaged = group.faults()
+        volume = group.node.volume
+        async with aclosing(PeerPages(volume, [x.address for x in group.peers])) as peers:
+            repair = PageRepair(volume, peers)
+            async with volume.materialization.compaction.exclusive:
+                for task in volume.materialization.tasks:
+                    task.cancel()
+            die_at_write(volume.materialization.index, write, durable=durable)
+            with pytest.raises(Killed):
+                await repair.run(sorted({*damaged}))
+        await group.node.restart()
+
+        assert group.faults()[0] == []
+        assert (await group.scrub()).unrepaired == []
+        await group.assert_whole()
 
 
 async def _store_wrong_page(node: Node, page: PageKey) -> None:

@@ -142,7 +142,7 @@ def history_volume(
     return open_history(segment, redo, quiet_s=quiet_s)
 
 
-class _Killed(BaseException):
+class Killed(BaseException):
     """The process is gone."""
 
 
@@ -157,7 +157,7 @@ def die_at_write(index, number, *, durable):
         if count >= number:
             if durable and count == number:
                 await write(work)
-            raise _Killed
+            raise Killed
         return await write(work)
 
     index._write = dying

@@ -39,7 +39,7 @@ from tests.support.storage_node.history_kit import (
     append_history,
     history_store,
 )
-from tests.support.storage_node.page_volume_kit import EPOCH, VOLUME, storage_config
+from tests.support.storage_node.page_volume_kit import EPOCH, VOLUME, make_branch, storage_config
 from tests.support.waiting import TIMEOUT_S
 
 
@@ -100,6 +100,7 @@ class Node:
         append_history(self.segment, history, history.wal.end)
         history_store(self.segment, history).close()
         self.address = ""
+        self.branches: dict[VolumeId, Segment] = {}
 
     @asynccontextmanager
     async def serving(self, tasks: asyncio.TaskGroup) -> AsyncIterator[None]:
@@ -115,7 +116,8 @@ class Node:
         finally:
             await server.stop(None)
             await self.volumes.close()
-            self.segment.close()
+            for segment in *self.branches.values(), self.segment:
+                segment.close()
 
     @property
     def volume(self) -> PageVolume:
@@ -136,6 +138,15 @@ class Node:
                 self.segment.shared.gc_horizon = gc_horizon
                 while await parts.collector.run():
                     pass
+
+    async def branch(self, name: VolumeId, lsn: Lsn) -> None:
+        """Make a branch whose pages begin at `lsn`."""
+        manifest = storage_pb2.BundleManifest(redo_lsn=lsn, end_lsn=lsn, epoch=EPOCH)
+        self.segment.bundles.put_manifest(manifest)
+        self.branches[name] = await make_branch(
+            self.config, self.volumes, VOLUME, self.segment, name, lsn
+        )
+        await self.volumes.opened(name).wait_for(lsn, Epoch(0), TIMEOUT_S)
 
     async def restart(self) -> None:
         """Open the volumes again."""
