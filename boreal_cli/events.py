@@ -72,12 +72,12 @@ def to_line(event: control_pb2.Event) -> Line:
     at = datetime.fromtimestamp(event.unix_ms / 1000, UTC).astimezone()
     took = f"  ({event.took_ms / 1000:.2f} s)" if event.took_ms else ""
     kind = _kind(event).replace("_", " ")
-    # A global cluster's events have long kinds, and are not about an instance.
-    is_global = kind.startswith("global ")
+    # These events have long kinds, and are not about an instance or name it in their message.
+    is_long = kind.startswith(("global ", "storage replacement "))
     return line(
         Cell(f"{at:%Y-%m-%d %H:%M:%S}.{event.unix_ms % 1000:03}  ", "dim"),
-        Cell(f"{kind:<28}" if is_global else f"{kind:<20} ", _STYLES.get(event.kind, "")),
-        "" if is_global else f"{event.instance:<6} ",
+        Cell(f"{kind:<27} " if is_long else f"{kind:<20} ", _STYLES.get(event.kind, "")),
+        "" if is_long else f"{event.instance:<6} ",
         printable(event.message),
         Cell(took, "bold"),
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from datetime import UTC, datetime
 
 from boreal.client.storage import latest_damages, listed_nodes, state_name, step_name
@@ -91,11 +91,12 @@ def to_lines(report: Json, width: int) -> list[Line]:
         Column("free", right=True),
         Column("scrubbed", spare=1),
     )
+    learners = {each["joining"] for each in report["changes"]}
     rows = [
         (
             printable(node["name"]),
             printable(node["zone"]),
-            _state(node),
+            _state(node, learners),
             "WAL, pages" if node["keeps_pages"] else "WAL",
             str(node["groups"]),
             str(node["volumes"]),
@@ -110,13 +111,15 @@ def to_lines(report: Json, width: int) -> list[Line]:
     return [*table(columns, rows, width), *(e for part in parts if part for e in (line(), *part))]
 
 
-def _state(node: Json) -> Cell:
+def _state(node: Json, learners: Container[str]) -> Cell:
     if not node["alive"]:
         draining = "draining, " if node["state"] == "draining" else ""
         return Cell(f"{draining}silent for {node['silent_ms'] / 1000:.0f} s", "bold red")
     if node["state"] != "active":
         return Cell(node["state"], "yellow")
-    return Cell("active", "green") if node["groups"] else Cell("spare")
+    if node["groups"]:
+        return Cell("active", "green")
+    return Cell("learner", "yellow") if node["name"] in learners else Cell("spare")
 
 
 def _scrubbed(scrub: Json) -> str:

@@ -10,7 +10,7 @@ from boreal.client.durations import Timeout
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
-from boreal.names import CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE
+from boreal.names import CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE, is_storage_node
 from boreal_cli.common import GlobalOptions, cluster_option
 
 _FOLLOW_POLL_S = 0.1
@@ -33,7 +33,9 @@ def logs(data_dir: Path, name: str, follow: bool, lines: int) -> None:
     from boreal.observability import log_files
 
     processes = LocalProcesses(data_dir)
-    path = processes.log_path(check_name(cluster.load(data_dir), name))
+    config, path = cluster.load(data_dir), processes.log_path(name)
+    if not (is_storage_node(name) and path.exists()):  # a removed node's log stays
+        check_name(config, name)
     if not path.exists():
         raise BadUsage(f"{name} has no log yet ({path}); `boreal up` starts the cluster")
     position = log_files.extent(path).stop

@@ -50,7 +50,8 @@ def overview(fleet: Fleet, found: ListNodesResponse) -> list[Node]:
     """All that the page shows."""
     nodes = listed_nodes(found)
     add = offer(storage_actions.add(fleet), "primary") if fleet.is_local else None
-    rows = (_row(fleet, each) for each in nodes)
+    learners = {each.joining for each in found.changes}
+    rows = (_row(fleet, each, each.name in learners) for each in nodes)
     parts = (
         _figures(nodes, found.changes),
         _changes(found.changes),
@@ -89,7 +90,7 @@ def _figures(nodes: Sequence[NodeSummary], changes: Sequence[MembershipChange]) 
     )
 
 
-def _row(fleet: Fleet, summary: NodeSummary) -> list[Child]:
+def _row(fleet: Fleet, summary: NodeSummary, learns: bool) -> list[Child]:
     name, disk = summary.name, summary.disk
     offered = []
     if summary.state == NodeSummary.DRAINING:
@@ -99,7 +100,7 @@ def _row(fleet: Fleet, summary: NodeSummary) -> list[Child]:
         offered.append(storage_actions.drain(fleet, name))
     return [
         node("strong", name),
-        node("div", _status(summary), node(".detail", sentence(summary.blocked))),
+        node("div", _status(summary, learns), node(".detail", sentence(summary.blocked))),
         summary.zone,
         "WAL and pages" if summary.keeps_pages else "WAL",
         str(summary.volumes),
@@ -110,13 +111,15 @@ def _row(fleet: Fleet, summary: NodeSummary) -> list[Child]:
     ]
 
 
-def _status(summary: NodeSummary) -> Node:
+def _status(summary: NodeSummary, learns: bool) -> Node:
     if summary.state == NodeSummary.REMOVED:
         return badge("removed", IDLE)
     if not summary.alive:
         return badge("down", BAD)
     if summary.state == NodeSummary.DRAINING:
         return badge("draining", WARNING)
+    if learns:
+        return badge("copying", WARNING)
     if summary.unhealthy_volumes:
         return badge(f"{counted(summary.unhealthy_volumes, 'volume')} not ready", WARNING)
     return badge("up", GOOD) if summary.groups else badge("spare", IDLE)

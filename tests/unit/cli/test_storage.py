@@ -29,16 +29,18 @@ def scrubbed(request: int, *damages: Damage) -> NodeSummary:
 def test_the_list_shows_spares_changes_and_remaining_damage() -> None:
     found = ListNodesResponse()
     found.nodes.add(name="sn-10", zone="a", state="ACTIVE", alive=True)
+    found.nodes.add(name="sn-11", zone="a", state="ACTIVE", alive=True)
     found.nodes.add(name="sn-1", zone="a", state="REMOVED")
     found.nodes.add(name="sn-2", zone="a", state="DRAINING", silent_ms=9000, blocked="no room")
     active = found.nodes.add(name="sn-3", zone="b", state="ACTIVE", alive=True, groups=1)
     active.scrub.damages.extend([damage(1, "page 7", repaired=False)])
     found.changes.add(leaving="sn-2", joining="sn-10", step="COPYING", clusters=list("abcde"))
     report = view.to_json(found)
-    assert [each["name"] for each in report["nodes"]] == ["sn-2", "sn-3", "sn-10"]
+    assert [each["name"] for each in report["nodes"]] == ["sn-2", "sn-3", "sn-10", "sn-11"]
     shown = text(view.to_lines(report, 100))
     for part in (
-        "sn-10 a spare",
+        "sn-10 a learner",
+        "sn-11 a spare",
         "draining, silent for 9 s",
         "sn-2: no room",
         "sn-2 → sn-10 a, b, c and 2 more copying",
