@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from bench import alternating, harness
-from bench.fleet import absence, many, replacement
+from bench.fleet import absence, many, replacement, scrubbing
 from boreal.engines import MYSQL
 
 _OPTIONS = ("--readers=0",)
@@ -76,6 +76,18 @@ def absent(
     with harness.command_errors(), load as workload:
         found = absence.absent_node(workload)
         _publish(results, "absent", {**workload.metadata, "options": options, **found})
+
+
+@main.command()
+@click.option("--mb", default=200, type=click.IntRange(100), help="The database's size.")
+@click.option("--seconds", default=40, type=click.IntRange(10), help="Of each side.")
+@harness.dir_option
+@harness.results_option
+def scrub(*, mb: int, seconds: int, directory: Path, results: Path) -> None:
+    """The CPU that scheduled passes take, and the speed of a requested one."""
+    with harness.command_errors(), harness.fresh_cluster(directory, _OPTIONS) as (_, boreal, about):
+        replacement.fill(boreal.dsn, mb)
+        _publish(results, "scrub", {**about, **scrubbing.scrub_cost(boreal, seconds)})
 
 
 @main.command()
