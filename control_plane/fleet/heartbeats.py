@@ -13,9 +13,9 @@ from boreal.types import NodeName
 from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.fleet.admission import Admission
+from control_plane.fleet.decoding import assemble
 from control_plane.fleet.driver import FleetDriver
 from control_plane.fleet.nodes import StorageNodes
-from control_plane.fleet.reports import assemble
 
 _LONGEST_POLL_S: Final = 1.0
 """Well below the heartbeat timeout."""

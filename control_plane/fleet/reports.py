@@ -1,15 +1,13 @@
-"""Reassembles storage heartbeats, which omit what is unchanged since the previous one."""
+"""What the control plane keeps of a storage node's heartbeats."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from boreal.errors import MalformedRequest
-from boreal.rpc.generated.control_pb2 import SegmentReport, StorageHeartbeatRequest
+from boreal.rpc.generated.control_pb2 import SegmentReport
 from boreal.rpc.generated.fleet_pb2 import DiskSpace, ScrubReport
-from boreal.types import Epoch, VolumeId
-from control_plane import wire
+from boreal.types import VolumeId
 from control_plane.cluster.view import PointAnswer
 from control_plane.fleet.model import Copy, StorageMember
 
@@ -30,43 +28,3 @@ class StorageReport:
     groups_version: str = ""
     disk: DiskSpace = field(default_factory=DiskSpace)
     scrub: ScrubReport = field(default_factory=ScrubReport)
-
-
-def assemble(last: StorageReport | None, request: StorageHeartbeatRequest) -> StorageReport:
-    """A new report from a full heartbeat, or `last` brought up to date by a partial one.
-
-    MalformedRequest if something is missing, or `last` is not what the partial one refers to.
-    """
-    if last is not None and last.incarnation != request.incarnation:
-        last = None
-    if not request.rest_as_told:
-        member = wire.storage_member(request.node)
-        report = StorageReport(member=member, incarnation=request.incarnation, pid=request.pid)
-        if last is not None:
-            report.disk, report.scrub = last.disk, last.scrub
-    elif last is not None:
-        report = last
-    else:
-        raise MalformedRequest(
-            f"{request.node.name} sent a partial report without a full one before it"
-        )
-    report.points = {VolumeId(each.volume_id): wire.point_answer(each) for each in request.points}
-    report.coming, report.groups_version = set(request.coming), request.groups_version
-    for segment in request.segments:
-        volume = VolumeId(segment.volume_id)
-        report.segments[volume], report.copies[volume] = segment, _copy(segment)
-    if request.HasField("disk"):
-        report.disk = request.disk
-    if request.HasField("scrub"):
-        report.scrub = request.scrub
-    return report
-
-
-def _copy(segment: SegmentReport) -> Copy:
-    return Copy(
-        promised=Epoch(segment.promised_epoch),
-        failure=segment.failure,
-        membership_epoch=segment.membership_epoch,
-        in_progress=segment.HasField("copy"),
-        caught_up=segment.copy.caught_up,
-    )

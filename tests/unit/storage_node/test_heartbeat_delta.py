@@ -9,7 +9,7 @@ import pytest
 from boreal.errors import MalformedRequest
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.control_pb2 import SegmentReport
-from control_plane.fleet.reports import assemble
+from control_plane.fleet.decoding import assemble
 from storage_node.log.heartbeat_delta import FULL_EVERY, HeartbeatDelta
 
 ADDRESSES = control_pb2.StorageAddresses(log="h:1", frames="h:2")
