@@ -92,6 +92,8 @@ class _Copy:
         base = volume.reload_base()
         if base != plan.base:
             raise MalformedRequest(f"the state file of {volume.volume} lacks the planned base")
+        if plan.lsn < (start := volume.shared.start):
+            raise BelowLogStart(f"the WAL begins after {format_lsn(plan.lsn)}", start_lsn=start)
         await self._renew_pins()
         initial: InitialPages
         if base is None:
