@@ -29,7 +29,7 @@ def quota(data_dir: Path, clusters: int | None, snapshots: int | None, as_json: 
     from boreal.client.control import connect, of_control_plane
     from boreal.rpc.generated.catalog_pb2 import Quotas
 
-    place, chosen = place_of(data_dir), Quotas(clusters=clusters, snapshots=snapshots)
+    place, chosen = place_of(data_dir), Quotas(clusters=clusters or 0, snapshots=snapshots or 0)
 
     async def run() -> dict[str, quotas.Usage]:
         async with connect(place) as control:

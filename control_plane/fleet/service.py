@@ -117,7 +117,7 @@ class StorageFleetService(fleet_pb2_grpc.StorageFleetServicer):
             name=name,
             zone=view.zone,
             id=view.node.member.id,
-            state=view.node.state.name,
+            state=NodeSummary.State.Value(view.node.state.name),
             alive=view.alive,
             silent_ms=max(self._nodes.silence(name).ms, round(view.silent_s * 1000)),
             keeps_pages=view.keeps_pages,
@@ -148,7 +148,7 @@ class StorageFleetService(fleet_pb2_grpc.StorageFleetServicer):
             clusters=[entry.spec.name for entry in self._catalog.entries_of(group.id)],
             leaving=leaving,
             joining=joining,
-            step=group.step.name if group.step else None,
+            step=MembershipChange.Step.Value(group.step.name if group.step else "STEP_UNSPECIFIED"),
             waiting_for=self.driver.waiting.get(group.id, ""),
         )
         report, progress = self._nodes.report(joining), change.progress

@@ -72,7 +72,7 @@ class LocalDeployment:
     def topology(self) -> Topology:
         """A zone includes its spare nodes and learners."""
         found = topology_of(self.status())
-        others = {
+        others: dict[str, str] = {
             node.name: node.zone for node in self.config.storage if node.name not in found.zones
         }
         return replace(found, other_zones=others)

@@ -242,7 +242,7 @@ class PageIndex:
             header = _HEADER.unpack(transaction.get(_HEADER_KEY))
             points = set(transaction.cursor(self.tables.branch_points))
         # A commit may be ahead of the memory. Pins are in memory first, and leave it last.
-        layers = {(x.begin, x.end) for x in (*self.layers, *self.memory)}
+        layers = {(x.begin, x.end) for x in self.layers} | {(x.begin, x.end) for x in self.memory}
         pinned = {(name.encode(), _U64.pack(lsn)) for name, lsn in self.branch_points.items()}
         if gaps := stored.gaps():
             raise CorruptData(gaps[0])

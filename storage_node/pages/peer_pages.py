@@ -20,7 +20,7 @@ from boreal.errors import (
 )
 from boreal.rpc.edge import calling, fork_from_wire, fork_to_wire, open_channel, volume_ref
 from boreal.rpc.generated import common_pb2, storage_pb2, storage_pb2_grpc
-from boreal.types import Lsn, PageKey, RelationFork, format_lsn
+from boreal.types import Epoch, Lsn, PageKey, RelationFork, format_lsn
 from storage_node.pages.volume import PageVolume, Runs
 
 _CALL_S: Final = 5.0
@@ -44,7 +44,8 @@ def outvoting(own: Hashable | None, answers: Mapping[str, Hashable]) -> list[str
     groups: dict[Hashable, list[str]] = {} if own is None else {own: [""]}
     for peer, answer in answers.items():
         groups.setdefault(answer, []).append(peer)
-    first, second, *_ = [*sorted(groups.values(), key=len, reverse=True), [], []]
+    ranked: list[list[str]] = [*sorted(groups.values(), key=len, reverse=True), [], []]
+    first, second = ranked[:2]
     if len(first) == len(second) > 0:
         return None
     return [] if "" in first or len(first) == 1 else first
@@ -83,7 +84,7 @@ class PeerPages:
             return error
         except BorealError as error:
             # Indexed WAL is the same under every later epoch.
-            promised = error.details.get("promised_epoch", 0)
+            promised = Epoch(error.details.get("promised_epoch", 0))
             if not isinstance(error, StaleEpoch) or promised <= epoch:
                 self.lost_s += time.monotonic() - began
                 self.silent[peer] = error

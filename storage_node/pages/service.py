@@ -156,7 +156,8 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
         ((fork, _),) = requested_runs([(request.fork, request.block, 1)])
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
         await volume.wait_for(Lsn(request.lsn), Epoch(0), _time_left(context))
-        return storage_pb2.Page(content=volume.page(fork, request.block, Lsn(request.lsn)))
+        content = volume.page(fork, request.block, Lsn(request.lsn))
+        return storage_pb2.Page(content=content or b"")
 
     async def ScrubPages(
         self, request: storage_pb2.ScrubPagesRequest, context: _Context

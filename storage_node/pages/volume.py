@@ -206,8 +206,11 @@ class PageVolume:
             task.cancel()
             await asyncio.wait({task})
             copy.close()  # if it was cancelled before it ran
-            error = UnknownVolume(f"{self.volume} was dropped") if task.cancelled() else None
-            error = error or task.exception()
+            error = (
+                UnknownVolume(f"{self.volume} was dropped")
+                if task.cancelled()
+                else task.exception()
+            )
         if error is not None:
             raise error
 

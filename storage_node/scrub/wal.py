@@ -60,6 +60,7 @@ class WalChecker:
             return Step()
         file = WalFile.of(volume, segment, start)
         following = cursor_of(start + WAL_SEGMENT_BYTES, last) if start < last else None
+        finding: Finding | None
         try:
             digest = await _verified_digest(file, again=again)
         except CorruptData as error:
