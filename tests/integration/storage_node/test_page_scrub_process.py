@@ -148,7 +148,6 @@ async def _flip_in_lmdb(node: _Node, peers: list[str], last: Lsn, chance: random
             found = await _scrub_and_repair(node, peers)
         except (Unreachable, UnknownOutcome):  # it died, which the log process takes for damage
             found = Findings(needs_rebuild=True)
-        print(number, found.needs_rebuild, [(x.what, x.why_not) for x in found.damages])
         if not found.needs_rebuild:
             assert found.unrepaired == []
             assert (await scrub(node.address, peers)).damages == []
