@@ -35,7 +35,7 @@ def run(*command: str, also_good: int = 0) -> str:
     return done.stdout
 
 
-def boreal(data_dir: Path, verb: str, *arguments: str) -> str:
+def boreal(data_dir: Path, verb: str, *arguments: str, also_good: int = 0) -> str:
     """Run a `boreal` verb of one or two words on the cluster in `data_dir`; return its output."""
     program = (sys.executable, "-P", "-m", "boreal.command.main")
-    return run(*program, *verb.split(), f"--data-dir={data_dir}", *arguments)
+    return run(*program, *verb.split(), f"--data-dir={data_dir}", *arguments, also_good=also_good)

@@ -46,11 +46,12 @@ _MIN_CACHE_MIB = 16
 _T = TypeVar("_T")
 _CLUSTER_FIELDS = ("engine", "readers", "capacity", "cache-size", "settings")
 WHOLE_AGAIN, PAGES_AGREE, TABLES_ARE_INTACT = "whole-again", "pages-agree", "tables-are-intact"
-NO_SERVER_CRASHED = "no-server-crashed"
+NO_SERVER_CRASHED, STORAGE_IS_INTACT = "no-server-crashed", "storage-is-intact"
 _OF_CAPACITY = (scaling.CAPACITY_SCALES, scaling.NO_OSCILLATION)
 _SECONDS = "seconds"
 CLUSTER_EXPECTATIONS = {
     WHOLE_AGAIN: _SECONDS,
+    STORAGE_IS_INTACT: "",
     **dict.fromkeys((PAGES_AGREE, TABLES_ARE_INTACT, NO_SERVER_CRASHED, recovery_point.NAME), ""),
     **dict.fromkeys((scaling.NO_SESSION_DROPPED, *_OF_CAPACITY), ""),
 }

@@ -21,6 +21,7 @@ from lab.display import Display
 from lab.experiment import (
     NO_SERVER_CRASHED,
     PAGES_AGREE,
+    STORAGE_IS_INTACT,
     TABLES_ARE_INTACT,
     WHOLE_AGAIN,
     Experiment,
@@ -235,7 +236,11 @@ def data_verdicts(
     experiment: Experiment, deployment: Deployment, display: Display
 ) -> dict[str, Verdict]:
     """The expected verdicts on the stored data."""
-    checks = {TABLES_ARE_INTACT: _tables_verdict, PAGES_AGREE: _pages_verdict}
+    checks = {
+        TABLES_ARE_INTACT: _tables_verdict,
+        PAGES_AGREE: _pages_verdict,
+        STORAGE_IS_INTACT: _storage_verdict,
+    }
     return {
         name: check(deployment, display)
         for name, check in checks.items()
@@ -254,6 +259,15 @@ def _tables_verdict(deployment: Deployment, display: Display) -> Verdict:
         except BorealError as error:  # the other verdicts are still valid
             return verdicts.tables_void_verdict(error.message)
     return verdicts.tables_verdict(found)
+
+
+def _storage_verdict(deployment: Deployment, display: Display) -> Verdict:
+    """`storage-is-intact`."""
+    with display.waiting("checking the files of each storage node ..."):
+        try:
+            return verdicts.storage_verdict(deployment.check_offline())
+        except BorealError as error:  # the other verdicts are still valid
+            return verdicts.storage_void_verdict(error.message)
 
 
 def _pages_verdict(deployment: Deployment, display: Display) -> Verdict:

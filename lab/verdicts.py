@@ -10,6 +10,7 @@ from lab.checkers.expectation import Findings
 from lab.experiment import (
     NO_SERVER_CRASHED,
     PAGES_AGREE,
+    STORAGE_IS_INTACT,
     TABLES_ARE_INTACT,
     WHOLE_AGAIN,
     ExpectationSpec,
@@ -95,6 +96,20 @@ def tables_void_verdict(why: str) -> Verdict:
     """`tables-are-intact` when the check could not be made."""
     summary = f"the tables were not checked: {why}"
     return Verdict(expectation=TABLES_ARE_INTACT, holds=VerdictStatus.VOID, summary=summary)
+
+
+def storage_verdict(by_node: Mapping[str, Sequence[str]]) -> Verdict:
+    """`storage-is-intact`, from each node's offline check; a node without damage has no lines."""
+    damaged = [f"{name}: {lines[-1]}, first {lines[0]}" for name, lines in by_node.items() if lines]
+    summary = f"the offline check finds damage on {len(damaged)} of {len(by_node)} storage nodes"
+    findings = Findings(judged=len(by_node), minimum=1, summary=summary, violations=damaged)
+    return findings.verdict(STORAGE_IS_INTACT)
+
+
+def storage_void_verdict(why: str) -> Verdict:
+    """`storage-is-intact` when the check could not be made."""
+    summary = f"the storage nodes were not checked: {why}"
+    return Verdict(expectation=STORAGE_IS_INTACT, holds=VerdictStatus.VOID, summary=summary)
 
 
 def crashes_verdict(before: set[str] | None, after: set[str] | None) -> Verdict:

@@ -67,8 +67,8 @@ def load_cipher(keys: Keys, directory: Path, volume: str) -> VolumeCipher:
 
 def _unusable_key_file(path: Path, what: str) -> CorruptData:
     return CorruptData(
-        f"{path} {what}, and without it nothing of this copy can be read. Put it back, or delete "
-        f"{path.parent} and start the node again: it rebuilds its copy from the others"
+        f"{path} {what}, and without it nothing of this copy can be read; the node rebuilds its "
+        "copy once the other five are sound"
     )
 
 

@@ -68,12 +68,21 @@ groups:
   - name: boreal-redundancy
     rules:
       - alert: BorealStorageNodeAway
-        expr: boreal_cluster_storage_alive == 0
+        expr: boreal_cluster_storage_alive == 0 or boreal_fleet_node_alive == 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Storage node {{ $labels.node }} (zone {{ $labels.zone }}) does not report"
-          description: The five others retain WAL for it until it is back; watch their disks.
+          description: >-
+            The others retain WAL for it until it is evicted. Start it, or give its zone a spare
+            node (`boreal storage add`), which then replaces it.
+      - alert: BorealReplacementBlocked
+        expr: boreal_fleet_node_blocked == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Storage node {{ $labels.node }} cannot be drained or replaced"
+          description: "`boreal storage list` says why."
       - alert: BorealLostRedundancy
         expr: sum by (instance) (boreal_link_state{state="streaming"}) < 6
         for: 1m
@@ -100,7 +109,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refuses a volume whose state it cannot trust"
-          description: See the node's log; the volume has this many copies less.
+          description: >-
+            The node's log says why. A damaged copy is rebuilt once the other five are sound.
+      - alert: BorealDamageUnrepaired
+        expr: boreal_scrub_unrepaired_damage > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot repair {{ $value }} damaged files or pages"
+          description: >-
+            `boreal storage scrub` names them and says why. The node keeps trying; start the peers
+            that are down.
+      - alert: BorealDamageRepaired
+        expr: sum by (instance) (increase(boreal_scrub_damage_repaired_total[1h])) > 0
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.instance }} has repaired damaged data"
+          description: "`boreal events` tells what. If it recurs, check the disk or replace the node."
       - alert: BorealPagesRefused
         expr: boreal_pages_refused > 0
         labels: {severity: warning}
@@ -174,8 +199,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps {{ $value | humanize1024 }}B of WAL"
           description: >-
-            A storage node that is away, a reader that is far behind or a transaction that never
-            ends keeps log from being dropped; so does a --retain-log-mib larger than this.
+            A storage node that is away and not evicted yet, a reader that is far behind or a
+            transaction that never ends keeps log from being dropped; so does a --retain-log-mib
+            larger than this.
       - alert: BorealRetirementHeld
         expr: boreal_pages_retirement_held == 1
         for: 5m

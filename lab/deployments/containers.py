@@ -25,7 +25,7 @@ from boreal.rpc.edge import error_from_wire
 from boreal.rpc.generated import common_pb2, compute_pb2
 from lab.command import TIMEOUT_S, run
 from lab.deployments.deployment import VerifyResult
-from lab.experiment import Experiment
+from lab.experiment import STORAGE_IS_INTACT, Experiment
 from lab.faults.journal import UndoAction
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import Topology
@@ -54,6 +54,7 @@ def unsupported(experiment: Experiment) -> list[str]:
     ]
     sections = [name for name in ("regions", "settings", "capacity") if getattr(experiment, name)]
     sections += ["cache-size"] if experiment.cache_bytes else []
+    sections += [STORAGE_IS_INTACT] if experiment.expects(STORAGE_IS_INTACT) else []
     return [*sorted(experiment.fault_kinds - FAULT_KINDS), *options, *sections]
 
 
@@ -148,6 +149,10 @@ class ContainerDeployment(ABC):
         with self._probe(CONTROL, _VERIFY_S) as ask:
             differing, summary = ask("verify")
         return differing, summary and compute_pb2.VerifySummary.FromString(bytes.fromhex(summary))
+
+    def check_offline(self) -> dict[str, list[str]]:
+        """Not possible: a node's files are out of reach once its container has stopped."""
+        raise BadUsage("the offline check needs a local cluster")
 
     def one_of(self, name: str) -> str:
         """Any running container of a process. BadUsage if there is none."""

@@ -45,6 +45,9 @@ class Deployment(Protocol):
     def verify(self) -> VerifyResult:
         """Compare storage's pages with the writer's."""
 
+    def check_offline(self) -> dict[str, list[str]]:
+        """Check each storage node's files while it is stopped; the report of each damaged one."""
+
     def prepare(self, scheduled: ScheduledFault, names: Sequence[str]) -> None:
         """Prepare the processes for a fault."""
 

@@ -17,6 +17,7 @@ from boreal.rpc.generated import control_pb2
 from boreal_cli import status
 from boreal_cli.reporter import Silent
 from boreal_cli.starting import Start
+from lab.command import boreal
 from lab.deployments.control_connection import ControlConnection, Request, compare
 from lab.deployments.deployment import VerifyResult
 from lab.faults import bits, clone, disks, network, signals
@@ -85,6 +86,20 @@ class LocalDeployment:
         """As `boreal verify`."""
         return self.call(compare)
 
+    def check_offline(self) -> dict[str, list[str]]:
+        """As `boreal verify --offline`, with one node stopped at a time."""
+        found = {}
+        for name in self.config.storage_names:
+            self.processes.stop(name)
+            try:
+                output = boreal(self.state_dir, "verify", "--offline", name, also_good=1)
+            finally:
+                pid = self._start(name)
+            self._await_node(name, pid)
+            lines = output.splitlines()
+            found[name] = [] if lines[-1:] == ["0 damages"] else lines or ["the check failed"]
+        return found
+
     def prepare(self, scheduled: ScheduledFault, names: Sequence[str]) -> None:
         """For a disk fault, restart the nodes with the preloaded library and wait for them."""
         if fault := DISK_FAULTS.get(scheduled.action.kind):
@@ -121,30 +136,29 @@ class LocalDeployment:
 
     def undo(self, undo_actions: Mapping[str, UndoAction]) -> None:
         """The control plane goes first, since starting processes depend on it."""
+        undo_actions = {
+            name: each for name, each in undo_actions.items() if not self._was_drained(name)
+        }
         for name in sorted(undo_actions, key=lambda name: name != CONTROL):
-            if self._was_drained(name):
-                continue
             match undo_actions[name]:
-                case UndoAction.START:
+                case UndoAction.START | UndoAction.SCRUB:
                     self._start(name)
                 case UndoAction.RESTORE:
                     disks.restore(self.config, name)
-                case UndoAction.FLIP_BACK:
-                    self.processes.stop(name)
-                    bits.flip_back(self.state_dir, name)
-                    self._start(name)
                 case UndoAction.REACH:
                     NetworkRules(self.state_dir).clear((name,))
                 case UndoAction.DROP:
                     clone.drop(self.state_dir, name)
                 case UndoAction.RESUME:
                     signal_living(self.processes.resume, (name,))
+        if damaged := [name for name, each in undo_actions.items() if each is UndoAction.SCRUB]:
+            bits.scrub(self.state_dir, damaged)
 
     def _was_drained(self, name: str) -> bool:
         return is_storage_node(name) and name not in self.config.storage_names
 
-    def _start(self, name: str) -> None:
-        self.processes.start(name, network.command_line(self.config, name))
+    def _start(self, name: str) -> int:
+        return self.processes.start(name, network.command_line(self.config, name))
 
     def _await_node(self, name: str, pid: int) -> None:
         start = Start(self.config, self.processes, Silent())

@@ -1,5 +1,5 @@
-description: Bits flip in the WAL and pages of a whole zone while the only instance restarts from
-  storage. Checksums detect them, and other nodes serve.
+description: Bits flip in the WAL, pages and bundles of a whole zone while the only instance restarts
+  from storage. Other nodes serve, and the damaged ones repair themselves.
 
 duration: 20s
 
@@ -23,3 +23,4 @@ expectations:
   - sums-are-conserved
   - longest-stall: 10s
   - pages-agree
+  - storage-is-intact

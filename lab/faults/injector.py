@@ -35,7 +35,7 @@ _FREEZES = {FaultKind.FREEZE, FaultKind.FREEZE_AGENT, FaultKind.FREEZE_SERVER}
 _UNDO_ACTIONS = {
     **dict.fromkeys(FaultKind, UndoAction.START),
     **dict.fromkeys(_FREEZES, UndoAction.RESUME),
-    FaultKind.FLIPPED_BITS: UndoAction.FLIP_BACK,
+    FaultKind.FLIPPED_BITS: UndoAction.SCRUB,
     **dict.fromkeys(DISK_FAULTS, UndoAction.RESTORE),
     **dict.fromkeys(NETWORK_FAULTS, UndoAction.REACH),
 }

@@ -143,7 +143,8 @@ class EncryptedPages:
                 continue
             return tail, durable
         raise CorruptData(
-            f"the tail of the WAL file of {format_lsn(self.start)} cannot be read: it was altered"
+            f"the tail of the WAL file of {format_lsn(self.start)} cannot be read: it was "
+            "altered; the node rebuilds its copy once the other five are sound"
         )
 
 

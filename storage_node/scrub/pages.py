@@ -83,12 +83,12 @@ class PageChecker:
 
 
 def _findings(damages: Sequence[fleet_pb2.Damage]) -> Iterator[Finding]:
-    """The repairs of one kind become one finding: a bad disk makes thousands."""
-    for damage in damages:
-        if not damage.repaired:
-            why_not = damage.why_not or NEEDS_REBUILD
-            yield Finding(kind=damage.kind, what=damage.what, why_not=why_not)
-    for kind in sorted({damage.kind for damage in damages}):
-        if repaired := [each.what for each in damages if each.repaired and each.kind == kind]:
-            more = f", and {len(repaired) - 1} more" if len(repaired) > 1 else ""
-            yield Finding(kind=kind, what=repaired[0] + more, count=len(repaired))
+    """One finding for each kind and outcome: a bad disk damages thousands of pages."""
+    for kind, repaired in sorted({(each.kind, each.repaired) for each in damages}):
+        first, *more = (each for each in damages if (each.kind, each.repaired) == (kind, repaired))
+        what, why_not = first.what, "" if repaired else first.why_not or NEEDS_REBUILD
+        if more and repaired:
+            what += f", and {len(more)} more"
+        elif more:  # each attempt takes other pages, and must not be news
+            what, why_not = "several pages or index layers", f"{what}: {why_not}"
+        yield Finding(kind=kind, what=what, why_not=why_not, count=1 + len(more))

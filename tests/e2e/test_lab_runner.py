@@ -140,7 +140,7 @@ def test_a_writer_is_cut_off_and_the_proxy_is_removed(
         assert VARIABLE.encode() not in environment
 
 
-def test_flipped_bits_are_real_and_are_flipped_back(cluster: LocalCluster, tmp_path: Path) -> None:
+def test_flipped_bits_are_real_and_are_repaired(cluster: LocalCluster, tmp_path: Path) -> None:
     file = tmp_path / "bits.yaml"
     file.write_text(_FROZEN.replace("freeze", "flipped-bits"))
     place = f"--data-dir={cluster.directory}"
@@ -150,7 +150,7 @@ def test_flipped_bits_are_real_and_are_flipped_back(cluster: LocalCluster, tmp_p
         finally:
             running.kill()
     cluster.boreal("kill", "sn-1")
-    assert "checksum" in cluster.boreal("verify", "--offline", "sn-1", check=False)
+    assert "0 damages" not in cluster.boreal("verify", "--offline", "sn-1", check=False).split("\n")
     assert _outcome(_experiment("undo", place)) == (0, "sn-1 is restored\n")
     cluster.boreal("kill", "sn-1")
     cluster.boreal("verify", "--offline", "sn-1")

@@ -14,7 +14,7 @@ import pytest
 
 from boreal.engines.postgres.wal import WalDecoder
 from boreal.errors import IngestStopped, NotIndexedYet
-from boreal.types import Epoch, Lsn
+from boreal.types import PAGE_BYTES, Epoch, Lsn
 from tests.support.storage_node.page_volume_kit import (
     EPOCH,
     Indexed,
@@ -26,7 +26,8 @@ from tests.support.storage_node.page_volume_kit import (
     storage_config,
 )
 from tests.support.storage_node.recorded_run import RecordedRun
-from tests.support.waiting import TIMEOUT_S
+from tests.support.storage_node.scrub_kit import flip
+from tests.support.waiting import TIMEOUT_S, until_async
 
 _SMALL = 1 << 20
 """So little log to retain makes for small layers, several of them before the first snapshot."""
@@ -109,17 +110,24 @@ async def test_an_unknown_record_stops_the_index_and_what_lies_below_stays(
             assert view.relations(last)
 
 
-async def test_damage_in_the_log_stops_the_index(parts: Indexed, recorded_run: RecordedRun) -> None:
+async def test_damage_in_the_log_stops_the_index_until_it_is_repaired(
+    parts: Indexed, recorded_run: RecordedRun
+) -> None:
     start, end = _long_record(recorded_run)
     append(parts.segment, recorded_run, Lsn(end + 50_000))
     file = next(path for path in parts.segment.layout.log.iterdir() if len(path.name) == 24)
-    with file.open("r+b") as opened:
-        opened.seek(start - recorded_run.wal_start + 2000)
-        opened.write(b"\xff\x00\xff")
+    offset, shared = start - recorded_run.wal_start + 2000, parts.segment.shared
+    flip(file, offset)
     async with running(parts) as ingest:
         with pytest.raises(IngestStopped):
             await ingest.wait_for(end, TIMEOUT_S)
         assert parts.index.indexed <= start
+        assert 0 <= start + 2000 - shared.suspect_wal < PAGE_BYTES
+        flip(file, offset)
+        shared.generation += 2
+        ingest.wake()
+        await until_async(lambda: not shared.failure)
+        await ingest.wait_for(end, TIMEOUT_S)
 
 
 async def test_it_goes_on_where_it_stopped(recorded_run: RecordedRun, tmp_path: Path) -> None:

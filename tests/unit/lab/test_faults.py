@@ -91,15 +91,12 @@ def test_a_corrupt_journal_is_refused(tmp_path: Path) -> None:
         Journal(tmp_path)
 
 
-def test_bits_are_flipped_back_in_wal_that_is_shared_and_renamed(tmp_path: Path) -> None:
+def test_bits_are_flipped_once_in_wal_that_is_shared(tmp_path: Path) -> None:
     first, clone = (tmp_path / f"sn-1/volumes/{name}/log/{1:08}{1:016}" for name in "ab")
-    for directory in (first.parent, clone.parent, tmp_path / "run"):
+    for directory in (first.parent, clone.parent):
         directory.mkdir(parents=True)
     original = b"x" * 8192 * 502
     first.write_bytes(original)
     clone.hardlink_to(first)
     bits.flip(tmp_path, "sn-1", seed=1)
     assert first.read_bytes().count(b"x") == len(original) - 500
-    clone.rename(clone.with_name(f"{2:08}{1:016}"))
-    bits.flip_back(tmp_path, "sn-1")
-    assert first.read_bytes() == original
