@@ -48,7 +48,7 @@ def content_damage(store: BundleStore, file: BundleFile) -> str:
     try:
         size_bytes = len(store.read(file.sha256))
     except BorealError as error:
-        what = error.message
+        what = error.message.partition(";")[0]
     else:
         if size_bytes == file.size_bytes:
             return ""

@@ -238,7 +238,11 @@ class Scrubber:
 
     async def _settle(self, target: Target, step: Step) -> None:
         """Record what a step found, and decide how to go on with what it could not repair."""
-        volume, findings, discarded = target.volume, step.findings, False
+        volume, discarded = target.volume, False
+        directory = (
+            f"{self._config.volumes_dir}/{volume}/"  # a report names the node and the volume
+        )
+        findings = tuple(replace(f, what=f.what.replace(directory, "")) for f in step.findings)
         unrepaired = [each for each in findings if each.why_not]
         if step.needs_rebuild and unrepaired:
             try:
