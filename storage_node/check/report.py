@@ -36,8 +36,8 @@ class Report:
         """`root` is the volume's directory."""
         self.volume = root.name
         self._again = (
-            f"with this node stopped and the others running, delete {root} and start it: it "
-            "rebuilds its copy from theirs"
+            "start the node and run `boreal storage scrub`. If damage remains, stop it, delete "
+            f"{root} and start it while the others run: it rebuilds its copy from theirs"
         )
         self.damages: list[Damage] = []
         self.counts: Counter[str] = Counter()
@@ -45,7 +45,7 @@ class Report:
         self._watcher = watcher
 
     def damage(self, what: str, remedy: str = "") -> None:
-        """Record a finding. The default remedy is to rebuild this copy from the peers."""
+        """Record a finding. The default remedy is a scrub, and else a rebuild from the peers."""
         found = Damage(volume=self.volume, what=what, remedy=remedy or self._again)
         self.damages.append(found)
         self._watcher.found(found)

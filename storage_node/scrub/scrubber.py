@@ -38,8 +38,8 @@ _POLL_S: Final = 1.0
 _SAVE_EVERY_S: Final = 30.0
 _ATTEMPTS: Final = 30
 """How often a pass tries a step that cannot check, before it reports that and goes on."""
-_REBUILD_WAIT_S: Final = 120.0
-"""How long the end of a pass waits for a rebuild that it has caused."""
+_END_WAIT_S: Final = 120.0
+"""How long the end of a pass waits for repairs and rebuilds, so that its report has the outcome."""
 
 _log = logs.Log()
 
@@ -75,11 +75,10 @@ class Scrubber:
         self.checked_bytes = 0
         """A counter of what passes and repairs have read."""
         self._suspects = Suspects(suspects)
-        self._rebuilding: dict[VolumeId, float] = {}
-        """When each copy was discarded."""
+        self._rebuilding: set[VolumeId] = set()
         self._failures: dict[VolumeId, str] = {}
         """The page process's last failure of each volume that has one."""
-        self._step_at = self._poll_at = self._save_at = 0.0
+        self._step_at = self._poll_at = self._save_at = self._end_by = 0.0
         self._attempts = 0
         self._saved = b""
 
@@ -125,8 +124,7 @@ class Scrubber:
         now = time.monotonic()
         if now >= self._poll_at:
             self._poll_at = now + _POLL_S
-            for target in self._new_suspects():
-                self._suspects.add(target, now)
+            self._collect_suspects()
             self._follow_rebuilds()
             await self._begin_pass_if_due()
         if now >= self._save_at:
@@ -173,7 +171,12 @@ class Scrubber:
         after = following(target, step, self._volumes.names)
         if after is not None:
             self.progress = self.progress.after(step, after)
-        elif any(now - since < _REBUILD_WAIT_S for since in self._rebuilding.values()):
+            return
+        if target != AFTER_ALL:
+            self._end_by = now + _END_WAIT_S
+            self._suspects.reset()
+        self._collect_suspects()
+        if (self._suspects.untried or self._rebuilding) and now < self._end_by:
             self.progress = self.progress.after(step, AFTER_ALL)
             self._step_at = now + _POLL_S
         else:
@@ -182,6 +185,11 @@ class Scrubber:
             await self._save()
 
     # --- suspects ------------------------------------------------------------------------------
+
+    def _collect_suspects(self) -> None:
+        now = time.monotonic()
+        for target in self._new_suspects():
+            self._suspects.add(target, now)
 
     def _new_suspects(self) -> Iterator[Target]:
         """Collect the damage that reads, ingest and the opening of volumes have met."""
@@ -262,9 +270,11 @@ class Scrubber:
         if repaired or discarded or not unrepaired:
             self._suspects.remove(target)
         if discarded:
-            self._rebuilding[volume] = now
+            self._rebuilding.add(volume)
             self._page_checker.forget(volume)
             self.damage.rebuilding(volume)
+        elif unrepaired and repaired:
+            self._suspects.add(target, now)
         elif unrepaired:
             self._suspects.postpone(target, now)
         if repaired:
@@ -277,10 +287,10 @@ class Scrubber:
             if segment is not None and not segment.joining:
                 _log.warning("damaged copy rebuilt", volume=volume)
                 self.damage.rebuilt(volume)
-                del self._rebuilding[volume]
+                self._rebuilding.remove(volume)
             elif segment is None and volume not in self._membership.volumes:
                 self.damage.forget(volume)
-                del self._rebuilding[volume]
+                self._rebuilding.remove(volume)
 
     # --- the position file ---------------------------------------------------------------------
 

@@ -20,15 +20,27 @@ class _Attempt(NamedTuple):
     pause_s: float
 
 
+_DUE: Final = _Attempt(0.0, 0.0)
+
+
 class Suspects:
     """A queue of targets with exponential backoff. Times are monotonic seconds."""
 
     def __init__(self, targets: Iterable[Target] = ()) -> None:
-        self._attempts = dict.fromkeys(targets, _Attempt(0.0, 0.0))
+        self._attempts = dict.fromkeys(targets, _DUE)
 
     def __iter__(self) -> Iterator[Target]:
         """The targets at this moment."""
         return iter(list(self._attempts))
+
+    @property
+    def untried(self) -> bool:
+        """Whether a target has had no attempt since it was added, or since `reset`."""
+        return any(not attempt.pause_s for attempt in self._attempts.values())
+
+    def reset(self) -> None:
+        """Make all targets due."""
+        self._attempts = dict.fromkeys(self._attempts, _DUE)
 
     def add(self, target: Target, now: float) -> None:
         """Queue a target. One that is waiting keeps its backoff."""
