@@ -47,10 +47,10 @@ BRANCH = VolumeId("branch-1")
 _STATES = 12
 
 
-def seeds(count: int, quick: int = 1) -> list[object]:
-    """The first ones always run."""
+def seeds(count: int) -> list[object]:
+    """The first one always runs."""
     long = pytest.mark.long
-    return [seed if seed < quick else pytest.param(seed, marks=long) for seed in range(count)]
+    return [pytest.param(seed, marks=long) if seed else seed for seed in range(count)]
 
 
 @pytest.fixture(autouse=True)
@@ -148,6 +148,21 @@ async def test_sound_copies_raise_no_alarm(tmp_path: Path, seed: int) -> None:
             assert found.checked_bytes > PAGE_BYTES * sum(group.history.sizes.values())
 
 
+@pytest.mark.fleet
+@pytest.mark.parametrize("seed", seeds(4))
+async def test_a_rebuilt_copy_raises_no_alarm_and_is_repaired(tmp_path: Path, seed: int) -> None:
+    async with grouped(tmp_path, seed, horizons=(0, 8, 11)) as group:
+        first, second = group.peers
+        await group.node.rebuild(first, group.history)
+        assert (await group.scrub()).damages == []
+        assert (await scrub(second.address, [group.node.address])).damages == []
+
+        group.damage_records(0.3)
+
+        assert (await group.scrub()).unrepaired == []
+        await group.assert_whole()
+
+
 @pytest.mark.parametrize("encrypted", [False, True])
 @pytest.mark.parametrize("seed", seeds(16))
 async def test_flipped_bits_are_repaired(tmp_path: Path, seed: int, *, encrypted: bool) -> None:
@@ -165,6 +180,7 @@ async def test_flipped_bits_are_repaired(tmp_path: Path, seed: int, *, encrypted
         await group.assert_whole()
 
 
+@pytest.mark.fleet
 async def test_lost_files_are_replaced(tmp_path: Path) -> None:
     async with grouped(tmp_path, 20) as group:
         pages = group.node.segment.layout.pages
@@ -176,6 +192,7 @@ async def test_lost_files_are_replaced(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(8))
+@pytest.mark.fleet
 async def test_what_reads_and_garbage_collection_find_is_repaired(
     tmp_path: Path, seed: int
 ) -> None:
@@ -191,6 +208,7 @@ async def test_what_reads_and_garbage_collection_find_is_repaired(
         assert group.faults() == ([], [])
 
 
+@pytest.mark.fleet
 async def test_refusals_are_found_again_after_a_restart(tmp_path: Path) -> None:
     async with grouped(tmp_path, 21, horizons=(6, 6, 6)) as group:
         group.damage_records(0.5)
@@ -201,6 +219,7 @@ async def test_refusals_are_found_again_after_a_restart(tmp_path: Path) -> None:
         await group.assert_whole()
 
 
+@pytest.mark.fleet
 async def test_without_peers_it_waits_and_makes_nothing_worse(tmp_path: Path) -> None:
     async with grouped(tmp_path, 22) as group:
         group.damage_records(0.1)
@@ -215,6 +234,7 @@ async def test_without_peers_it_waits_and_makes_nothing_worse(tmp_path: Path) ->
         await group.assert_whole()
 
 
+@pytest.mark.fleet
 async def test_a_point_that_no_peer_keeps_stays_refused(tmp_path: Path) -> None:
     async with grouped(tmp_path, 23, peers_pin=False) as group:
         group.damage_records(1)
@@ -228,6 +248,7 @@ async def test_a_point_that_no_peer_keeps_stays_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("peers_detached", [False, True])
+@pytest.mark.fleet
 async def test_a_branch_reads_a_damaged_page_from_its_base(
     tmp_path: Path, *, peers_detached: bool
 ) -> None:
@@ -252,6 +273,7 @@ async def test_a_branch_reads_a_damaged_page_from_its_base(
         assert await node.offline_check() == []
 
 
+@pytest.mark.fleet
 async def test_a_branch_whose_pin_is_lost_needs_a_rebuild(tmp_path: Path) -> None:
     async with grouped(tmp_path, 27, horizons=(0, 0, 0)) as group:
         node = group.node
@@ -268,6 +290,7 @@ async def test_a_branch_whose_pin_is_lost_needs_a_rebuild(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize("durable", [False, True])
 @pytest.mark.parametrize("write", [1, pytest.param(2, marks=pytest.mark.long)])
+@pytest.mark.fleet
 async def test_a_crash_in_a_repair_loses_nothing(
     tmp_path: Path, write: int, *, durable: bool
 ) -> None:
@@ -350,12 +373,14 @@ def _flip_in_value(name: str, at: int) -> Callable[..., None]:
         pytest.param(_flip_in_value("branch_points", 6), marks=pytest.mark.long),
     ],
 )
+@pytest.mark.fleet
 async def test_damage_to_lmdb_needs_a_rebuild(tmp_path: Path, damage: Callable[..., None]) -> None:
     async with grouped(tmp_path, 25) as group:
         await group.node.volume.materialization.index.change(damage)
         assert (await group.scrub()).needs_rebuild
 
 
+@pytest.mark.fleet
 async def test_a_damaged_marker_needs_a_rebuild(tmp_path: Path) -> None:
     async with grouped(tmp_path, 26, horizons=(0, 0, 0)) as group:
         flip(group.node.segment.layout.pages / "imports.seal", group.chance)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import shutil
 from array import array
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -17,6 +18,7 @@ from boreal.encryption import Keys
 from boreal.engines.postgres.engine import ENGINE
 from boreal.engines.postgres.redo.postgres_redo import PostgresRedo
 from boreal.errors import CorruptData, NotMaterializable
+from boreal.quorum import SIX_WAY, RejoinBarrier
 from boreal.rpc.edge import calling, make_server, open_channel, volume_ref
 from boreal.rpc.generated import fleet_pb2, storage_pb2, storage_pb2_grpc
 from boreal.types import BlockNumber, Epoch, Lsn, PageKey, VolumeId
@@ -147,6 +149,22 @@ class Node:
             self.config, self.volumes, VOLUME, self.segment, name, lsn
         )
         await self.volumes.opened(name).wait_for(lsn, Epoch(0), TIMEOUT_S)
+
+    async def rebuild(self, source: Node, history: History) -> None:
+        """Discard the copy, and make it again from `source`."""
+        await self.volumes.close()
+        layout, original = self.segment.layout, source.segment
+        self.segment.close()
+        shutil.rmtree(layout.root)
+        self.segment = Segment.create_joining(layout, original.metadata, original.state)
+        append_history(self.segment, history, history.wal.end)
+        asked = {"volume": volume_ref(VOLUME, EPOCH), "sources": [source.address]}
+        async with open_channel(self.address) as channel:
+            stub = storage_pb2_grpc.StoragePagesStub(channel)
+            await stub.PlanCopy(storage_pb2.PlanCopyRequest(**asked), timeout=TIMEOUT_S)
+            await stub.CopyPages(storage_pb2.CopyPagesRequest(**asked), timeout=TIMEOUT_S)
+        assert self.segment.rejoin(RejoinBarrier.of(SIX_WAY, [original.state] * 3))
+        await self.volume.wait_for(history.wal.end, Epoch(0), TIMEOUT_S)
 
     async def restart(self) -> None:
         """Open the volumes again."""
