@@ -178,7 +178,7 @@ class Scrubber:
         self._collect_suspects()
         if (self._suspects.untried or self._rebuilding) and now < self._end_by:
             self.progress = self.progress.after(step, AFTER_ALL)
-            self._step_at = now + _POLL_S
+            self._step_at = now + _POLL_S / 10
         else:
             self.progress = self.progress.finished(step, time.time())
             _log.info("scrub finished", checked_bytes=self.progress.checked_bytes)

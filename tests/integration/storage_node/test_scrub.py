@@ -10,6 +10,7 @@ import asyncio
 import hashlib
 import os
 from collections.abc import AsyncIterator, Callable
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,12 +20,12 @@ from google_crc32c import value
 from boreal.errors import CorruptData, CorruptWal, NewerFormat
 from boreal.quorum import Lineage
 from boreal.rpc.generated import fleet_pb2, storage_pb2
-from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn
+from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn, Timeline
 from storage_node.log.bundles import BundleStore
 from storage_node.log.encrypted_file import TAIL_SLOT_BYTES, TAILS_AT
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import read_state
-from storage_node.log.volume_log import REPAIR_DIRECTORY
+from storage_node.log.volume_log import REPAIR_DIRECTORY, create_file
 from tests.support.storage_node.scrub_kit import (
     START,
     VOLUME,
@@ -175,6 +176,24 @@ async def test_what_a_read_or_the_opening_finds_is_repaired_without_a_pass(
         node.reopen()
         assert node.segment.failure
         await node.scrub_until(repaired)
+    assert_intact(node)
+
+
+@pytest.mark.parametrize("renamed", [False, True])
+async def test_a_crash_during_a_repair_loses_nothing(nodes: list[Node], renamed: bool) -> None:
+    """The files are as a kill leaves them before the first rename, or between the two."""
+    node, own = nodes[0], nodes[0].segment
+    flip_wal(own, page(7))
+    flip(sidecar_file(own, START), 64 + 4 * 9)
+    directory = own.layout.log / REPAIR_DIRECTORY
+    directory.mkdir()
+    with closing(create_file(directory, Timeline(1), START, own.cipher)) as new:
+        new.write(wal(START, END))
+    if renamed:
+        new.path.replace(log_file(own, START))
+    node.reopen()
+    assert (node.segment.state.scl, directory.exists()) == (END, False)
+    await node.scrub_until(repaired)
     assert_intact(node)
 
 
