@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import gc
 import mmap
 import os
 from collections.abc import Callable, Iterator, Sequence
@@ -59,7 +60,13 @@ class Database:
 
     def begin(self, *, write: bool = False) -> Any:
         """A transaction. Begin one that writes only in the `work` of `write` or `write_now`."""
-        return self._environment.begin(write=write)
+        try:
+            return self._environment.begin(write=write)
+        except lmdb.ReadersFullError:
+            # An ended transaction keeps its reader slot for as long as the object lives, and the
+            # traceback of a failed read can keep that in a reference cycle.
+            gc.collect()
+            return self._environment.begin(write=write)
 
     async def write(self, work: Callable[[], _T]) -> _T:
         """Run `work` in the writing thread; again, if it fills the map."""

@@ -51,7 +51,7 @@ class IndexView:
         self._transaction = transaction
         self._index = index
         self._store = index.images
-        self._images: Any = self._store.cursor(transaction)
+        self._images = self._store.cursor(transaction)
         self._layers = index.layers
         self._last_written = index.last_written
         self._memory = index.memory
@@ -63,9 +63,6 @@ class IndexView:
 
     def __exit__(self, *_error: object) -> None:
         self._transaction.abort()
-        # An aborted transaction keeps one of LMDB's 126 reader slots for as long as the object
-        # lives, and a traceback can keep this view alive until the next cycle collection.
-        self._transaction = self._images = self._metadata = None
 
     @property
     def gc_cutoff(self) -> Lsn:

@@ -195,7 +195,6 @@ async def _check_records(step: Step, store: ImageStore, first: bytes) -> bytes |
         with store.database.begin() as transaction:
             rows, following = _rows(store, transaction, following, _ROWS_PER_SLICE)
             suspects |= dict.fromkeys(filter(None, (_suspect(store, *row) for row in rows)))
-        del transaction  # it holds a reader slot, and a peer's error may keep this frame alive
         step.checked_bytes += sum(record_bytes(location) for _, location in rows)
         await asyncio.sleep(0)
     await step.repair_pages(list(suspects))

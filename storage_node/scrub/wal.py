@@ -8,7 +8,7 @@ import random
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 
-from boreal.errors import BorealError, CorruptData
+from boreal.errors import BorealError, CorruptData, NotNow
 from boreal.quorum import SegmentState
 from boreal.threads import in_thread
 from boreal.types import (
@@ -80,6 +80,8 @@ class WalChecker:
         what = cause_of(damage)
         try:
             await WalRepair(file, self._peers).run()
+        except NotNow:
+            raise
         except (BorealError, OSError) as error:
             file.check_unchanged()
             lsn = min(damage.details.get("lsn", file.start), file.end - 1)
@@ -113,6 +115,8 @@ class WalChecker:
         trusted = {name for name, digest in digests.items() if digest == right}
         try:
             await WalRepair(file, self._peers, only=trusted).run()
+        except NotNow:
+            raise
         except (BorealError, OSError) as error:
             file.check_unchanged()
             return Finding(kind=Part.WAL, what=what, why_not=str(error))

@@ -16,7 +16,7 @@ from contextlib import aclosing, closing, suppress
 from dataclasses import dataclass
 from typing import Final, Self
 
-from boreal.errors import BorealError, CorruptData, Failed, NotNow
+from boreal.errors import BorealError, CorruptData, Failed, NotNow, StaleEpoch
 from boreal.quorum import SegmentState
 from boreal.threads import in_thread
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, NodeName, VolumeId, format_lsn
@@ -133,6 +133,8 @@ class WalRepair:
                     return await self._from_peer(name, start, end)
                 except CorruptData:
                     why = f"it is damaged on {name} too"
+                except (StaleEpoch, NotNow) as error:
+                    raise NotNow(f"a new writer has fenced {name} during the repair") from error
                 except BorealError as error:
                     why = error.message
                     self._positions = {n: p for n, p in self._positions.items() if n != name}
