@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 from boreal.errors import BorealError, Refused, UnknownOutcome, Unreachable
 from boreal.rpc.generated.fleet_pb2 import ListNodesResponse, MembershipChange, NodeSummary
@@ -12,6 +13,7 @@ from boreal_cli.reporter import Silent
 from boreal_cli.storage import changes
 from lab.deployments.local import LocalDeployment
 from lab.faults.schedule import ScheduledFault
+from lab.faults.targets import Topology
 from lab.faults_spec import COPYING, STORAGE_NODE, ZONE_NAMES, FaultKind
 
 _POLL_S = 0.1
@@ -56,15 +58,25 @@ class FleetChanges:
                 break
         return began_s, (name,)
 
-    def await_step(self, step: str) -> bool:
-        """Wait until a membership change is at that step. False if the experiment ends first."""
-        while not self._over.is_set():
-            for change in self._list().changes:
-                if (change.step == MembershipChange.COPYING) == (step == COPYING):
-                    self._log(f"{change.joining} is {step}, in place of {change.leaving}")
-                    return True
-            self._over.wait(_POLL_S)
-        return False
+    def await_step(self, step: str) -> Topology | None:
+        """Wait until a membership change is at that step; None if the experiment ends first.
+
+        Returns a recent topology: reading one only then could take longer than the step lasts.
+        """
+        recent = self._deployment.topology()
+        pool = ThreadPoolExecutor(1)
+        try:
+            reading = pool.submit(self._deployment.topology)
+            while not self._over.wait(_POLL_S):
+                if reading.done():
+                    recent, reading = reading.result(), pool.submit(self._deployment.topology)
+                for change in self._list().changes:
+                    if (change.step == MembershipChange.COPYING) == (step == COPYING):
+                        self._log(f"{change.joining} is {step}, in place of {change.leaving}")
+                        return recent
+            return None
+        finally:
+            pool.shutdown(wait=False)
 
     def new_nodes(self) -> tuple[str, ...]:
         """The nodes that are taking a member's place."""

@@ -17,7 +17,7 @@ from lab.faults import clone
 from lab.faults.fleet_changes import FleetChanges
 from lab.faults.journal import Journal, UndoAction
 from lab.faults.schedule import ScheduledFault
-from lab.faults.targets import choose
+from lab.faults.targets import Topology, choose
 from lab.faults_spec import (
     DISK_FAULTS,
     FLEET_CHANGES,
@@ -90,14 +90,15 @@ class Injector:
         """Inject a fault, hold it for its duration, and undo it."""
         action = scheduled.action
         hit: tuple[str, ...]
-        if action.awaits and not self._fleet.await_step(action.awaits):
+        recent = self._fleet.await_step(action.awaits) if action.awaits else None
+        if action.awaits and recent is None:
             began_s, hit = self._clock(), ()
         elif action.kind in FLEET_CHANGES:
             began_s, hit = self._fleet.execute(scheduled)
         elif action.kind is FaultKind.FAILOVER:
             began_s, hit = self._fail_over(action.targets[0])
         else:
-            began_s, hit = self._inject(scheduled)
+            began_s, hit = self._inject(scheduled, recent)
         if not hit:
             self._log(f"{action}: no target was available")
         return Fault(title=str(action), began_s=began_s, ended_s=self._clock(), hit=hit)
@@ -129,9 +130,11 @@ class Injector:
             self._deployment.undo(undo_actions)
             self._journal.close(undo_actions)
 
-    def _inject(self, scheduled: ScheduledFault) -> tuple[float, tuple[str, ...]]:
+    def _inject(
+        self, scheduled: ScheduledFault, recent: Topology | None
+    ) -> tuple[float, tuple[str, ...]]:
         action = scheduled.action
-        names = self._claim(scheduled)
+        names = self._claim(scheduled, recent)
         if not names:
             return self._clock(), ()
         self._deployment.prepare(scheduled, names)
@@ -165,12 +168,12 @@ class Injector:
             with self._lock:
                 self._journal.close(names)
 
-    def _claim(self, scheduled: ScheduledFault) -> tuple[str, ...]:
+    def _claim(self, scheduled: ScheduledFault, recent: Topology | None) -> tuple[str, ...]:
         """Choose the targets and journal them; empty if none is available in time."""
         timeout = LoadAwareTimeout(TARGET_TIMEOUT_S)
         action = scheduled.action
         while True:
-            present = self._deployment.topology()
+            present, recent = recent or self._deployment.topology(), None
             if NEW_NODE in action.targets:
                 present = replace(present, new_nodes=self._fleet.new_nodes())
             with self._lock:
