@@ -76,8 +76,11 @@ class GroupClient:
         self._background: set[asyncio.Task[Any]] = set()
 
     def is_newest(self, name: NodeName) -> bool:
-        """Whether the node has joined by the latest membership change."""
-        return 0 < self.epoch == self.members.get(name)
+        """Whether the node has joined by the latest membership change.
+
+        The six of a group that was placed anew share its epoch, and none of them is joining.
+        """
+        return [each for each, since in self.members.items() if since == self.epoch] == [name]
 
     def subscribe(self, on_members: Callable[[Nodes], None]) -> None:
         """Have `on_members` called with every changed list, before `set_members` returns."""

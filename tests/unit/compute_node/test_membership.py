@@ -178,6 +178,16 @@ async def test_a_volume_is_created_without_a_joining_member_only():
         assert [node.log for node in nodes[1:6]] == [b"wal"] * 5
 
 
+async def test_no_member_of_a_group_that_was_placed_anew_is_left_out_of_a_volume():
+    async with seven(rule=EVERY_NODE) as (client, nodes, _):
+        for node in nodes:
+            node.since_epoch = 1
+        await client.set_members([node.member for node in nodes[1:]])
+        nodes[6].failure = NotNow("it has not heard of the group yet")
+        with pytest.raises(QuorumUnavailable):
+            await client.create_volume(system_identifier=7, start=LOG_START)
+
+
 async def test_a_recovery_starts_over_if_its_source_leaves_with_the_last_records():
     new = newcomer()
     async with test_recovery.six() as (client, nodes), running(new):
