@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 from prometheus_client import Metric
 
-from boreal.observability.metrics import counters, gauges
+from boreal.observability.metrics import counters, gauge, gauges
 from boreal.rpc.generated.fleet_pb2 import MembershipChange, NodeSummary
 from control_plane.fleet.changes import Action
 from control_plane.fleet.model import Step
@@ -55,6 +55,11 @@ def collect(service: StorageFleetService) -> Iterator[Metric]:
     for name, meaning, value in _OF_EACH_NODE:
         samples = (((node.name, node.zone), value(node)) for node in nodes)
         yield gauges(name, meaning, ("node", "zone"), samples)
+    yield gauge(
+        "boreal_fleet_fewest_members_alive",
+        "The members that report, in the protection group that has the fewest.",
+        service.fewest_members_alive(),
+    )
     steps = Counter(MembershipChange.Step.Name(change.step) for change in listing.changes)
     yield gauges(
         "boreal_fleet_membership_changes",

@@ -10,6 +10,7 @@ from grpc import aio
 
 from boreal.errors import BadUsage
 from boreal.observability import logs
+from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import fleet_pb2, fleet_pb2_grpc
 from boreal.rpc.generated.fleet_pb2 import MembershipChange, NodeSummary
 from boreal.types import NodeName, VolumeId
@@ -35,6 +36,12 @@ class StorageFleetService(fleet_pb2_grpc.StorageFleetServicer):
         self._nodes = nodes
         self._registry = nodes.registry
         self.driver = driver
+
+    def fewest_members_alive(self) -> int:
+        """How many members report in the protection group that has the fewest; six without any."""
+        alive = {name for name in self._registry.nodes if self._nodes.silence(name).alive}
+        groups = self._registry.groups.values()
+        return min((len(alive & group.members.keys()) for group in groups), default=SIX_WAY.copies)
 
     async def ListNodes(
         self, request: fleet_pb2.ListNodesRequest, context: _Context

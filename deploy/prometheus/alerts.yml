@@ -23,6 +23,7 @@ groups:
       - alert: BorealNoWriteQuorum
         expr: >-
           sum(boreal_cluster_storage_alive) < 4
+          or min(boreal_fleet_fewest_members_alive) < 4
           or sum by (instance) (boreal_link_state{state="streaming"}) < 4
         for: 15s
         labels: {severity: critical}
@@ -30,7 +31,7 @@ groups:
           summary: "{{ $value }} of six storage nodes are alive, or reached by the writer: commits wait"
           description: Four are needed to commit, three to read. Start the missing nodes.
       - alert: BorealNoFurtherNode
-        expr: sum(boreal_cluster_storage_alive) == 4
+        expr: sum(boreal_cluster_storage_alive) == 4 or min(boreal_fleet_fewest_members_alive) == 4
         for: 1m
         labels: {severity: critical}
         annotations:

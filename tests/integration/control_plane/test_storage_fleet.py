@@ -257,6 +257,7 @@ async def test_a_node_copies_a_bounded_number_of_groups_at_once(fleet):
     }
     assert samples["boreal_fleet_membership_changes", "copying"] == COPIES_AT_ONCE
     assert samples["boreal_fleet_node_draining", "sn-1", "a"] == 1
+    assert samples["boreal_fleet_fewest_members_alive",] == 6
     fleet.storage["sn-7"].copies = True
     await fleet.run(15)
     assert all(fleet.holders(volume) == REPLACED for volume in volumes)
