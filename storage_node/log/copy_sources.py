@@ -99,19 +99,18 @@ class CopySources:
     ) -> list[storage_pb2.ImportPagesRequest]:
         """The runs that FetchPages answers.
 
+        A page is left out only if no peer that responds has it: redo may fail on one of them alone.
         BelowLogStart if the peers no longer have that point, Unreachable for any other failure.
         """
-
-        async def ask(
-            stub: _Stub, ref: common_pb2.VolumeRef
-        ) -> list[storage_pb2.ImportPagesRequest]:
-            request = storage_pb2.FetchPagesRequest(
-                volume=ref, lsn=lsn, ranges=ranges_to_wire(runs), digests=digests
-            )
-            call = stub.FetchPages(request, timeout=_READ_S)
-            return [run async for message in call for run in (message, *message.more)]
-
-        return await self._from_any("FetchPages", lsn, ask) if runs else []
+        if not runs:
+            return []
+        found = await self._from_any("FetchPages", lsn, _pages_of(lsn, runs, digests, _READ_S))
+        if missing := [_first_page(run) for run in found if run.left_out]:
+            singles = [(fork, range(block, block + 1)) for fork, block in missing]
+            answers = await self._from_all("FetchPages", _pages_of(lsn, singles, b"", _SURVEY_S))
+            others = {_first_page(run): run for each in answers for run in each if not run.left_out}
+            found = [others.get(_first_page(run), run) for run in found]
+        return found
 
     async def _from_all(
         self, what: str, ask: Callable[[_Stub, common_pb2.VolumeRef], Awaitable[_T]]
@@ -156,6 +155,23 @@ class CopySources:
                     self._order.sort(key=address.__eq__)
                     raise
                 self._epoch = max(self._epoch, Epoch(promised))
+
+
+def _pages_of(
+    lsn: Lsn, runs: _Runs, digests: bytes, timeout_s: float
+) -> Callable[[_Stub, common_pb2.VolumeRef], Awaitable[list[storage_pb2.ImportPagesRequest]]]:
+    async def ask(stub: _Stub, ref: common_pb2.VolumeRef) -> list[storage_pb2.ImportPagesRequest]:
+        request = storage_pb2.FetchPagesRequest(
+            volume=ref, lsn=lsn, ranges=ranges_to_wire(runs), digests=digests
+        )
+        call = stub.FetchPages(request, timeout=timeout_s)
+        return [run async for message in call for run in (message, *message.more)]
+
+    return ask
+
+
+def _first_page(run: storage_pb2.ImportPagesRequest) -> tuple[RelationFork, int]:
+    return fork_from_wire(run.fork), run.first_block
 
 
 def lsn_to_copy(states: Iterable[storage_pb2.IndexState], log_start: int = 0) -> Lsn:

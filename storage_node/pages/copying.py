@@ -146,7 +146,7 @@ async def _read(
     """One message's pages in one run, or one by one if some cannot be materialized."""
     try:
         runs = await read_runs(volume, fork, blocks, lsn)
-    except (NotMaterializable, RedoFailed):  # it fails on every node
+    except (NotMaterializable, RedoFailed):  # usually it fails on every node
         if len(blocks) == 1:
             yield CopiedRun(fork, blocks.start, None)
             return

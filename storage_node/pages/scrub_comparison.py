@@ -80,7 +80,9 @@ def as_runs(pages: Sequence[PageKey]) -> list[tuple[RelationFork, range]]:
 def _read(
     step: Step, fork: RelationFork, blocks: range, lsn: Lsn, own: dict[PageKey, bytes | None]
 ) -> list[PageKey]:
-    """Add the pages that can be read to `own`, and return those whose redo fails."""
+    """Add the pages that can be read to `own`, and return those whose redo fails, here or on the
+    node from which they were copied.
+    """
     pages = [PageKey(fork, BlockNumber(block)) for block in blocks]
     try:
         own.update(zip(pages, step.volume.pages(fork, blocks, lsn), strict=True))
@@ -90,7 +92,8 @@ def _read(
         raise NeedsRebuild(f"the pin of its branch point is lost: {error.message}") from error
     except (CorruptData, NotMaterializable) as error:
         if len(blocks) == 1:
-            return pages if isinstance(error, RedoFailed) else []
+            left_out = isinstance(error, NotMaterializable) and not error.details.get("lsn")
+            return pages if left_out or isinstance(error, RedoFailed) else []
         singles = (range(block, block + 1) for block in blocks)
         return [page for single in singles for page in _read(step, fork, single, lsn, own)]
     return []

@@ -437,7 +437,7 @@ class PageVolume:
             except (NotIndexedYet, IngestStopped) as error:
                 self.shared.failure = f"its parent volume is not ready: {error.message}"
                 await asyncio.sleep(_PARENT_AGAIN_S)
-            except (BelowLogStart, CorruptData) as error:  # the other volumes must go on
+            except (BelowLogStart, CorruptData, UnknownVolume) as error:  # the others must go on
                 self.shared.failure = self.damage = f"its pages do not open: {error.message}"
                 return
             else:

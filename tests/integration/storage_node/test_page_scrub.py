@@ -21,7 +21,7 @@ from boreal.engines.postgres.engine import ENGINE
 from boreal.engines.postgres.wal import Rmgr
 from boreal.types import PAGE_BYTES, PageKey, VolumeId
 from storage_node.index.entries import page_key
-from storage_node.index.page_images import image_row
+from storage_node.index.page_images import Refusal, image_row, refusal_row
 from storage_node.pages.copying import copy_parent_pages
 from storage_node.pages.peer_pages import PeerPages, outvoting
 from storage_node.pages.repair import PageRepair
@@ -340,6 +340,17 @@ async def test_two_outvote_the_third(tmp_path: Path) -> None:
         assert "too few nodes" in tied.unrepaired[0].why_not
         assert all(x.repaired and "outvoted" in x.what for x in outvoted.damages)
         await group.assert_whole()
+
+
+async def test_a_page_that_a_copy_left_out_is_repaired(tmp_path: Path) -> None:
+    async with grouped(tmp_path, 24) as group:
+        last, index = group.history.states[-1], group.node.volume.materialization.index
+        page = min(x for x, content in last.pages.items() if content)
+        await index.store([refusal_row(page_key(page), index.indexed, Refusal.UNKNOWN_RECORD, 0)])
+        assert wrong_pages(group.node.volume, last) == ([page], [])
+
+        assert [x.repaired for x in (await group.scrub()).damages] == [True]
+        assert wrong_pages(group.node.volume, last) == ([], [])
 
 
 def _flip_in_key(name: str, at: int) -> Callable[..., None]:

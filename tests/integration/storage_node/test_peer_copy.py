@@ -24,6 +24,7 @@ from boreal.errors import (
     CorruptData,
     MalformedRequest,
     NotIndexedYet,
+    RedoFailed,
     UnknownOutcome,
     UnknownVolume,
     Unreachable,
@@ -39,6 +40,7 @@ from storage_node.log.volumes import Volumes
 from storage_node.pages import peer_copy
 from storage_node.pages import process as page_process
 from storage_node.pages.copying import copy_parent_pages
+from storage_node.pages.reads import read_runs
 from tests.support.ports import free_ports
 from tests.support.storage_node.copy_kit import Node, append_wal
 from tests.support.storage_node.history import History
@@ -273,6 +275,43 @@ async def test_the_peers_keep_the_copied_points_and_take_over(new_node):
     await assert_serves(copy, {PARENT: states[1:]})
     assert set(second.pages.opened(PARENT).points) == {"reader/db-2", "reader/db-3"}
     assert copy.pages.opened(PARENT).points == second.pages.opened(PARENT).points
+
+
+async def test_a_page_whose_redo_fails_on_one_peer_comes_from_another(new_node, monkeypatch):
+    sources, _, states = await with_reader(new_node, 2)
+    volumes = [each.pages.opened(PARENT) for each in sources]
+
+    async def failing(volume, fork, blocks, lsn):
+        """On one peer for the even blocks, on the other for the odd ones."""
+        if any(block % 2 == volumes.index(volume) for block in blocks):
+            raise RedoFailed("the record does not fit the page", lsn=lsn)
+        return await read_runs(volume, fork, blocks, lsn)
+
+    monkeypatch.setattr("storage_node.pages.copying.read_runs", failing)
+    copy = await new_node()
+    await copy.begin_copy(PARENT, *sources)
+    await copy.copy(PARENT, *sources)
+    copy.rejoin(PARENT)
+    await assert_serves(copy, {PARENT: states})
+
+
+async def test_a_branch_that_waits_for_its_parent_can_be_discarded_with_it(new_node):
+    node, history = await new_node(), History(5)
+    node.create(PARENT, history)
+    grow(history, 1000)
+    await node.append(PARENT, history)
+    await node.branch(PARENT, CLONE)
+    await node.stop()
+    node.segment(PARENT).shared.scl = history.import_lsn
+    await node.start()
+    await asyncio.sleep(0)
+    assert not node.pages.opened(CLONE).started
+    node.log.discard(CLONE)
+    node.log.discard(PARENT)
+    with pytest.raises(UnknownVolume):
+        await node.pages.current(PARENT)  # a request closes the parent before the branch
+    await asyncio.sleep(0)
+    await node.stop()  # it raises what has ended the page process
 
 
 async def test_only_the_pages_that_changed_are_compared(new_node):
