@@ -31,7 +31,8 @@ class Admission:
     def admit(self, report: StorageReport) -> None:
         """Bring the registry up to date with the report's sender. BadUsage, NotNow."""
         member, known = report.member, self._nodes.registry.nodes.get(report.member.name)
-        registration = identity.register(self._nodes.registry.nodes, member)
+        is_empty = not any(each.promised_epoch or each.scl for each in report.segments.values())
+        registration = identity.register(self._nodes.registry.nodes, member, is_empty=is_empty)
         if known is not None and registration.claim in {Claim.MOVED, Claim.SUCCESSOR}:
             self._check_name_is_free(known.member, report)
         if known is not None and registration.claim is Claim.SUCCESSOR:

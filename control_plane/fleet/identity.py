@@ -7,6 +7,9 @@
 | another | another     | a successor of the same name, unless the node is alive            |
 
 A process of an earlier release has no id, and counts as having the same.
+
+A new disk's id is registered only once it holds a copy. Until then the former directory is not out
+of date, and may be all that is left: the nodes may have started without their disks mounted.
 """
 
 from __future__ import annotations
@@ -43,8 +46,13 @@ class Registration:
     node: Node
 
 
-def register(nodes: Mapping[NodeName, Node], member: StorageMember) -> Registration:
-    """Classify a process by what it reports. BadUsage if it can never be that node."""
+def register(
+    nodes: Mapping[NodeName, Node], member: StorageMember, *, is_empty: bool
+) -> Registration:
+    """Classify a process by what it reports. BadUsage if it can never be that node.
+
+    `is_empty`: it holds no copy, not even a partial one.
+    """
     known = nodes.get(member.name)
     if known is not None and known.member == member:
         return Registration(claim=Claim.SAME, node=known)
@@ -61,6 +69,8 @@ def register(nodes: Mapping[NodeName, Node], member: StorageMember) -> Registrat
     former_ids = (*known.former_ids, former.id)[-_FORMER_IDS_KEPT:]
     if moved or known.state is NodeState.REMOVED:
         node = Node(member=member, former_ids=former_ids)
+    elif is_empty:
+        node = replace(known, member=replace(member, id=former.id))
     else:
         node = replace(known, member=member, former_ids=former_ids)
     return Registration(claim=Claim.SUCCESSOR if moved else Claim.NEW_DISK, node=node)
@@ -85,7 +95,8 @@ def _check_directory(nodes: Mapping[NodeName, Node], member: StorageMember) -> N
         if member.id in node.former_ids:
             raise BadUsage(
                 f"this directory was that of {node.name}, which has had another one since, so its "
-                "copies are out of date. Start the node with its present directory or an empty one"
+                "copies are out of date. Start the node with its present directory or an empty "
+                "one. If no other directory has its volumes, delete its file node_id instead"
             )
         if member.id == node.member.id and member.name != node.name:
             raise BadUsage(

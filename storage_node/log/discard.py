@@ -5,6 +5,9 @@ while enough of its peers are sound.
 
 A node reports its own copy as unsound before it asks. So of two nodes that decide at once, at least
 one sees the other's intent, and a fault that all six find together cannot delete all copies.
+
+Two stranded copies with only two sound peers would wait for each other for ever. So the one with
+the lower name goes first, and takes its barrier from the other and the sound two.
 """
 
 from __future__ import annotations
@@ -88,7 +91,14 @@ async def _check_peers(node: NodeParts, volumes: list[VolumeId], needed: int) ->
     positions = await node.peers.all_positions(volumes)
     sound = set.intersection(*(_sound(positions[each], needed_lsns[each]) for each in volumes))
     with_pages = sound & node.peers.with_pages(volumes[-1])
-    if len(sound) < needed or not with_pages:
+    for_barrier = set.intersection(
+        *(
+            _sound(positions[each], needed_lsns[each]) | _discard_later(node, each, positions[each])
+            for each in volumes
+        )
+    )
+    is_first = needed == FOR_STRANDED and len(sound) == needed - 1 and len(for_barrier) >= needed
+    if not (with_pages and (len(sound) >= needed or is_first)):
         raise QuorumUnavailable(
             f"{len(sound)} other storage nodes hold sound copies of {', '.join(volumes)}, "
             f"{len(with_pages)} of them with pages; rebuilding takes {needed}, one with pages",
@@ -100,3 +110,14 @@ async def _check_peers(node: NodeParts, volumes: list[VolumeId], needed: int) ->
 def _sound(positions: Mapping[NodeName, Position], lsn: int) -> set[NodeName]:
     """The peers whose copies have no failure and hold the WAL up to `lsn`."""
     return {name for name, each in positions.items() if not each.failure and each.scl >= lsn}
+
+
+def _discard_later(
+    node: NodeParts, volume: VolumeId, positions: Mapping[NodeName, Position]
+) -> set[NodeName]:
+    """The peers that are stranded like this node, and wait for its copy to be rebuilt."""
+    segment = node.volumes.get(volume)
+    if segment is None or not segment.is_stranded:
+        return set()
+    lagging = {name for name, each in positions.items() if each.scl < segment.needed_of_peers}
+    return {name for name in lagging if name > node.config.name}

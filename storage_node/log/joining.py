@@ -67,7 +67,7 @@ class JoiningCopy:
         """Why the copy cannot be completed and must be discarded; empty if it can."""
         self._volume = volume
         self._node = node
-        self._refused_since = time.monotonic()
+        self._refused_since = self._begun_at = time.monotonic()
         self._lowest = Lsn(0)
         """The lowest LSN at which the copy has pages and WAL."""
 
@@ -93,6 +93,7 @@ class JoiningCopy:
             raise NotNow(f"volume {volume} was created here meanwhile")
         own = replace(newest, promised=newest.lineage.last.epoch, start=start, scl=start, vdl=start)
         segment = node.volumes.begin_rebuild(volume, metadata, own)
+        self._begun_at = time.monotonic()
         segment.note_end(newest.scl)
         node.on_change()
         _log.info("copying a volume from its peers", volume=volume, log_from=format_lsn(start))
@@ -115,9 +116,11 @@ class JoiningCopy:
         segment.copied = True
 
     def _sources(self, others: Others) -> list[str]:
-        """The page services of the peers that responded."""
+        """The page services of the peers that responded; of stranded ones only if that is all."""
         peers = self._node.peers
         names = sorted(others.keys() & peers.with_pages(self._volume))
+        kept_from = max((other.start for other in others.values()), default=0)
+        names = [name for name in names if others[name].scl >= kept_from] or names
         if not names:
             raise Unreachable("no storage node with pages responds")
         return [peers.pages_address(name) for name in names]
@@ -155,12 +158,13 @@ class JoiningCopy:
         """Wait until a barrier may be taken.
 
         That needs a group which was learned after the loss. An older one could list nodes that have
-        left, whose answers say nothing about what the lost copy acknowledged since.
+        left, whose answers say nothing about what the lost copy acknowledged since. The
+        heartbeat that brought it has also reported this copy, so a former directory is refused.
         """
         membership = self._node.membership
         await asyncio.sleep(self._refused_since + QUARANTINE_S - time.monotonic())
         refresh_at = segment.state.scl + _REFRESH_BYTES
-        while membership.as_of <= self._refused_since or self._own_group() is None:
+        while membership.as_of <= self._begun_at or self._own_group() is None:
             if segment.state.scl >= refresh_at:
                 await self._refresh(segment)
                 refresh_at = segment.state.scl + _REFRESH_BYTES

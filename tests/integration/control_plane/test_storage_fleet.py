@@ -16,6 +16,7 @@ import pytest
 from boreal.errors import BadUsage, NotNow
 from boreal.rpc.generated import compute_pb2, control_pb2, fleet_pb2
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
+from boreal.rpc.generated.control_pb2 import SegmentReport
 from boreal.rpc.generated.fleet_pb2 import NodeSummary
 from control_plane import cluster_service
 from control_plane.cluster import schema
@@ -355,6 +356,17 @@ async def test_a_successor_of_the_same_name_joins_under_a_new_epoch(fleet):
     await until_step(fleet, None)
     with pytest.raises(BadUsage, match="out of date"):
         await fleet.beat(former)
+
+
+async def test_a_directory_is_out_of_date_only_once_its_successor_holds_a_copy(fleet):
+    mounted = fleet.storage["sn-1"]
+    lost = SegmentReport(volume_id=fleet.volume, failure="lost", copy=fleet_pb2.CopyProgress())
+    await fleet.beat(SimulatedNode(name="sn-1", zone="a", segments={fleet.volume: lost}))
+    await fleet.beat(mounted)
+    joining = SegmentReport(volume_id=fleet.volume, scl=1 << 24, copy=fleet_pb2.CopyProgress())
+    await fleet.beat(SimulatedNode(name="sn-1", zone="a", segments={fleet.volume: joining}))
+    with pytest.raises(BadUsage, match="out of date"):
+        await fleet.beat(mounted)
 
 
 async def test_a_lost_disk_keeps_the_epoch_and_a_removed_name_can_be_used_again(fleet):

@@ -18,7 +18,7 @@ from boreal.rpc.generated import storage_pb2_grpc
 from boreal.rpc.generated.control_pb2 import StorageAddresses, StorageHeartbeatResponse, StorageNode
 from boreal.types import WAL_SEGMENT_BYTES
 from storage_node.log import discard, peers
-from storage_node.log.discard import FOR_DAMAGED, discard_copy
+from storage_node.log.discard import FOR_DAMAGED, FOR_STRANDED, discard_copy
 from storage_node.log.joining import NodeParts
 from storage_node.log.membership import Membership
 from storage_node.log.service import StorageLogService
@@ -87,3 +87,28 @@ async def test_the_branches_go_too_once_their_peers_are_sound(nodes):
     own.membership.as_of = time.monotonic()
     await discard_parent(own)
     assert not any(own.config.volumes_dir.iterdir())
+
+
+async def test_of_two_stranded_copies_with_two_sound_peers_the_first_is_discarded(nodes):
+    stranded, sound, destroyed = nodes[:2], nodes[2:4], nodes[4:]
+    later = replace(METADATA, start=4 * WAL_SEGMENT_BYTES)
+    for node in nodes[2:]:
+        for volume in ("branch", "parent"):
+            node.volumes.discard(volume)
+    for node in sound:
+        node.volumes.create("parent", 1, later)
+        node.volumes.create("branch", 1, METADATA)
+    for node in stranded:
+        node.volumes.find("parent").stranded(later.start)
+    assert not any(node.volumes.names for node in destroyed)
+
+    async def discard_stranded(node):
+        await discard_copy(node, "parent", "it is stranded", sound_peers=FOR_STRANDED)
+
+    first, second = stranded
+    with pytest.raises(QuorumUnavailable):
+        await discard_stranded(second)
+    await discard_stranded(first)
+    with pytest.raises(QuorumUnavailable):
+        await discard_stranded(second)
+    assert (first.volumes.names, second.volumes.names) == (set(), {"parent", "branch"})
