@@ -54,7 +54,8 @@ init_rds_settings(void)
 	DefineCustomIntVariable("boreal.storage_eviction_limit",
 							"Sets the MiB of WAL that are kept for a storage node that lags.",
 							"0 is 1 GiB, or a tenth of the database if that is more.",
-							&eviction_limit_mib, 0, 0, 1024 * 1024, PGC_SIGHUP, 0, NULL, NULL, NULL);
+							&eviction_limit_mib, 0, 0, 1024 * 1024, PGC_SIGHUP, 0, NULL, NULL,
+							NULL);
 	prev_auth_hook = ClientAuthentication_hook;
 	ClientAuthentication_hook = on_authenticated;
 }
