@@ -88,7 +88,7 @@ class LocalDeployment:
 
     def check_offline(self) -> dict[str, list[str]]:
         """As `boreal verify --offline`, with one node stopped at a time."""
-        found = {}
+        found: dict[str, list[str]] = {}
         for name in self.config.storage_names:
             self.processes.stop(name)
             try:
