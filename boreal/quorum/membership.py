@@ -17,6 +17,8 @@ Rules:
 4. G counts the writer as last heard when it took its barrier.
 5. A member that lost or discarded its copy takes its barrier under a list that it learned after the
    loss, and stores the epoch enforced with that list before it answers.
+6. Recovery reads its source's log only under the lineage that the source answered the fence with
+   (`SegmentState.check_lineage`). The node may have been rebuilt since, with other bytes.
 
 Claim: whatever four members of any list acknowledged or promised, four members of every later list
 hold too, or refuse to answer. Then the proof in this package's docstring holds for any two writers,

@@ -130,15 +130,27 @@ class SegmentState:
 
         For the writer, for readers of the log and for peers that catch up. That an epoch is not
         stale is not enough: a segment that was away may hold bytes of a writer that lost. Recovery
-        alone reads the segment it chose without this check: it knows from the answer to the fence
-        whose bytes they are. A longer read asks again after each chunk: an Adopt may come in
-        between.
+        uses `check_lineage` instead. A longer read asks again after each chunk: an Adopt may come
+        in between.
         """
         self.check_epoch(epoch)
         if epoch != self.lineage.last.epoch:
             raise LineageNotAdopted(
                 f"epoch {epoch} is not the last of this segment's lineage "
                 f"({self.lineage.last.epoch}); send Adopt first",
+                promised_epoch=self.promised,
+            )
+
+    def check_lineage(self, lineage_epoch: Epoch) -> None:
+        """Raise LineageNotAdopted unless the lineage is the one that a caller was told before.
+
+        For recovery, which reads the log that answered its fence. A segment that was rebuilt since
+        may hold other bytes there.
+        """
+        if lineage_epoch != self.lineage.last.epoch:
+            raise LineageNotAdopted(
+                f"this segment's lineage ends with epoch {self.lineage.last.epoch}, no longer with "
+                f"{lineage_epoch}; ask for its position again",
                 promised_epoch=self.promised,
             )
 

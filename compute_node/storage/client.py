@@ -210,12 +210,16 @@ class StorageClient:
         with self._calling("Adopt"):
             return _position(await self._log.Adopt(request, timeout=self._deadlines.call_s))
 
-    async def read_log(self, on: VolumeEpoch, start: Lsn, end: Lsn, *, within_s: float) -> bytes:
+    async def read_log(
+        self, on: VolumeEpoch, start: Lsn, end: Lsn, *, within_s: float, lineage_epoch: int = 0
+    ) -> bytes:
         """Read the WAL [start, end). Raises CorruptData if it is incomplete.
 
         `within_s` limits the wait for each chunk, not the whole read, which is slow on a busy node.
         """
-        request = storage_pb2.GetLogRequest(volume=volume_ref(*on), start_lsn=start, end_lsn=end)
+        request = storage_pb2.GetLogRequest(
+            volume=volume_ref(*on), start_lsn=start, end_lsn=end, lineage_epoch=lineage_epoch
+        )
         log = bytearray()
         async with self._idle_timeout("GetLog", within_s) as reset_timeout:
             async for chunk in self._log.GetLog(request, timeout=_STREAM_S):

@@ -10,9 +10,12 @@ import time
 from collections.abc import Callable, Mapping
 
 from boreal.errors import (
+    BelowLogStart,
+    BeyondLog,
     BorealError,
     CorruptData,
     CorruptWal,
+    LineageNotAdopted,
     QuorumUnavailable,
     UnknownOutcome,
     UnknownVolume,
@@ -39,6 +42,9 @@ _log = logs.Log()
 _RETRY_S = 0.2
 _POLL_S = 0.05
 _FIRST_TAIL_BYTES = 64 * 1024
+_REBUILT = (BelowLogStart, BeyondLog, LineageNotAdopted, UnknownVolume)
+"""The source no longer has the copy that answered the fence."""
+_UNREADABLE = (CorruptData, Unreachable, UnknownOutcome, *_REBUILT)
 
 
 async def recover(
@@ -76,7 +82,7 @@ async def _plan(
             source = choose_source(SIX_WAY, epoch, answers)
             end = await find_log_end(storage, source, answers[source])
             return plan_recovery(SIX_WAY, epoch, answers, end)
-        except (CorruptData, Unreachable, UnknownOutcome, UnknownVolume) as error:
+        except _UNREADABLE as error:
             # Treat the node as silent. If the others still form a write quorum, one of them holds
             # all acknowledged WAL.
             _log.warning("cannot recover from this node's WAL", node=source, reason=error.message)
@@ -104,9 +110,7 @@ async def find_log_end(storage: VolumeClient, source: NodeName, state: SegmentSt
     tail = _FIRST_TAIL_BYTES
     while True:
         start = Lsn(max(state.start, state.scl - tail) // PAGE_BYTES * PAGE_BYTES)
-        end = storage.engine.log.last_record_end(
-            await _read(storage, source, start, state.scl), start
-        )
+        end = storage.engine.log.last_record_end(await _read(storage, source, state, start), start)
         if end is not None:
             return end
         if start == state.start:
@@ -116,14 +120,15 @@ async def find_log_end(storage: VolumeClient, source: NodeName, state: SegmentSt
         tail *= 4
 
 
-async def _read(storage: VolumeClient, source: NodeName, start: Lsn, end: Lsn) -> bytes:
-    pieces = range(start, end, MAX_READ_LOG_BYTES)
-    return b"".join(
-        [
-            await storage.read_log(Lsn(at), Lsn(min(at + MAX_READ_LOG_BYTES, end)), node=source)
-            for at in pieces
-        ]
-    )
+async def _read(storage: VolumeClient, source: NodeName, state: SegmentState, start: Lsn) -> bytes:
+    """The WAL from `start` to the SCL, provided that `source` still has the lineage of `state`."""
+    log = bytearray()
+    for at in range(start, state.scl, MAX_READ_LOG_BYTES):
+        end = Lsn(min(at + MAX_READ_LOG_BYTES, state.scl))
+        log += await storage.read_log(
+            Lsn(at), end, node=source, lineage_epoch=state.lineage.last.epoch
+        )
+    return bytes(log)
 
 
 async def _carry_out(storage: VolumeClient, plan: RecoveryPlan, members: Members) -> None:

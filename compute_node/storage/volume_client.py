@@ -261,10 +261,13 @@ class VolumeClient:
 
         return await self._read(self.bulk_reads, "the list of relations", ask, node, pages=True)
 
-    async def read_log(self, start: Lsn, end: Lsn, *, node: NodeName | None = None) -> bytes:
+    async def read_log(
+        self, start: Lsn, end: Lsn, *, node: NodeName | None = None, lineage_epoch: int = 0
+    ) -> bytes:
         """Read the WAL [start, end), at most MAX_READ_LOG_BYTES.
 
-        With `node` the timeout is short, because such a caller can try other nodes.
+        With `node` the timeout is short, because such a caller can try other nodes. With
+        `lineage_epoch`, a node whose lineage ends with another one raises LineageNotAdopted.
         """
         if not 0 < end - start <= MAX_READ_LOG_BYTES:
             raise OversizeRequest(
@@ -273,7 +276,9 @@ class VolumeClient:
             )
 
         def ask(client: StorageClient, within_s: float) -> Coroutine[Any, Any, bytes]:
-            return client.read_log(self._on, start, end, within_s=within_s)
+            return client.read_log(
+                self._on, start, end, within_s=within_s, lineage_epoch=lineage_epoch
+            )
 
         what = f"WAL from {format_lsn(start)}"
         return await self._read(

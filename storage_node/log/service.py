@@ -16,7 +16,7 @@ from boreal.frames import MAX_APPEND_BYTES
 from boreal.rpc.edge import epoch_of, lineage_from_wire, lineage_to_wire
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.rpc.generated.common_pb2 import VolumeRef
-from boreal.types import WAL_SEGMENT_BYTES, Lsn, NodeName, format_lsn, wal_segment_start
+from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, NodeName, format_lsn, wal_segment_start
 from storage_node.config import check_volume_id
 from storage_node.log.append import AppendHandler
 from storage_node.log.bundles import BundleStore, IncomingContent
@@ -194,8 +194,10 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
             )
         while start < end:
             upto = Lsn(min(end, start + LOG_CHUNK_BYTES))
-            data = _find(self._volumes, request.volume).reader.read(start, upto)
-            yield storage_pb2.LogChunk(start_lsn=start, data=data)
+            segment = _find(self._volumes, request.volume)
+            if request.lineage_epoch:
+                segment.state.check_lineage(Epoch(request.lineage_epoch))
+            yield storage_pb2.LogChunk(start_lsn=start, data=segment.reader.read(start, upto))
             start = upto
 
     async def DigestLog(

@@ -204,6 +204,8 @@ class FakeStorageNode(
 
     async def GetLog(self, request: Any, context: Any) -> AsyncIterator[storage_pb2.LogChunk]:
         await self._enter("GetLog", request.volume)
+        if request.lineage_epoch:
+            self.state.check_lineage(request.lineage_epoch)
         data = bytes(self.log[request.start_lsn - LOG_START : request.end_lsn - LOG_START])
         for at in range(0, len(data), 1000):
             yield storage_pb2.LogChunk(start_lsn=request.start_lsn + at, data=data[at : at + 1000])

@@ -397,8 +397,11 @@ class GetLogRequest(_message.Message):
     VOLUME_FIELD_NUMBER: _builtins.int
     START_LSN_FIELD_NUMBER: _builtins.int
     END_LSN_FIELD_NUMBER: _builtins.int
+    LINEAGE_EPOCH_FIELD_NUMBER: _builtins.int
     start_lsn: _builtins.int
     end_lsn: _builtins.int
+    lineage_epoch: _builtins.int
+    """GetLog fails with LineageNotAdopted unless the node's lineage ends with this epoch. 0: any."""
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     def __init__(
@@ -407,10 +410,11 @@ class GetLogRequest(_message.Message):
         volume: _common_pb2.VolumeRef | None = ...,
         start_lsn: _builtins.int = ...,
         end_lsn: _builtins.int = ...,
+        lineage_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_lsn", b"end_lsn", "start_lsn", b"start_lsn", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_lsn", b"end_lsn", "lineage_epoch", b"lineage_epoch", "start_lsn", b"start_lsn", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -57,9 +57,6 @@ class Copies:
         segment.log, segment.dropped, segment.indexed = bytearray(), LOG_START, b""
         segment.barrier, segment.positions, segment.heard_at = None, {}, -inf
         segment.lost_version = self._world.group.version
-        for writer in self._world.writers.values():
-            if writer.plan is None and writer.source == segment.name:
-                writer.alive = False  # what it was to read is gone: its epoch ends here
 
     def lose(self, segment: Segment) -> None:
         """A member's copy is gone. It rejoins only after its callers have seen it refuse them."""

@@ -65,7 +65,9 @@ class Nodes:
                 self._answer(segment, message, call)
             case ReadLog():
                 state.check_epoch(epoch)
-                self._answer(segment, message, call, data=bytes(segment.log))
+                if rules.still_holds(state, call.fenced):
+                    data = bytes(segment.log[: call.fenced.scl])
+                    self._answer(segment, message, call, data=data)
             case Adopt():
                 segment.state = rules.adopt(state, epoch, call.lineage)
                 del segment.log[segment.state.scl :]

@@ -67,7 +67,8 @@ class Fence:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReadLog:
-    pass
+    fenced: SegmentState
+    """What the node answered to the fence."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

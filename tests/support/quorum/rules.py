@@ -96,6 +96,11 @@ class Rules:
     def choose(self, epoch: Epoch, answers: Mapping[NodeName, SegmentState]) -> NodeName:
         return choose_source(SIX_WAY, epoch, answers)
 
+    def still_holds(self, state: SegmentState, fenced: SegmentState) -> bool:
+        """Whether a node serves recovery the log with which it answered the fence."""
+        state.check_lineage(fenced.lineage.last.epoch)
+        return state.start <= fenced.start and fenced.scl <= state.scl
+
     def plan(
         self, epoch: Epoch, answers: Mapping[NodeName, SegmentState], end: Lsn
     ) -> RecoveryPlan:

@@ -76,7 +76,7 @@ class Writers:
             self._choose_source(writer)
         if writer.plan is None and writer.source is not None:
             if writer.source not in writer.unreachable:
-                self._call(writer, writer.source, ReadLog())
+                self._call(writer, writer.source, ReadLog(fenced=writer.answers[writer.source]))
             return
         for node in writer.group.members:
             if node in writer.unreachable or not choose(4):

@@ -327,6 +327,25 @@ async def test_a_source_that_stays_away_is_decided_without() -> None:
         assert plan.end == short.end
 
 
+async def test_a_source_that_was_rebuilt_after_the_fence_is_not_read() -> None:
+    log, other = wal(3), wal(9, size=60)
+    async with six(epoch=3) as (client, nodes):
+        for node in nodes:
+            node.holds(log.data)
+        nodes[5].holds(log.data, FIRST.extended(Epoch(2), log.end))
+        away(nodes[:2])
+
+        def rebuild(_lease_end: float) -> None:
+            nodes[5].holds(other.data)
+            back(nodes[:2])
+
+        recovering = asyncio.create_task(recover(client, Epoch(3), on_fenced=rebuild))
+        await until_async(lambda: "GetLog" in nodes[5].calls)
+        away(nodes[5:])
+        plan = await recovering
+        assert plan.source != "sn-6"
+
+
 async def test_a_log_that_came_short_is_not_taken_over() -> None:
     log = wal(3)
     async with six() as (client, nodes):

@@ -136,6 +136,13 @@ class LateAnswersCounted(Rules):
     ignores_departed_answers = False
 
 
+class RecoveryReadsAnyCopy(Rules):
+    """Also one that was rebuilt after the node answered the fence."""
+
+    def still_holds(self, state: SegmentState, fenced: SegmentState) -> bool:
+        return True
+
+
 class EvictionIgnoresPages(Rules):
     def evict(self, tracker: DurabilityTracker, limit_bytes: int, group: Group) -> None:
         tracker.evict(limit_bytes, group.members)
@@ -178,6 +185,7 @@ class ReaderCountsFencedSegments(Rules):
         (FormerMembersStayCounted, 4),
         (MembersKnownByNameOnly, 146),
         (LateAnswersCounted, 15),
+        (RecoveryReadsAnyCopy, 86130),
         (EvictionIgnoresPages, 31),
         (NoCopyFromFencedPeers, 82),
     ],
