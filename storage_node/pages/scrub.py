@@ -58,11 +58,11 @@ class Phase(IntEnum):
     """The parts of a pass. The values are stored, in positions."""
 
     METADATA = 0
-    IMPORTS = 1
-    IMPORTS_USAGE = 2
-    IMAGES = 3
-    IMAGES_USAGE = 4
-    LAYERS = 5
+    LAYERS = 1  # before the pages, whose repair reads the layers
+    IMPORTS = 2
+    IMPORTS_USAGE = 3
+    IMAGES = 4
+    IMAGES_USAGE = 5
     SIZES = 6
     PAGES = 7
 
@@ -115,6 +115,8 @@ class _Pass:
         match phase:
             case Phase.METADATA:
                 _check_metadata(volume)
+            case Phase.LAYERS:
+                following = await _check_layer(step, key)
             case Phase.IMPORTS if volume.store.imported is not None:
                 following = await _check_records(step, volume.store.images, key)
             case Phase.IMPORTS_USAGE if volume.store.imported is not None:
@@ -123,8 +125,6 @@ class _Pass:
                 following = await _check_records(step, volume.materialization.index.images, key)
             case Phase.IMAGES_USAGE:
                 following = self._check_usage(volume.materialization.index.images, key)
-            case Phase.LAYERS:
-                following = await _check_layer(step, key)
             case Phase.SIZES:
                 following = await _compare_sizes(step, key)
             case Phase.PAGES:
