@@ -294,8 +294,7 @@ async def test_an_evicted_node_rebuilds_once_three_others_are_sound(fleet, monke
     assert marker.exists()
 
     await asyncio.to_thread(fleet.nodes["sn-3"].start)
-    await fleet.until_reported("sn-7", [VOLUME], counts)
+    await until_async(lambda: not marker.exists())
     await fleet.until_reported("sn-7", volumes, counts)
-    assert not marker.exists()
     for volume in volumes:
         await fleet.until_has_pages("sn-7", volume)

@@ -64,10 +64,7 @@ class Nodes:
                 segment.state = rules.fence(state, epoch)
                 self._answer(segment, message, call)
             case ReadLog():
-                state.check_epoch(epoch)
-                if rules.still_holds(state, call.fenced):
-                    data = bytes(segment.log[: call.fenced.scl])
-                    self._answer(segment, message, call, data=data)
+                self._read_log(segment, message, call)
             case Adopt():
                 segment.state = rules.adopt(state, epoch, call.lineage)
                 del segment.log[segment.state.scl :]
@@ -85,6 +82,11 @@ class Nodes:
                 self._supply(segment, epoch, call)
             case Chunk():
                 self._fill(segment, call)
+
+    def _read_log(self, segment: Segment, message: Message, call: ReadLog) -> None:
+        segment.known.check_epoch(message.epoch)
+        if self._rules.still_holds(segment.known, call.fenced):
+            self._answer(segment, message, call, data=bytes(segment.log[: call.fenced.scl]))
 
     def _append(self, segment: Segment, message: Message, call: Append) -> None:
         try:

@@ -90,8 +90,8 @@ class Rules:
         return None if held is None else min(held, tracker.vdl)
 
     def trim(self, state: SegmentState, floor: Lsn) -> SegmentState:
-        """An evicted segment may be told a floor that it has not reached."""
-        return state.trim(min(floor, state.vdl)) if floor <= state.scl else state
+        """A segment may be told a floor that it has not reached, or does not know to be durable."""
+        return state.trim(floor) if floor <= state.vdl else state
 
     def choose(self, epoch: Epoch, answers: Mapping[NodeName, SegmentState]) -> NodeName:
         return choose_source(SIX_WAY, epoch, answers)

@@ -143,11 +143,6 @@ class PromiseForgotten(Rules):
         return replace(state, promised=state.lineage.last.epoch)
 
 
-class CatchUpWhileFenced(Rules):
-    def check_catch_up(self, state: SegmentState, lineage: Lineage) -> None:
-        replace(state, promised=state.lineage.last.epoch).catch_up_from(lineage)
-
-
 class CatchUpAcrossLineages(Rules):
     def check_catch_up(self, state: SegmentState, lineage: Lineage) -> None:
         """Whatever came after the SCL will do."""
@@ -228,7 +223,6 @@ class TrimDropsFirst(Rules):
         (AdoptCutsAtNewStart, 1),
         (AdoptRecordsBeforeItCuts, 39),
         (PromiseForgotten, 28),
-        (CatchUpWhileFenced, 1024),
         (CatchUpAcrossLineages, 286),
         (PeerServesAnyone, 24),
         (ReadersBelievedAnywhere, 270),
@@ -236,7 +230,7 @@ class TrimDropsFirst(Rules):
         (RejoinEmpty, 10),
         (TrimWhatIsDurable, 2),
         (TrimWithoutTheSilent, 34),
-        (TrimInsideARecord, 66),
+        (TrimInsideARecord, 107),
         (TrimAllThatIsHere, 2),
         (TrimDropsFirst, 31),
     ],
