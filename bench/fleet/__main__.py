@@ -8,8 +8,8 @@ from typing import Any
 
 import click
 
-from bench import alternating, harness
-from bench.fleet import absence, many, replacement, scrubbing
+from bench import harness
+from bench.fleet import absence, filler, many, replacement, scrubbing
 from boreal.engines import MYSQL
 
 _OPTIONS = ("--readers=0",)
@@ -52,30 +52,18 @@ def copy(*, mb: int, rounds: int, directory: Path, results: Path) -> None:
         _publish(results, "copy", {**about, **replacement.copy_rate(boreal, mb, rounds)})
 
 
-@main.command(context_settings={"ignore_unknown_options": True})
-@click.option("--minutes", default=30, type=click.IntRange(2))
-@click.option("--rate", default=0, type=click.IntRange(0), help="Transactions a second; 0: all.")
-@click.argument("up_options", nargs=-1, type=click.UNPROCESSED)
+@main.command()
+@click.option("--minutes", default=30, type=click.IntRange(1))
+@click.option("--rate", default=3.0, type=click.FloatRange(0.1), help="MB rewritten in a second.")
 @harness.engine_option
 @harness.dir_option
 @harness.results_option
-def absent(
-    *,
-    minutes: int,
-    rate: int,
-    up_options: tuple[str, ...],
-    engine: str,
-    directory: Path,
-    results: Path,
-) -> None:
-    """The disks of five nodes while the sixth is dead. UP_OPTIONS go to `boreal up`."""
-    options = (*_OPTIONS, *up_options)
-    load = alternating.workload(
-        engine, directory, options, clients=8, seconds=60 * minutes, rate=rate
-    )
-    with harness.command_errors(), load as workload:
-        found = absence.absent_node(workload)
-        _publish(results, "absent", {**workload.metadata, "options": options, **found})
+def absent(*, minutes: int, rate: float, engine: str, directory: Path, results: Path) -> None:
+    """The disks of five nodes while the sixth is dead."""
+    fresh = harness.fresh_mysql if engine == MYSQL else harness.fresh_cluster
+    with harness.command_errors(), fresh(directory, _OPTIONS) as (_, boreal, metadata):
+        found = absence.absent_node(boreal, 60 * minutes, rate)
+        _publish(results, f"absent-{engine}", {**metadata, "rate": rate, **found})
 
 
 @main.command()
@@ -86,7 +74,7 @@ def absent(
 def scrub(*, mb: int, seconds: int, directory: Path, results: Path) -> None:
     """The CPU that scheduled passes take, and the speed of a requested one."""
     with harness.command_errors(), harness.fresh_cluster(directory, _OPTIONS) as (_, boreal, about):
-        replacement.fill(boreal.dsn, mb)
+        filler.fill(boreal.dsn, mb)
         _publish(results, "scrub", {**about, **scrubbing.scrub_cost(boreal, seconds)})
 
 

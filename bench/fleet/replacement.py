@@ -3,52 +3,17 @@
 from __future__ import annotations
 
 import time
-from contextlib import closing
 from typing import Any
 
+from bench.fleet.filler import checksum, fill, rewrite
 from bench.fleet.nodes import MB, disk_mb, listing, wait_for
 from bench.harness import drain, log
 from bench.systems import Boreal
-from boreal.engines import MYSQL
 from boreal.local import cluster
 from boreal.rpc.generated.fleet_pb2 import MembershipChange
-from lab.sessions import connect, engine_of
 from lab.workloads.ledger_run import LedgerRun
 
-_TIMEOUT_S = 1800.0
 _RATE = 100
-_ROWS_PER_MB = 1000
-_DIGESTS = 31
-"""Of 32 hexadecimal digits each: rows of 1 kB, which compress by half."""
-
-
-def fill(dsn: str, size_mb: int) -> None:
-    """Create the table `filler`."""
-    pad = ", ".join(f"md5(concat(n, '-{part}'))" for part in range(_DIGESTS))
-    digits = " union all ".join(f"select {digit} as d" for digit in range(10))
-    thousand = f"({digits}) a, ({digits}) b, ({digits}) c"
-    with closing(connect(dsn, _TIMEOUT_S)) as session:
-        session.run("create table filler (id int primary key, pad varchar(1000))")
-        for first in range(0, size_mb * _ROWS_PER_MB, _ROWS_PER_MB):
-            numbers = f"select {first} + 100 * a.d + 10 * b.d + c.d as n from {thousand}"
-            session.run(f"insert into filler select n, concat({pad}) from ({numbers}) t order by n")
-
-
-def _checksum(dsn: str) -> list[int]:
-    row = "crc32(pad)" if engine_of(dsn) == MYSQL else "hashtext(pad)"
-    with closing(connect(dsn, _TIMEOUT_S)) as session:
-        found = session.run(f"select count(*), sum({row}) from filler")
-    return [int(each) for each in found[0]]
-
-
-def _change(dsn: str, remainder: int) -> None:
-    """Change a twentieth of the table, so that no two branches are alike."""
-    with closing(connect(dsn, _TIMEOUT_S)) as session:
-        ((rows,),) = session.run("select count(*) from filler")
-        first, count = remainder * rows // 20, rows // 20
-        session.run(
-            f"update filler set pad = reverse(pad) where id >= {first} and id < {first + count}"
-        )
 
 
 def _dsn(boreal: Boreal, name: str) -> str:
@@ -86,11 +51,12 @@ def all_six(boreal: Boreal, size_mb: int, clients: int) -> dict[str, Any]:
     """Replace every node under the ledger's load, beside a paused clone and a snapshot."""
     fill(boreal.dsn, size_mb)
     boreal.command("snapshot", "kept")
-    expected = {"restored": _checksum(boreal.dsn)}
+    expected = {"restored": checksum(boreal.dsn)}
     boreal.command("clone", "copy", "--pause-after=5")
-    _change(_dsn(boreal, "copy"), 0)
-    _change(boreal.dsn, 1)
-    expected["copy"] = _checksum(_dsn(boreal, "copy"))
+    part = max(1, size_mb // 20)  # each changes another part, so that no two branches are alike
+    rewrite(_dsn(boreal, "copy"), range(part))
+    rewrite(boreal.dsn, range(part, 2 * part))
+    expected["copy"] = checksum(_dsn(boreal, "copy"))
     drain(boreal)
     before = disk_mb(boreal)
     with LedgerRun(boreal.dsn, clients=clients, rate=_RATE) as ledger:
@@ -100,7 +66,7 @@ def all_six(boreal: Boreal, size_mb: int, clients: int) -> dict[str, Any]:
     violations, after = ledger.violations(), disk_mb(boreal)
     boreal.command("restore", "restored", "--snapshot=kept")
     for name, sums in expected.items():
-        if (found := _checksum(_dsn(boreal, name))) != sums:
+        if (found := checksum(_dsn(boreal, name))) != sums:
             violations.append(f"{name} has the checksum {found}, not {sums}")
         boreal.command("verify", f"--cluster={name}")
     boreal.command("verify")
