@@ -8,7 +8,8 @@ from contextlib import closing
 from boreal.engines import MYSQL
 from lab.sessions import connect, engine_of
 
-_TIMEOUT_S = 1800.0
+_TIMEOUT_S = 86_400.0
+"""A session's timeout counts for all of its statements together."""
 _ROWS_PER_MB = 1000
 _DIGESTS = 31
 """Of 32 hexadecimal digits each: rows of 1 kB, which compress by half."""
