@@ -89,7 +89,9 @@ def copy_rate(boreal: Boreal, size_mb: int, rounds: int) -> dict[str, Any]:
     """Replace nodes of an idle fleet."""
     fill(boreal.dsn, size_mb)
     drain(boreal)
-    boreal.settle()
-    steps = [_replace(boreal, name) for name in list(disk_mb(boreal))[:rounds]]
+    steps = []
+    for name in list(disk_mb(boreal))[:rounds]:
+        boreal.settle()  # the previous new node is still indexing the WAL that it fetched
+        steps.append(_replace(boreal, name))
     rates = ", ".join(f"{each['copied_mb'] / each['copying_s']:.0f}" for each in steps)
     return {"steps": steps, "summary": f"{steps[0]['copied_mb']:,.0f} MB copied at {rates} MB/s"}
