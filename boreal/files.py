@@ -9,6 +9,8 @@ from pathlib import Path
 
 PRIVATE = 0o600
 """Only the owner reads it: passwords."""
+OPEN_FILES = 65_536
+"""Enough for the highest quota of clusters (docs/limits.md) and the endpoints' connections."""
 
 
 def write_atomic(path: Path, content: str, *, mode: int = PRIVATE) -> None:
@@ -36,9 +38,12 @@ def sync_directory(directory: Path) -> None:
         os.close(descriptor)
 
 
-def allow_open_files(count: int) -> None:
-    """Raise the soft limit of this process and its children to `count`, or to the hard limit."""
+def allow_open_files() -> None:
+    """Raise the soft limit of this process and its children, as far as the hard limit allows.
+
+    Each cluster keeps files open in the fleet's processes, and the usual soft limit is 1,024.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = count if hard == resource.RLIM_INFINITY else min(count, hard)
+    wanted = OPEN_FILES if hard == resource.RLIM_INFINITY else min(OPEN_FILES, hard)
     if soft != resource.RLIM_INFINITY and soft < wanted:
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))

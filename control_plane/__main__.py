@@ -22,6 +22,7 @@ from prometheus_client import Metric
 from boreal.capacity import CapacityRange
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage, BorealError
+from boreal.files import allow_open_files
 from boreal.names import CONTROL, ENGINE_TITLES, ENVIRONMENT_PREFIX, FIRST, REPLICATOR
 from boreal.observability import logs
 from boreal.observability.metrics import served
@@ -405,6 +406,7 @@ def main(
             if state:
                 raise BadUsage("--state and --state-from are two ways; say one of them")
             export_state(EtcdAddress.parse(state_from), identity, data_dir)
+        allow_open_files()
         uvloop.run(serve(config, identity))
     except BorealError as error:
         _log.error("control plane cannot run", error=error.message)

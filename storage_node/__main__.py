@@ -57,9 +57,6 @@ from storage_node.scrub.scrubber import Scrubber
 
 _GRACE_SECONDS = 0.5
 
-_OPEN_FILES = 65_536
-"""Each volume keeps several files open; the usual soft limit of 1,024 is too low for hundreds."""
-
 _log = logs.Log()
 
 
@@ -295,7 +292,7 @@ def main(
     """Run a Boreal storage node."""
     from storage_node.pages import process
 
-    allow_open_files(_OPEN_FILES)
+    allow_open_files()
     config = StorageConfig(
         name=NodeName(name),
         zone=zone,

@@ -28,9 +28,6 @@ from control_plane.endpoints.metrics import endpoint_metrics
 from control_plane.endpoints.router import Limits, Router
 from control_plane.endpoints.routing_watch import open_control_channel
 
-_DESCRIPTORS = 20_000
-"""Enough for `Limits`, at two descriptors per connection."""
-
 _log = logs.Log()
 
 
@@ -140,7 +137,7 @@ def main(
 ) -> None:
     """Run a cluster's endpoints: one port for the writer and one for the readers."""
     logs.configure("endpoints")
-    allow_open_files(_DESCRIPTORS)
+    allow_open_files()
     at = Addresses(
         host=host, port=writer_port, reader_port=reader_port, global_port=global_port or 0
     )

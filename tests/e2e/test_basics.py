@@ -6,6 +6,7 @@ Method: a real cluster, the `boreal` command, and SQL as the master user.
 from __future__ import annotations
 
 import json
+import resource
 import subprocess
 from pathlib import Path
 
@@ -13,6 +14,7 @@ import psutil
 import psycopg
 import pytest
 
+from boreal.files import OPEN_FILES
 from boreal.local import cluster as clusters
 from boreal.types import PAGE_BYTES
 from lab.workloads.ledger_run import LedgerRun
@@ -43,6 +45,19 @@ def test_a_taken_port_is_a_clear_error(cluster: LocalCluster) -> None:
     output = other.boreal("up", f"--port={cluster.port}", check=False)
     assert f"port {cluster.port}" in output
     assert "--port" in output
+
+
+@pytest.mark.parametrize("name", ["control", "endpoints", "sn-1"])
+def test_the_fleets_processes_raise_the_limit_on_open_files(cluster, name):
+    """With a login shell's 1,024, they would run out long before the quota of clusters."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (1024, hard))
+    try:
+        cluster.boreal("restart", name)
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+    cluster.boreal("wait")
+    assert resource.prlimit(cluster.pid(name), resource.RLIMIT_NOFILE)[0] == min(OPEN_FILES, hard)
 
 
 @pytest.mark.long
