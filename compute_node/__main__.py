@@ -17,7 +17,7 @@ from boreal.errors import BorealError
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
-from boreal.rpc.edge import listen, make_server
+from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import compute_pb2_grpc, logins_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
@@ -66,7 +66,7 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> None:
             await finish_monitoring()
     finally:
         agent.logins.close()
-        await server.stop(grace=1)
+        await stop_server(server, grace_s=1)
 
 
 def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[str]) -> Any:

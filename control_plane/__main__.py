@@ -27,7 +27,7 @@ from boreal.names import CONTROL, ENGINE_TITLES, ENVIRONMENT_PREFIX, FIRST, REPL
 from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.regions import DEFAULT_REGION, check_region
-from boreal.rpc.edge import listen, make_server
+from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import (
     catalog_pb2_grpc,
     control_pb2_grpc,
@@ -222,7 +222,7 @@ async def _serve(
                 supervising = tasks.create_task(runtime.supervise(reconcile_soon))
                 await stopping.wait()
                 supervising.cancel()
-                await server.stop(_GRACE_S)
+                await stop_server(server, _GRACE_S)
     _log.info("control plane stopped")
 
 

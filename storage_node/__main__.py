@@ -22,7 +22,7 @@ from boreal.key_options import key_options, keys_of
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
-from boreal.rpc.edge import listen, make_server
+from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import storage_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
@@ -148,7 +148,7 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
         raise
     finally:
         await stream.stop()
-        await server.stop(_GRACE_SECONDS)
+        await stop_server(server, _GRACE_SECONDS)
         volumes.close()
     _log.info("storage node stopped")
 

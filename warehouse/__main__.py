@@ -21,7 +21,7 @@ from boreal.errors import BorealError
 from boreal.names import ENVIRONMENT_PREFIX, WAREHOUSE
 from boreal.observability import logs
 from boreal.observability.metrics import served
-from boreal.rpc.edge import listen, make_server, open_channel
+from boreal.rpc.edge import listen, make_server, open_channel, stop_server
 from boreal.rpc.generated.warehouse_pb2_grpc import add_IntegrationsServicer_to_server
 from boreal.rpc.generated.warehouse_query_pb2_grpc import add_QueriesServicer_to_server
 from boreal.rpc.health import add_health
@@ -95,7 +95,7 @@ async def serve(config: Config, namespaces: Namespaces) -> None:
         finally:
             _exit_after(_STOP_S)
             replication.cancel()
-            await server.stop(grace=1)
+            await stop_server(server, grace_s=1)
 
 
 def _exit_after(seconds: float) -> None:

@@ -55,6 +55,7 @@ _log = logs.Log()
 _ERROR_KEY = "boreal-error-bin"
 _NEVER_CONNECTED = re.compile("failed to connect|errors resolving|DNS resolution failed")
 """gRPC's texts for a request that was never sent. It has no status code for that."""
+_HANDLERS_END_S = 2.0
 _MAX_TEXT = 4000
 _MAX_STATUS_TEXT = 200
 _OPTIONS = [
@@ -245,6 +246,22 @@ def make_server(
     keep_freed()
     interceptors = [_ErrorInterceptor()] if guard is None else [guard, _ErrorInterceptor()]
     return aio.server(interceptors=interceptors, options=connection_options(keepalive, bulk=bulk))
+
+
+async def stop_server(server: aio.Server, grace_s: float | None) -> None:
+    """Stop a process's last server: cancel its calls after `grace_s`, and wait for their handlers.
+
+    `server.stop` returns while handlers still run. They would use what the caller closes next, and
+    gRPC prints a traceback for a call that is cancelled again when the event loop ends.
+    """
+    await server.stop(grace_s)
+    if calls := [task for task in asyncio.all_tasks() if _serves_call(task)]:
+        await asyncio.wait(calls, timeout=_HANDLERS_END_S)
+
+
+def _serves_call(task: asyncio.Task[Any]) -> bool:
+    """Whether it is the task that gRPC starts for a call. gRPC keeps no list of those."""
+    return getattr(task.get_coro(), "__name__", "") == "_schedule_rpc_coro"
 
 
 @dataclass(slots=True)

@@ -20,7 +20,7 @@ from boreal.key_options import key_options, keys_of
 from boreal.names import ENVIRONMENT_PREFIX, REPLICATOR
 from boreal.observability import logs
 from boreal.observability.metrics import served
-from boreal.rpc.edge import listen, make_server, open_channel
+from boreal.rpc.edge import listen, make_server, open_channel, stop_server
 from boreal.rpc.generated import (
     catalog_pb2_grpc,
     control_pb2_grpc,
@@ -89,7 +89,7 @@ async def serve(config: ReplicatorConfig) -> None:
                 await tasks.end()
         finally:
             await context.links.close()
-            await server.stop(grace=1)
+            await stop_server(server, grace_s=1)
 
 
 def _advertised(listen_at: str, address: str, *, insecure: bool) -> str:

@@ -19,7 +19,7 @@ from boreal.files import allow_open_files
 from boreal.names import ENDPOINTS, ENVIRONMENT_PREFIX, FIRST
 from boreal.observability import logs
 from boreal.observability.metrics import served
-from boreal.rpc.edge import listen, make_server
+from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from control_plane.endpoints.clone_endpoints import CatalogWatcher, ClusterEndpoints
@@ -79,7 +79,7 @@ async def _health(host: str, port: int | None, router: Router) -> AsyncIterator[
     try:
         yield
     finally:
-        await server.stop(None)
+        await stop_server(server, grace_s=None)
 
 
 _PORT = click.IntRange(1, 65535)

@@ -30,7 +30,7 @@ from boreal.encryption import Keys
 from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.observability.process_title import retitle
-from boreal.rpc.edge import listen, make_server
+from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import storage_pb2_grpc
 from boreal.rpc.options import take_identity
 from boreal.types import NodeName
@@ -207,7 +207,7 @@ async def serve(config: StorageConfig, wake_ups: int) -> None:
         loop.remove_reader(wake_ups)
         listener.cancel()
         await stream.stop()
-        await server.stop(_GRACE_S)
+        await stop_server(server, _GRACE_S)
         await volumes.close()
 
 

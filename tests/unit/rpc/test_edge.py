@@ -41,6 +41,7 @@ from boreal.rpc.edge import (
     lineage_to_wire,
     make_server,
     open_channel,
+    stop_server,
 )
 from boreal.rpc.generated import (
     common_pb2,
@@ -482,3 +483,26 @@ def test_a_fork_comes_back(fork: Fork) -> None:
 def test_a_fork_there_is_not_is_malformed() -> None:
     with pytest.raises(MalformedRequest, match="fork 4"):
         fork_from_wire(common_pb2.RelationFork(fork=4))
+
+
+@every_call
+async def test_stopping_a_server_waits_for_its_cancelled_handlers(name):
+    cleaned_up = asyncio.Event()
+
+    async def slow_cleanup(context):
+        try:
+            await hanging(context)
+        finally:
+            await asyncio.sleep(0.05)
+            cleaned_up.set()
+
+    peer, server = Peer(do=slow_cleanup), make_server()
+    peer.add_to(server)
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    async with calls_to(f"127.0.0.1:{port}") as caller:
+        failing = asyncio.create_task(failure(caller, name))
+        await peer.entered.wait()
+        await stop_server(server, grace_s=None)
+        assert cleaned_up.is_set()
+        assert isinstance(await failing, UnknownOutcome)
