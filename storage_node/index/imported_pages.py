@@ -328,7 +328,9 @@ class PageStore:
 
     def _open_images(self, *, sync: bool, readonly: bool = False) -> None:
         if not readonly:
-            self._path.mkdir(parents=True, exist_ok=True)
+            # Never the volume's directory, which a drop may have taken away.
+            for directory in (self.directory, self._path):
+                directory.mkdir(exist_ok=True)
         names = _PAGES_TABLE, _FORKS_TABLE, FILES_TABLE
         try:
             database = Database(self._path, names, sync=sync, readonly=readonly)

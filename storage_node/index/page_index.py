@@ -561,7 +561,8 @@ def _layer_rows(transaction: Any, table: Any) -> list[tuple[Lsn, Lsn]]:
 
 def _open(path: Path) -> Database | None:
     """Open the database at `path`; None if it is damaged."""
-    path.mkdir(parents=True, exist_ok=True)
+    for directory in (path.parent, path):  # never the volume's, which a drop may have taken away
+        directory.mkdir(exist_ok=True)
     try:
         return Database(path, (*_TABLE_NAMES, FILES_TABLE))
     except lmdb.Error as error:

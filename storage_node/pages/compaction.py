@@ -157,8 +157,8 @@ class Compaction:
     async def _mark_layers(self) -> None:
         try:
             await self._index.mark_layers()
-        except CorruptData as error:
-            _log.error("layer cannot be read", volume=self._volume, error=error.message)
+        except (CorruptData, OSError) as error:
+            _log.error("layer cannot be read", volume=self._volume, error=str(error))
 
     async def _repeat(self, work: Callable[[], Awaitable[bool]], awake: asyncio.Event) -> None:
         """Run `work` when woken or on a timer. It returns whether to run again at once."""

@@ -18,7 +18,7 @@ from itertools import islice
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
-from boreal.errors import BelowLogStart, CorruptData, NotIndexedYet, UnknownVolume
+from boreal.errors import BelowLogStart, CorruptData, NotIndexedYet
 from boreal.rpc.generated import fleet_pb2, storage_pb2
 from boreal.threads import in_thread
 from boreal.types import BlockNumber, Lsn, PageKey, RelationFork, VolumeId
@@ -274,13 +274,9 @@ class Scrubber:
         async with aclosing(PeerPages(volume, request.peers)) as peers:
             step = Step(volume, peers)
             try:
-                with raising_corrupt_data(volume.store.directory):
+                with volume.raising_if_dropped(), raising_corrupt_data(volume.store.directory):
                     position = await self._work(step, request)
-            except Exception as error:
-                if not volume.store.open:
-                    raise UnknownVolume(f"{name} was dropped") from error
-                if not isinstance(error, NeedsRebuild):
-                    raise
+            except NeedsRebuild as error:
                 return _needs_rebuild(name, error.message, step.damages)
             busy_s = time.monotonic() - began - peers.lost_s
         for branch in self._volumes:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, asynccontextmanager
 from typing import Any
 
 from grpc import aio
@@ -30,6 +30,7 @@ from storage_node.pages.reads import (
     wait_budget_s,
 )
 from storage_node.pages.scrub import Scrubber
+from storage_node.pages.volume import PageVolume
 from storage_node.pages.volumes import PageVolumes
 
 _RELATIONS_PER_MESSAGE = 2000
@@ -55,7 +56,7 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
         if first is None:
             raise MalformedRequest("the import names no volume")
         volume = await self._volumes.get(first.volume.volume_id, epoch_of(first.volume))
-        async with volume.importing:
+        async with _importing(volume):
             if is_being_copied(volume.store.directory):
                 raise UnknownVolume(f"{volume.volume} is still being rebuilt on this node")
             if volume.store.imported is None:
@@ -70,7 +71,7 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
         relatives = {check_volume_id(name) for name in request.relatives} - {volume.volume}
         sources = CopySources(volume.volume, epoch_of(request.volume), request.sources)
-        async with aclosing(sources), volume.importing:
+        async with aclosing(sources), _importing(volume):
             base = await plan_copy(volume, sources, relatives, self._volumes.opened)
         return storage_pb2.PlanCopyResponse(base=base_to_wire(base))
 
@@ -80,7 +81,9 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
         """Copy the pages from the peers, as planned. Idempotent."""
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
         sources = CopySources(volume.volume, epoch_of(request.volume), request.sources)
-        async with aclosing(sources), volume.importing:
+        async with aclosing(sources), _importing(volume):
+            if volume.shared.joining:  # callers of earlier releases know no PlanCopy
+                await plan_copy(volume, sources, (), self._volumes.opened)
             lowest = await copy_from_peers(volume, sources, self._volumes.opened)
         return storage_pb2.CopyPagesResponse(lowest_lsn=lowest)
 
@@ -117,7 +120,7 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
     ) -> storage_pb2.TakeOverPagesResponse:
         """Copy a branch's initial pages from its parent. Idempotent."""
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
-        async with volume.importing:
+        async with _importing(volume):
             taken = volume.base is None or await copy_parent_pages(
                 volume, self._volumes.opened(volume.base.volume), request.held_bytes
             )
@@ -226,6 +229,14 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
             if base := base_to_wire(volume.base):
                 state.base.CopyFrom(base)
         return state
+
+
+@asynccontextmanager
+async def _importing(volume: PageVolume) -> AsyncIterator[None]:
+    """Hold the lock on a volume's initial pages. UnknownVolume if a drop takes its files away."""
+    async with volume.importing:
+        with volume.raising_if_dropped():
+            yield
 
 
 def _time_left(context: _Context) -> float:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -159,6 +159,19 @@ class PageVolume:
         except FileNotFoundError:
             return True
         return replaced or self.shared.dropped
+
+    @contextmanager
+    def raising_if_dropped(self) -> Iterator[None]:
+        """Raise UnknownVolume in place of any error, if the volume has been dropped.
+
+        The log process renames the directory before it tells this process, so any step may fail.
+        """
+        try:
+            yield
+        except Exception as error:
+            if not self.store.open or self.gone:
+                raise UnknownVolume(f"{self.volume} was dropped on this node") from error
+            raise
 
     def check_epoch(self, epoch: Epoch) -> None:
         """Raise StaleEpoch for a caller of an epoch older than the promised one."""
@@ -432,7 +445,7 @@ class PageVolume:
         """Start a branch from its parent's pages, once the parent has indexed that far."""
         while True:
             try:
-                with raising_corrupt_data(self._layout.pages):
+                with self.raising_if_dropped(), raising_corrupt_data(self._layout.pages):
                     self._begin(*await parent.as_base(base))
             except (NotIndexedYet, IngestStopped) as error:
                 self.shared.failure = f"its parent volume is not ready: {error.message}"

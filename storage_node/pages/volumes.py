@@ -34,6 +34,8 @@ class PageVolumes:
         self._open: dict[VolumeId, PageVolume] = {}
         self._failed: set[VolumeId] = set()
         """Volumes that failed to open. They are retried only on use."""
+        self._closing = asyncio.Lock()
+        """Held to close a volume, and by `wake`, so that no volume is closed while it waits."""
 
     def __iter__(self) -> Iterator[PageVolume]:
         """Those that are open at this moment."""
@@ -54,8 +56,8 @@ class PageVolumes:
         layout = self._config.volume(VolumeId(volume))
         known = self._open.get(VolumeId(volume))
         if known is not None and known.gone:
-            del self._open[known.volume]
-            await known.close()
+            async with self._closing:
+                await self._close(known)
             known = self._open.get(VolumeId(volume))  # another call may have reopened it
         if known is None:
             known = self._open_volume(VolumeId(volume), layout)
@@ -72,16 +74,16 @@ class PageVolumes:
 
     async def wake(self) -> None:
         """Handle a wake-up from the log process: new WAL, or a change in the set of volumes."""
-        present = {VolumeId(path.name) for path in self._config.volumes_dir.glob("[!.]*")}
-        for volume in list(self._open.values()):
-            if volume.shared.dropped:
-                del self._open[volume.volume]
-                await volume.close()
-            else:
-                await volume.unpin_unused_points(
-                    lambda name: name in present or self._is_here(name)
-                )
-                volume.wake()
+        async with self._closing:
+            present = {VolumeId(path.name) for path in self._config.volumes_dir.glob("[!.]*")}
+            for volume in self:
+                if volume.shared.dropped:
+                    await self._close(volume)
+                else:
+                    await volume.unpin_unused_points(
+                        lambda name: name in present or self._is_here(name)
+                    )
+                    volume.wake()
         self._failed &= present
         for volume_id in present - self._open.keys() - self._failed:
             self._discover(volume_id)
@@ -101,9 +103,16 @@ class PageVolumes:
 
     async def close(self) -> None:
         """Close all."""
-        for volume in self._open.values():
+        async with self._closing:
+            for volume in self._open.values():
+                await volume.close()
+            self._open.clear()
+
+    async def _close(self, volume: PageVolume) -> None:
+        """Close a volume, unless an earlier holder of `_closing` has."""
+        if self._open.get(volume.volume) is volume:
+            del self._open[volume.volume]
             await volume.close()
-        self._open.clear()
 
     def _is_here(self, volume: VolumeId) -> bool:
         # Scratch first: a volume being created is renamed from there, so one check always sees it.
@@ -125,7 +134,10 @@ class PageVolumes:
                     retain_log_bytes=self._config.retain_log_bytes,
                     chain_records=self._config.chain_records,
                 )
-        except FileNotFoundError as error:
+        except Exception as error:
+            # A drop renames the directory at any moment, which can fail any step.
+            if layout.root.exists() and not isinstance(error, FileNotFoundError):
+                raise
             raise UnknownVolume(f"there is no volume {volume_id} on this node") from error
         self._open[volume_id] = volume
         volume.wake()
