@@ -86,8 +86,7 @@ handshake(void *ssl)
 				ready.events = POLLOUT;
 				break;
 			case SSL_ERROR_SSL:
-				dprintf(STDERR_FILENO,
-						"boreal shim: TLS handshake with a client translate_error: %s\n",
+				dprintf(STDERR_FILENO, "boreal shim: TLS handshake with a client failed: %s\n",
 						openssl_reason());
 				return false;
 			default:
@@ -168,7 +167,7 @@ wait_opposite(int result, int wanted, int direction, uint32_t wait_event)
 			direction) != 0;
 }
 
-/* Translates a translate_error OpenSSL call into a return value and errno. */
+/* Translates a failed OpenSSL call into a return value and errno. */
 static ssize_t
 translate_error(int result)
 {
