@@ -10,9 +10,6 @@ from bench.plan import SystemName
 from bench.systems import Boreal, StockAlone, StockQuorum, System
 from boreal.engines.postgres.binaries import PostgresBinaries
 
-_OPTIONS = ("--insecure",)
-"""No TLS between processes, as with the stock standbys."""
-
 
 def make_system(
     name: SystemName, engine: PostgresBinaries, directory: Path, made: Mapping[SystemName, System]
@@ -23,15 +20,15 @@ def make_system(
     """
     match name:
         case SystemName.BOREAL:
-            return Boreal(directory, options=_OPTIONS)
+            return Boreal(directory)
         case SystemName.TCP:
             return Boreal(directory, by_tcp=True)
         case SystemName.PAGES_STOPPED:
-            return Boreal(directory, options=_OPTIONS, pages_stopped=True)
+            return Boreal(directory, pages_stopped=True)
         case SystemName.DIRECT:
             boreal = made.get(SystemName.BOREAL)
             if not isinstance(boreal, Boreal):
-                boreal = Boreal(directory, options=_OPTIONS)
+                boreal = Boreal(directory)
             return DirectToWriter(boreal)
         case SystemName.QUORUM:
             return StockQuorum(engine, directory)

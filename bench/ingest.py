@@ -187,7 +187,7 @@ async def _index(volume: _Volume, records: int) -> None:
     print(f"  {mb / total:.0f} MB/s in all")
 
 
-async def _materialize(volume: _Volume, *, collect: bool) -> None:
+async def _materialize(volume: _Volume, limit_s: float, *, collect: bool) -> None:
     """Store an image of every page that changed, and collect all WAL if asked to."""
     index = volume.index
     materializer = Materializer(
@@ -204,7 +204,9 @@ async def _materialize(volume: _Volume, *, collect: bool) -> None:
     pages = len({page.key for layer in index.layers for page in layer.all()})
     began, own = time.process_time(), time.thread_time()
     while await collector.run() if collect else await idle.run():
-        pass
+        if time.process_time() - began > limit_s:
+            print(f"stopped after {limit_s:g} s, so the cost of a page below is a lower bound")
+            break
     total, own = time.process_time() - began, time.thread_time() - own
     _show("garbage collection" if collect else "idle materialization", total, pages, "page")
     _show("  of which in the writing thread", total - own, pages, "page")
@@ -214,9 +216,16 @@ async def _materialize(volume: _Volume, *, collect: bool) -> None:
 @click.option("--scale", default=20, show_default=True)
 @click.option("--clients", default=16, show_default=True)
 @click.option("--seconds", default=15, show_default=True, help="How long pgbench runs.")
+@click.option(
+    "--materialize-seconds",
+    default=float("inf"),
+    help="Stop materializing after this much CPU time.",
+)
 @click.option("--busy", is_flag=True, help="Collect garbage without idle materialization first.")
 @click.option("--load", is_flag=True, help="The log of `pgbench -i`, not of transactions.")
-def main(*, scale: int, clients: int, seconds: int, busy: bool, load: bool) -> None:
+def main(
+    *, scale: int, clients: int, seconds: int, materialize_seconds: float, busy: bool, load: bool
+) -> None:
     """Measure."""
     logs.configure("bench", level=logging.ERROR)
     fill = ("-i", "-q", "-s", str(scale))
@@ -233,8 +242,8 @@ def main(*, scale: int, clients: int, seconds: int, busy: bool, load: bool) -> N
         _decode(wal, records, spare)
         asyncio.run(_index(volume, records))
         if not busy:
-            asyncio.run(_materialize(volume, collect=False))
-        asyncio.run(_materialize(volume, collect=True))
+            asyncio.run(_materialize(volume, materialize_seconds, collect=False))
+        asyncio.run(_materialize(volume, materialize_seconds, collect=True))
         volume.index.close()
     finally:
         shutil.rmtree(home, ignore_errors=True)
