@@ -8,7 +8,6 @@ AGAINST ?= local
 PORT    ?= 54330
 DELAY   ?= 80ms
 VENV   := .venv
-# Runs in one process, because it reports the record types that all its tests covered.
 ORACLE := tests/integration/redo/test_oracle.py
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
@@ -17,7 +16,7 @@ PACKAGES := aws_api boreal boreal_cli boreal_console compute_node control_plane 
 C_FILES := $(shell find $(PACKAGES) -name "*.[ch]")
 EXTRAS := dev,console,warehouse$(shell command -v cc >/dev/null || echo ,compiler)
 PYTEST := $(BIN)/python -m pytest
-WORKERS := --numprocesses=5 --dist=loadscope --no-loadscope-reorder
+RUN_SUITES := $(BIN)/python -m tests.suites
 DOWNLOAD := $(BIN)/python -m boreal.engines.postgres.installation
 CLANG_FORMAT = $(BIN)/clang-format $(shell find $(PACKAGES) tests -name "*.[ch]")
 
@@ -46,7 +45,7 @@ ENGINE_OF = for _ in $$(seq 120); do $(REMOTE) clusters --json 2>/dev/null && br
 DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connection_string(*sys.argv[1:]))' \
       "$$($(call ENGINE_OF,$(1)))" 127.0.0.1 $(2) "$$(cat $(SECRETS)/master-password)"
 
-.PHONY: test test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-zero-etl test-fleet test-packaging test-kubernetes
+.PHONY: test test-all test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-zero-etl test-fleet test-packaging test-kubernetes
 .PHONY: setup constraints up down global-up global-down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
 .PHONY: compose-global-up compose-global-down
@@ -89,58 +88,33 @@ global-down: setup ## stop both regions; their data stays
 	@$(BIN)/boreal down --data-dir "$(GLOBAL_DIR)-us-east-2"
 	@$(BIN)/boreal down --data-dir "$(GLOBAL_DIR)-us-west-2"
 
-test: setup        ## the test suite, or part of it (ARGS="tests/unit/quorum -k name")
+test: setup        ## the unit and smoke tests; or any others (ARGS="tests/unit/quorum -k name")
 ifdef ARGS
 	@$(PYTEST) $(ARGS)
 else
-	@$(PYTEST) $(WORKERS)
+	@$(RUN_SUITES) --suites=unit,smoke
 endif
 
-test-unit: setup   ## the tests that start no child process
-	@$(PYTEST) tests/unit --numprocesses=2 --dist=loadscope $(ARGS)
+test-all: setup    ## every suite, as CI runs them (SUITES=mysql,backups, ARGS=--resume)
+	@$(RUN_SUITES) --suites="$(SUITES)" $(ARGS)
 
-test-integration: setup  ## the tests of single services and of PostgreSQL, with real processes
-	@$(PYTEST) tests/integration tests/deploy tests/kubernetes $(WORKERS) $(ARGS)
+long: setup        ## more seeds, cases and data, and slow clients (SUITES=regions, ARGS=--resume)
+	@$(RUN_SUITES) --long --suites="$(SUITES)" $(ARGS)
 
-test-e2e: setup    ## the tests of whole clusters
-	@$(PYTEST) tests/e2e $(WORKERS) $(ARGS)
+test-integration test-e2e: setup  ## single services as real processes; whole clusters
+	@$(RUN_SUITES) --suites=$(@:test-%=%) $(ARGS)
 
-test-safety: setup ## the long tests of durability and fencing
-	@$(PYTEST) -m safety $(ARGS)
+test-safety: setup ## durability and fencing, on both engines
+	@$(RUN_SUITES) --suites=availability,mysql $(ARGS)
 
-test-monitoring: setup  ## Performance Insights, CloudWatch, logs, IAM, cost and the console, on both engines
-	@$(PYTEST) tests/e2e/monitoring -m 'monitoring and not long' $(ARGS)
+test-unit test-kubernetes test-packaging: setup  ## that suite
+	@$(PYTEST) tests/$(@:test-%=%) $(ARGS)
 
-test-imports: setup  ## boreal import from running servers and from files
-	@$(PYTEST) tests/e2e/imports -m 'imports and not long' $(ARGS)
+test-backups test-fleet test-imports test-monitoring test-regions test-serverless test-zero-etl: setup
+	@$(PYTEST) tests/e2e/$(subst -,_,$(@:test-%=%)) $(ARGS)
 
-test-backups: setup  ## continuous backup and restore, in a directory and on an S3 server
-	@$(PYTEST) tests/e2e/backups -m 'backups and not long' $(ARGS)
-
-test-regions: setup  ## Global Database: linked fleets, switchover and region failover
-	@$(PYTEST) tests/e2e/regions tests/integration/compute_node -m 'regions and not long' $(ARGS)
-
-test-serverless: setup  ## capacity that follows load, reader auto scaling and minor upgrades
-	@$(PYTEST) tests/e2e/serverless -m 'serverless and not long' $(ARGS)
-
-test-zero-etl: setup  ## integrations, the warehouse and Iceberg targets, on both engines
-	@$(PYTEST) tests/e2e/zero_etl tests/integration/warehouse tests/unit/warehouse -m 'zero_etl and not long' $(ARGS)
-
-test-fleet: setup  ## scrubbing, eviction and membership changes of storage nodes
-	@$(PYTEST) -m 'fleet and not long' $(ARGS)
-
-test-packaging: setup  ## install a wheel and a git URL as an ordinary user, and start a cluster
-	@$(PYTEST) -m packaging $(ARGS)
-
-test-kubernetes: setup  ## the operator and the Kubernetes runtime against a real API server
-	@$(BIN)/python -m tests.kubernetes.programs
-	@$(PYTEST) tests/kubernetes -n0 -m apiserver $(ARGS)
-
-long: setup        ## the tests that take too long for every run
-	@$(PYTEST) -m long --numprocesses=3 --dist=loadscope
-
-containers: setup  ## the test of the containers: builds, runs, breaks and removes a cluster of them
-	@$(PYTEST) -m containers $(ARGS)
+containers: setup  ## builds, runs, breaks and removes a cluster of containers
+	@$(PYTEST) tests/deploy $(ARGS)
 
 check: setup       ## format, lint, types, imports, stubs
 	@$(BIN)/ruff format --check --quiet .
@@ -182,9 +156,12 @@ image: $(STAMP)    ## the image of every process (IMAGE=boreal:dev)
 wheels: setup      ## the packages for building the image without PyPI (Linux, Python 3.11)
 	@$(BIN)/python -c 'import sys; sys.version_info[:2] == (3, 11) or sys.exit("Python 3.11 is needed: it is the image'"'"'s")'
 	@rm -f $(WHEELS)/*.whl
-	@$(PIP) wheel --wheel-dir $(WHEELS) --constraint constraints.txt \
-		'.[container,compiler,warehouse]' 'scikit-build-core<2' cmake ninja
-	@rm -f $(WHEELS)/boreal-*.whl
+	@# Only the dependencies: the image builds Boreal itself, for its own C library.
+	@$(BIN)/python -c 'import tomllib; file = tomllib.load(open("pyproject.toml", "rb")); \
+	extra = file["project"]["optional-dependencies"]; \
+	print(*file["build-system"]["requires"], *file["project"]["dependencies"], \
+	*extra["container"], *extra["compiler"], *extra["warehouse"], sep="\n")' | \
+		$(PIP) wheel --wheel-dir $(WHEELS) --constraint constraints.txt --requirement /dev/stdin cmake ninja
 
 # The files are world-readable inside a closed directory, because containers have their own account.
 # The reader endpoint is 127.0.16.128 and the global one 127.0.16.127: AWS has one port for all.
@@ -201,7 +178,7 @@ secrets: setup     ## password, certificates and access keys for the containers,
 	@chmod -R a+rX $(SECRETS)/tls/*/
 
 kubernetes: image  ## on three machines of kind: clusters come and go, machines die (ARGS="-k clone")
-	@$(PYTEST) tests/kubernetes -n0 -m kubernetes -q -s $(ARGS)
+	@$(PYTEST) tests/kubernetes -m kubernetes -q -s $(ARGS)
 
 compose-start: image secrets
 	$(if $(filter-out docker,$(RUNTIME)),$(error RUNTIME is docker or empty))
@@ -234,7 +211,8 @@ compose-down:      ## stop it and remove the containers; what is stored stays (A
 	@$(RUNTIME_CONTAINERS) | xargs -r docker stop | xargs -r docker rm --volumes >/dev/null
 	@# The replicator uploads the last commits while the storage nodes still run.
 	@$(COMPOSE) stop db-1 db-2 db-3 && $(COMPOSE) stop replicator
-	COMPOSE_PROFILES=observe,object-store,spares $(COMPOSE) down $(ARGS)
+	COMPOSE_PROFILES=observe,object-store,spares $(COMPOSE) down $(ARGS) || \
+		deploy/compose-leftovers.sh $(PROJECT) $(ARGS)
 
 COMPOSE_GLOBAL = MAKE="$(MAKE)" BIN=$(BIN) SECRETS=$(SECRETS) DELAY=$(DELAY) deploy/compose-global.sh
 

@@ -90,7 +90,7 @@ down() {
   docker network inspect "$BOREAL_WAN" >/dev/null 2>&1 || docker network create "$BOREAL_WAN" >/dev/null
   make_in "$second" compose-down
   make_in "$first" compose-down
-  docker network rm "$BOREAL_WAN" >/dev/null
+  docker network rm "$BOREAL_WAN" >/dev/null || echo "The network $BOREAL_WAN stays." >&2
 }
 
 "$1"

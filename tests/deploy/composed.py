@@ -1,7 +1,7 @@
 """A cluster in containers, started with the repository's Makefile and compose file.
 
 It has its own project, container prefix, ports, secrets and image, so it disturbs no running
-cluster, and it leaves nothing behind.
+cluster, and it leaves nothing behind. A traceback or panic in a container's log fails its fixture.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,29 +24,29 @@ import psycopg
 
 from boreal.engines.postgres.installation import client_program
 from boreal.names import HOST, connection_string
-from tests.deploy.docker_engine import compose, docker, engine, need_base_image, run
+from tests.deploy.docker_engine import compose, docker, logged_crashes, run
+from tests.deploy.image import REPOSITORY, make
 from tests.e2e.local import BOREAL
+from tests.support import sql
 from tests.support.aws_account import Account
 from tests.support.ports import free_ports
 from tests.support.services import unavailable
 from tests.support.waiting import TIMEOUT_S, until
 
-REPOSITORY = Path(__file__).parents[2]
-_IMAGE = f"boreal:test-{os.getpid()}"
-_BUILD_S = 900.0
 _UP_S = 240.0
 
 
 class ComposedCluster:
     """A compose project under test."""
 
-    def __init__(self, secrets: Path, variables: Mapping[str, str]) -> None:
+    def __init__(self, image: str, secrets: Path, variables: Mapping[str, str]) -> None:
         self._project = f"boreal-test-{os.getpid()}"
         self.prefix = f"bt{os.getpid()}-"
         self.secrets = secrets
         control, self._writer_port, self._reader_port, *others = free_ports(6)
         self.control = f"{HOST}:{control}"
-        self.image = _IMAGE
+        self.image = image
+        self.crashes: set[str] = set()
         self.variables = {
             "BOREAL_IMAGE": self.image,
             "BOREAL_PREFIX": self.prefix,
@@ -72,19 +72,19 @@ class ComposedCluster:
     # --- the whole -------------------------------------------------------------------------------
 
     def make(self, target: str, *arguments: str, timeout_s: float) -> str:
-        """Run a target of the Makefile on this cluster, by the tests' own Python."""
-        venv = Path(sys.executable).parents[1]
-        variables = [f"IMAGE={self.image}", f"SECRETS={self.secrets}", f"VENV={venv}"]
-        return run(
-            # The ARGS of the `make` that runs the tests would be inherited.
-            ["make", "-C", str(REPOSITORY), target, "ARGS=", *variables, *arguments],
-            timeout_s=timeout_s,
-            environment=self.variables,
-        )
+        """Run a target of the Makefile on this cluster, without building the image again."""
+        self.note_crashes()  # the target may remove containers, and their logs with them
+        options = ("--old-file=image", f"IMAGE={self.image}", f"SECRETS={self.secrets}")
+        return make(target, *options, *arguments, timeout_s=timeout_s, environment=self.variables)
+
+    def note_crashes(self) -> None:
+        """Add the tracebacks and panics in its containers' logs to `crashes`."""
+        names = docker("ps", "--all", f"--filter=name={self.prefix}", "--format={{.Names}}")
+        self.crashes |= logged_crashes(*names.split())
 
     def up(self, *arguments: str) -> str:
         """`make compose-up`: returns what it printed when SQL is served."""
-        return self.make("compose-up", *arguments, timeout_s=_BUILD_S + _UP_S)
+        return self.make("compose-up", *arguments, timeout_s=_UP_S)
 
     def down(self) -> None:
         """`make compose-down`, with everything that was stored."""
@@ -92,9 +92,21 @@ class ComposedCluster:
 
     def remove_volumes(self, *, but: str) -> None:
         """Delete what a stopped cluster has stored, except for one volume."""
+        docker("volume", "rm", *self.volumes() - {f"{self._project}_{but}"})
+
+    def volumes(self) -> set[str]:
         label = f"--filter=label=com.docker.compose.project={self._project}"
-        names = set(docker("volume", "ls", "--quiet", label).split())
-        docker("volume", "rm", *names - {f"{self._project}_{but}"})
+        return set(docker("volume", "ls", "--quiet", label).split())
+
+    @contextmanager
+    def foreign_container(self) -> Iterator[None]:
+        """Within it a container that is not the project's is attached to one of its networks."""
+        options = ("--detach", f"--network={self._project}_az-a", "--entrypoint=sleep")
+        container = docker("run", *options, self.image, "600").split()[-1]
+        try:
+            yield
+        finally:
+            docker("rm", "--force", "--volumes", container)
 
     def runtime_containers(self) -> dict[str, str]:
         """The state of each container of the Docker runtime, by its name without the prefix."""
@@ -268,18 +280,10 @@ class ComposedCluster:
         password = (self.secrets / "master-password").read_text().strip()
         return connection_string(engine, HOST, port, password)
 
-    def query(self, statement: str, dsn: str | None = None) -> list[tuple[Any, ...]]:
-        """Run one statement, retrying until an instance answers."""
-        return until(lambda: self._attempt(statement, dsn or self.dsn), statement)
-
-    @staticmethod
-    def _attempt(statement: str, dsn: str) -> list[tuple[Any, ...]] | None:
-        try:
-            with psycopg.connect(dsn, autocommit=True, connect_timeout=5) as connection:
-                cursor = connection.execute(statement.encode())
-                return cursor.fetchall() if cursor.description else []
-        except psycopg.OperationalError:
-            return None
+    def query(self, statement: str, dsn: str | None = None, **options: bool) -> list[tuple]:
+        """`sql.query`; without a `dsn`, at the writer endpoint."""
+        connect = partial(psycopg.connect, dsn or self.dsn, autocommit=True, connect_timeout=5)
+        return sql.query(connect, statement, **options)
 
     def pgbench(self, *arguments: str) -> subprocess.Popen[str]:
         """Start pgbench at the writer endpoint."""
@@ -293,23 +297,24 @@ class ComposedCluster:
 
 
 @contextmanager
-def composed_cluster(*arguments: str, **variables: str) -> Iterator[ComposedCluster]:
-    """A running one, within `building_images`. Its containers and data are removed afterwards."""
+def composed_cluster(image: str, *arguments: str, **variables: str) -> Iterator[ComposedCluster]:
+    """A running cluster. Its containers and data are removed afterwards."""
     with tempfile.TemporaryDirectory(prefix="boreal-secrets-") as secrets:
-        cluster = ComposedCluster(Path(secrets), variables)
+        cluster = ComposedCluster(image, Path(secrets), variables)
         try:
             cluster.up(*arguments)
             yield cluster
         finally:
             print(cluster.logs())
             cluster.down()
+    assert not cluster.crashes, "\n".join(cluster.crashes)
 
 
 @contextmanager
-def composed_regions() -> Iterator[tuple[ComposedCluster, ComposedCluster]]:
-    """The two regions of `make compose-global-up`, within `building_images`. Removed afterwards."""
+def composed_regions(image: str) -> Iterator[tuple[ComposedCluster, ComposedCluster]]:
+    """The two regions of `make compose-global-up`. Removed afterwards."""
     with tempfile.TemporaryDirectory(prefix="boreal-secrets-") as secrets:
-        both, other = (ComposedCluster(Path(secrets), {}) for _ in range(2))
+        both, other = (ComposedCluster(image, Path(secrets), {}) for _ in range(2))
         east, west = both.region("us-east-2"), other.region("us-west-2")
         second = [
             f"{name.replace('BOREAL_', 'BOREAL_SECOND_')}={port}"
@@ -317,27 +322,9 @@ def composed_regions() -> Iterator[tuple[ComposedCluster, ComposedCluster]]:
             if name.endswith("_PORT")
         ]
         try:
-            both.make("compose-global-up", *second, timeout_s=_BUILD_S + 2 * _UP_S)
+            both.make("compose-global-up", *second, timeout_s=2 * _UP_S)
             yield east, west
         finally:
             print(east.logs(), west.logs())
             both.make("compose-global-down", "ARGS=--volumes --timeout=1", timeout_s=2 * _UP_S)
-
-
-@contextmanager
-def building_images() -> Iterator[None]:
-    """Within it clusters share one build of the image. It is removed with its layers afterwards."""
-    with engine():
-        need_base_image()
-        before = nameless_images()
-        try:
-            yield
-        finally:
-            docker("rmi", _IMAGE, check=False)
-            for image in nameless_images() - before:  # the stage in which it was built
-                docker("rmi", image, check=False)
-
-
-def nameless_images() -> set[str]:
-    """Untagged images, which are build stages."""
-    return set(docker("images", "--quiet", "--filter=dangling=true").split())
+    assert not both.crashes, "\n".join(both.crashes)

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.composed import building_images
+from tests.deploy.docker_engine import engine
+from tests.deploy.image import built_image
 from tests.deploy.manifests import (
     DEPLOY,
     SECRETS,
@@ -49,6 +50,7 @@ def in_region(kind_overlay):
 
 
 @pytest.fixture(scope="session")
-def image_builds():
-    with building_images():
-        yield
+def image():
+    """The name of Boreal's image, in a running Docker engine."""
+    with engine(), built_image() as name:
+        yield name

@@ -6,6 +6,7 @@ Also the base image that the Dockerfile asks for, made by debootstrap where no r
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import tempfile
@@ -14,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from tests.support.incidents import find_incidents
 from tests.support.services import unavailable
 from tests.support.waiting import TIMEOUT_S
 
@@ -22,6 +24,10 @@ _START_S = 60.0
 _PULL_S = 120.0
 _BOOTSTRAP_S = 900.0
 _DEBIAN = "python3,python3-venv,python3-pip,ca-certificates"
+_CUT_CONNECTION = re.compile(
+    r'Traceback.*\n  File "uvloop/sslproto.*\n(  File "uvloop/.*\n)+Runtime.*handler is closed'
+)
+"""uvloop logs this when TLS writes to a connection that has just closed, and tests cut many."""
 
 
 def docker(*arguments: str, timeout_s: float = TIMEOUT_S, check: bool = True) -> str:
@@ -50,6 +56,16 @@ def run(
     if check and done.returncode != 0:
         raise AssertionError(f"{' '.join(command)} failed:\n{done.stdout[-4000:]}")
     return done.stdout
+
+
+def logged_crashes(*containers: str) -> set[str]:
+    """The tracebacks and panics in the logs of these containers."""
+    return {
+        f"{name}: {incident.text}"
+        for name in containers
+        for incident in find_incidents(Path(name), docker("logs", name, check=False))
+        if incident.kind in {"traceback", "panic"} and not _CUT_CONNECTION.match(incident.text)
+    }
 
 
 @contextmanager

@@ -13,26 +13,26 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from http import HTTPStatus
+from http.client import HTTPConnection
 from pathlib import Path
 
 from boreal.names import HOST
-from tests.deploy.composed import REPOSITORY, nameless_images
-from tests.deploy.docker_engine import docker, run, succeeds
+from tests.deploy.docker_engine import docker, logged_crashes
 from tests.deploy.manifests import DEPLOY, Manifests, Object, Pod, pods_of, render
 from tests.support.waiting import until
-
-_BUILD_S = 900.0
 
 
 class PodsInDocker:
     """All pods of some manifests; everything made for them has `name` in its own."""
 
-    def __init__(self, manifests: Manifests, name: str, folder: Path) -> None:
+    def __init__(self, manifests: Manifests, image: str, name: str, folder: Path) -> None:
         """`folder` takes the files of Secrets."""
         self.manifests = manifests
         self.pods = [pod for pod in manifests.pods if pod.component != "operator"]
         """Those that need no Kubernetes."""
+        self._image = image
         self._name = name
         self._folder = folder
 
@@ -62,7 +62,7 @@ class PodsInDocker:
 
     def _run(self, pod: Pod) -> None:
         arguments = [each for each in pod.arguments if each != "--runtime=kubernetes"]
-        docker("run", "--detach", *self._options(pod), pod.container["image"], *arguments)
+        docker("run", "--detach", *self._options(pod), self._image, *arguments)
 
     def wait_ready(self, *pods: Pod) -> None:
         """By their readiness probes."""
@@ -82,11 +82,18 @@ class PodsInDocker:
     # --- one of them -----------------------------------------------------------------------------
 
     def succeeds(self, pod: Pod, probe: str) -> bool:
-        """Whether a probe succeeds, run inside the container."""
+        """Whether a probe succeeds, sent to the pod's address as by the kubelet."""
         asked = pod.probes[probe]["httpGet"]
-        url = f"http://127.0.0.1:{pod.ports[asked['port']]}{asked['path']}"
-        ask = f"import urllib.request; urllib.request.urlopen({url!r})"
-        return succeeds("docker", "exec", self.container(pod), "python3", "-c", ask)
+        template = "--format={{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
+        address = docker("inspect", template, self.container(pod)).strip()
+        assert address, f"{pod.name} has ended:\n{self._log(pod)}"
+        with closing(HTTPConnection(address, pod.ports[asked["port"]], timeout=30)) as connection:
+            try:
+                connection.request("GET", asked["path"])
+                with connection.getresponse() as response:
+                    return response.status == HTTPStatus.OK
+            except OSError:
+                return False
 
     def run(self, pod: Pod, *command: str, check: bool = True) -> str:
         """Run a command in the container, and return its output."""
@@ -123,6 +130,7 @@ class PodsInDocker:
         yield from (f"--cap-drop={capability}" for capability in inside["capabilities"]["drop"])
         yield f"--memory={pod.container['resources']['limits']['memory'].removesuffix('i')}"
         yield from (f"--env={name}={value}" for name, value in pod.environment.items())
+        yield "--env=AWS_EC2_METADATA_DISABLED=true"
         for name in {"writer", "reader", "https", "control"} & set(pod.ports):
             yield f"--publish={HOST}::{pod.ports[name]}"
         yield from self._mounts(pod)
@@ -159,8 +167,8 @@ class PodsInDocker:
 
 
 @contextmanager
-def pods_in_docker(scratch: Path) -> Iterator[PodsInDocker]:
-    """The pods of the overlay for kind, with an image built for them; all is removed afterwards.
+def pods_in_docker(image: str, scratch: Path) -> Iterator[PodsInDocker]:
+    """The pods of the overlay for kind, run from `image`; all is removed afterwards.
 
     One control plane, by itself: there may be no image of etcd to be had here. The overlay's copy
     is in `scratch`/k8s/overlays/kind, with its secrets/.
@@ -173,22 +181,19 @@ def pods_in_docker(scratch: Path) -> Iterator[PodsInDocker]:
     written = kustomization.read_text()
     alone = written.replace("  - ../../three-controls\n", "")
     assert alone != written
-    kustomization.write_text(f"{alone}images:\n  - name: boreal\n    newTag: {name}\n")
+    kustomization.write_text(alone)
     mounted = scratch / "mounted"
     mounted.mkdir()
     scratch.chmod(0o755)
-    pods = PodsInDocker(render(overlay), name, mounted)
-    before = nameless_images()
+    pods = PodsInDocker(render(overlay), image, name, mounted)
     try:
-        run(["make", "-C", str(REPOSITORY), "image", f"IMAGE=boreal:{name}"], timeout_s=_BUILD_S)
         pods.start()
         yield pods
+        crashes = logged_crashes(*map(pods.container, pods.pods))
+        assert not crashes, "\n".join(crashes)
     finally:
         print(pods.logs())
         pods.remove()
-        docker("rmi", f"boreal:{name}", check=False)
-        for image in nameless_images() - before:
-            docker("rmi", image, check=False)
 
 
 def make_secrets(directory: Path, *names: str) -> None:

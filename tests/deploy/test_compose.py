@@ -3,7 +3,7 @@
 Method: `make compose-up` starts the cluster, and the lab's ledger runs through the writer endpoint
 throughout. Faults are `docker kill` and `docker network disconnect`; `boreal --control` observes
 from outside. The tests run in order, and each leaves the cluster healthy. The last ones opt in to
-the Docker runtime.
+the Docker runtime. Faults that other suites inject on local processes are `long` here.
 """
 
 from __future__ import annotations
@@ -14,26 +14,29 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
-from itertools import combinations
+from itertools import product
 from pathlib import Path
 from time import monotonic
 from typing import Any
+from urllib.parse import urlsplit
 
 import psycopg
 import pytest
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from lab.workloads.ledger_run import LedgerRun
-from tests.deploy.composed import REPOSITORY, ComposedCluster, composed_cluster
+from tests.deploy.composed import ComposedCluster, composed_cluster
 from tests.deploy.docker_engine import docker, run
+from tests.deploy.image import REPOSITORY
 from tests.deploy.monitored import check_monitoring, token_of_a_new_user
 from tests.e2e.local import BOREAL
+from tests.e2e.mysql.cluster import query as mysql_query
 from tests.support.ports import free_ports
 from tests.support.sns_subscriber import Subscriber
 from tests.support.waiting import TIMEOUT_S, until
 
 # The first test also waits for the image, whose steps have bounds of their own.
-pytestmark = [pytest.mark.containers, pytest.mark.timeout(900, func_only=True)]
+pytestmark = pytest.mark.timeout(900, func_only=True)
 
 NODES = tuple(f"sn-{number}" for number in range(1, 7))
 INSTANCES = ("db-1", "db-2", "db-3")
@@ -54,14 +57,18 @@ class Running:
 
 
 @pytest.fixture(scope="module")
-def running(image_builds) -> Iterator[Running]:
+def running(image: str) -> Iterator[Running]:
     with ExitStack() as stack:
-        cluster = stack.enter_context(composed_cluster())
+        cluster = stack.enter_context(composed_cluster(image))
         # Not the default table, which an experiment creates anew.
         ledger = LedgerRun(
-            cluster.dsn, "background", clients=_CLIENTS, rate=100, timeout_s=_CLIENT_TIMEOUT_S
+            cluster.dsn, "background", clients=_CLIENTS, rate=5, timeout_s=_CLIENT_TIMEOUT_S
         )
         yield Running(cluster, stack.enter_context(ledger))
+        assert ledger.violations() == []  # also when only some of the tests ran
+        with cluster.foreign_container():
+            cluster.down()
+        assert cluster.volumes() == set()
 
 
 def whole(cluster: ComposedCluster) -> None:
@@ -145,13 +152,14 @@ def test_connections_are_handed_over(running: Running) -> None:
     assert port == 5432
 
 
+@pytest.mark.long
 def test_a_storage_zone_dies_unnoticed(running: Running) -> None:
     cluster = running.cluster
     with cluster.pgbench("-i", "-q", "-s", "1") as initializing:
         output = initializing.communicate(timeout=120)[0]
     assert initializing.returncode == 0, output
     failures = len(running.ledger.errors)
-    with cluster.pgbench("-n", "-c", "4", "-T", "12") as load:
+    with cluster.pgbench("-n", "-c", "4", "-R", "50", "-T", "6") as load:
         running.progress()
         cluster.kill("sn-3", "sn-4")
         running.progress()
@@ -165,6 +173,7 @@ def test_a_storage_zone_dies_unnoticed(running: Running) -> None:
     whole(cluster)
 
 
+@pytest.mark.long
 def test_the_writer_dies_and_a_reader_takes_over(running: Running) -> None:
     cluster = running.cluster
     former = cluster.writer()
@@ -176,21 +185,32 @@ def test_the_writer_dies_and_a_reader_takes_over(running: Running) -> None:
     assert cluster.instance(former)["role"] == "reader"
 
 
-def test_an_instance_that_crashes_comes_back(running: Running) -> None:
-    """It is restarted by Docker, as bare processes are by the control plane."""
-    cluster = running.cluster
-    crashed = next(name for name in INSTANCES if name != cluster.writer())
-    docker("exec", cluster.prefix + crashed, "sh", "-c", "kill -9 -1", check=False)
-    until(lambda: cluster.inspect(crashed)["RestartCount"] == 1, "Docker to restart it")
-    whole(cluster)
-
-
-@pytest.mark.parametrize("kinds", [*combinations(("control", "endpoints", "writer", "sn-1"), 2)])
+@pytest.mark.parametrize(
+    "kinds",
+    [
+        ("control", "writer"),
+        *(
+            pytest.param(pair, marks=pytest.mark.long)
+            for pair in (
+                ("endpoints", "sn-1"),
+                *product(("control", "writer"), ("endpoints", "sn-1")),
+            )
+        ),
+    ],
+    ids="-".join,
+)
 def test_any_two_kinds_crash_at_once(running: Running, kinds: tuple[str, str]) -> None:
+    """Docker restarts them, as the control plane does with bare processes."""
     cluster = running.cluster
     writer = cluster.writer()
     began = monotonic()
-    cluster.crash(*(writer if kind == "writer" else kind for kind in kinds))
+    names = [writer if kind == "writer" else kind for kind in kinds]
+    restarts = {name: cluster.inspect(name)["RestartCount"] for name in names}
+    cluster.crash(*names)
+    until(
+        lambda: all(cluster.inspect(name)["RestartCount"] > restarts[name] for name in names),
+        "Docker to restart them",
+    )
     running.progress()
     cluster.boreal("wait", "--readers=2")
     whole(cluster)
@@ -198,6 +218,7 @@ def test_any_two_kinds_crash_at_once(running: Running, kinds: tuple[str, str]) -
     print(f"\n{' and '.join(kinds)} crashed: writes stood still for {gap_s:.1f} s at the most")
 
 
+@pytest.mark.long
 def test_all_goes_on_without_the_control_plane(running: Running) -> None:
     cluster = running.cluster
     writer = cluster.writer()
@@ -225,18 +246,25 @@ def test_the_endpoints_may_be_restarted(running: Running) -> None:
     cluster.query("drop table held")
 
 
+@pytest.mark.long
 def test_a_storage_node_that_is_cut_off_catches_up(running: Running) -> None:
     cluster = running.cluster
     cluster.disconnect("sn-1", "a")
     until(lambda: not cluster.node("sn-1")["alive"], "it to be noticed")
     behind = cluster.node("sn-1")["scl"]
+    # More WAL than `whole` lets a node lag by.
+    cluster.query("create table missed as select generate_series(1, 5000)")
     running.progress()
     assert cluster.node("sn-1")["scl"] == behind
     assert cluster.inspect("sn-1")["State"]["Running"]
     cluster.connect_again("sn-1", "a")
     whole(cluster)
-    links = cluster.instance(cluster.writer())["links"]
-    assert {link["state"] for link in links if link["node"] == "sn-1"} == {"streaming"}
+
+    def link_states() -> set[str]:
+        links = cluster.instance(cluster.writer())["links"]
+        return {link["state"] for link in links if link["node"] == "sn-1"}
+
+    until(lambda: link_states() == {"streaming"}, "the writer to stream to it")
 
 
 def test_a_writer_that_is_cut_off_is_replaced_and_comes_back_as_a_reader(running: Running) -> None:
@@ -271,14 +299,7 @@ def test_a_writer_that_is_cut_off_from_storage_alone_is_replaced(running: Runnin
     assert cluster.instance(former)["role"] == "reader"
 
 
-def test_the_role_is_moved_from_outside(running: Running) -> None:
-    cluster = running.cluster
-    target = next(name for name in INSTANCES if name != cluster.writer())
-    assert target in cluster.boreal("failover", f"--target={target}", timeout_s=120)
-    running.progress()
-    assert cluster.writer() == target
-
-
+@pytest.mark.long
 def test_an_experiment_is_run_against_it(
     running: Running, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -289,6 +310,7 @@ def test_an_experiment_is_run_against_it(
     whole(running.cluster)
 
 
+@pytest.mark.long
 def test_a_clone_has_an_instance_of_its_own(running: Running) -> None:
     cluster = running.cluster
     cluster.query("create table cloned as select 1 as n from generate_series(1, 200000)")
@@ -318,9 +340,7 @@ def test_awss_tools_work(running: Running) -> None:
 
     def settled() -> dict[str, Any] | None:
         """The cluster, once the service knows all instances and nothing is under way."""
-        (found,) = account.aws("rds describe-db-clusters --db-cluster-identifier main")[
-            "DBClusters"
-        ]
+        found = described(account.client("rds"), "main")
         done = found["Status"] == "available" and len(found["DBClusterMembers"]) == 3
         return found if done else None
 
@@ -356,6 +376,7 @@ def test_a_token_lets_in(running: Running) -> None:
     cluster.query("drop role jane")
 
 
+@pytest.mark.long
 def test_it_is_monitored(running: Running) -> None:
     cluster = running.cluster
     check_monitoring(cluster.account(), "postgres", cluster.boreal, cluster.query)
@@ -379,6 +400,7 @@ def test_sns_reaches_a_subscriber_on_this_machine(running: Running) -> None:
         assert [each.document["Message"] for each in subscriber.wait(1)] == ["hello"]
 
 
+@pytest.mark.long
 def test_an_integration_outlasts_a_failover_and_a_restart(running: Running) -> None:
     cluster = running.cluster
 
@@ -394,7 +416,11 @@ def test_an_integration_outlasts_a_failover_and_a_restart(running: Running) -> N
     write("create table numbers (n int primary key); insert into numbers values (1), (2)")
     cluster.boreal("integration", "create", "--filter=include: postgres.public.numbers")
     assert total() == "s\n3\n"
-    cluster.boreal("failover")
+    whole(cluster)
+    target = min(set(INSTANCES) - {cluster.writer()})
+    assert target in cluster.boreal("failover", f"--target={target}")
+    running.progress()
+    assert cluster.writer() == target
     cluster.restart("warehouse")
     whole(cluster)
     write("insert into numbers values (4)")
@@ -439,6 +465,7 @@ def await_containers(cluster: ComposedCluster, *names: str) -> None:
     until(lambda: cluster.runtime_containers() == wanted, f"exactly {names} to run")
 
 
+@pytest.mark.long
 def test_auroras_first_commands_create_a_cluster(cluster: ComposedCluster) -> None:
     account = cluster.account()
     rds = account.client("rds")
@@ -481,6 +508,7 @@ def test_auroras_first_commands_create_a_cluster(cluster: ComposedCluster) -> No
         assert cluster.query("select pg_is_in_recovery()", dsn) == [(read_only,)]
 
 
+@pytest.mark.long
 def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedCluster) -> None:
     rds = cluster.account().client("rds")
     reader = {"DBInstanceIdentifier": "prod-app-reader"}
@@ -501,7 +529,7 @@ def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedClu
         return [each["capacity_acu"] for each in shown["instances"]]
 
     assert size()["memory_mib"] == 32 * 1024
-    until(lambda: all(capacities()), "both agents to report a capacity")
+    until(lambda: list(map(bool, capacities())) == [True, True], "both agents to report a capacity")
     rds.modify_db_instance(**reader, DBInstanceClass="db.t3.medium", ApplyImmediately=True)
     await_status("available")
     until(lambda: size()["memory_mib"] == 4096, "the new size")
@@ -515,10 +543,12 @@ def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedClu
     rds.start_db_cluster(DBClusterIdentifier="prod-app")
     await_status("available")
     rds.modify_db_cluster(DBClusterIdentifier="prod-app", DeletionProtection=False)
+    cluster.note_crashes()
     cluster.boreal("drop", "prod-app", "--yes")
     await_containers(cluster)
 
 
+@pytest.mark.long
 def test_the_first_cluster_gets_a_reader_but_cannot_be_stopped(cluster: ComposedCluster) -> None:
     add_reader(cluster, "main", "fourth")
     cluster.boreal("wait", "--readers=3")
@@ -551,6 +581,7 @@ def interrupted(cluster: ComposedCluster, steps: set[str], request, *arguments) 
                 cluster.start("control")
 
 
+@pytest.mark.long
 def test_the_control_plane_is_killed_at_each_step(cluster: ComposedCluster) -> None:
     def steps(actions: str, *processes: str) -> set[str]:
         return {f"{action} crash-{name}" for action in actions.split() for name in processes}
@@ -569,16 +600,31 @@ def test_the_control_plane_is_killed_at_each_step(cluster: ComposedCluster) -> N
     assert cluster.runtime_containers() == {}
 
 
+def test_the_image_runs_mysql(cluster: ComposedCluster) -> None:
+    (dsn, *_) = re.findall(r"mysql://\S+", cluster.boreal("create", "shop", "--engine=mysql"))
+    port = urlsplit(dsn).port
+    found = described(cluster.account().client("rds"), "shop")
+    assert (found["Engine"], found["Port"]) == ("aurora-mysql", port)
+    mysql_query(cluster.dsn_at(port, "mysql"), "create table items as select 7 as n")
+    assert mysql_query(cluster.dsn_at(port, "mysql"), "select n from items") == [(7,)]
+    cluster.note_crashes()
+    cluster.boreal("drop", "shop", "--yes")
+    await_containers(cluster)
+
+
+@pytest.mark.long
 def test_a_clone_is_listed_by_aws_and_outlives_compose_down(cluster: ComposedCluster) -> None:
     port = int(re.findall(r":(\d+)/postgres", cluster.boreal("clone", "kept"))[0])
     assert described(cluster.account().client("rds"), "kept")["Port"] == port
     cluster.query("create table kept as select 1 as n", cluster.dsn_at(port))
-    cluster.make("compose-down", timeout_s=TIMEOUT_S)
+    with cluster.foreign_container():
+        cluster.make("compose-down", timeout_s=TIMEOUT_S)
     assert cluster.runtime_containers() == {}
     cluster.up("RUNTIME=docker")
     assert cluster.query("select n from kept", cluster.dsn_at(port)) == [(1,)]
 
 
+@pytest.mark.long
 def test_a_storage_node_is_drained_to_a_spare(running: Running) -> None:
     cluster = running.cluster
     cluster.up("RUNTIME=docker", "COMPOSE_PROFILES=spares")

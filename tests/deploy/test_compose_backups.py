@@ -19,11 +19,11 @@ from tests.deploy.docker_engine import BASE_IMAGE, docker
 from tests.support.s3_server import weed_program
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.containers, pytest.mark.timeout(1800, func_only=True)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800, func_only=True)]
 
 
 @pytest.fixture
-def store_image(image_builds):
+def store_image(image):
     name = f"boreal-object-store-{os.getpid()}"
     docker("create", f"--name={name}", BASE_IMAGE, "true")
     try:
@@ -35,9 +35,10 @@ def store_image(image_builds):
     docker("rmi", name)
 
 
-def test_a_lost_fleet_is_restored_from_the_object_store(store_image):
+def test_a_lost_fleet_is_restored_from_the_object_store(image, store_image):
     secret = secrets.token_hex(20)
     with composed_cluster(
+        image,
         COMPOSE_PROFILES="object-store",
         BOREAL_OBJECT_STORE_IMAGE=store_image,
         BOREAL_ARCHIVE="s3://boreal",
@@ -52,7 +53,7 @@ def test_a_lost_fleet_is_restored_from_the_object_store(store_image):
             return json.loads(cluster.boreal("backups", "--json"))["backups"]
 
         cluster.boreal("backups", "retention", "7")
-        (lost,) = until(lambda: [each for each in backups() if each["windows"]] or None, "a window")
+        (lost,) = until(lambda: [each for each in backups() if each["windows"]], "a window")
         cluster.query("create table kept as select generate_series(1, 1000) as n")
         assert secret not in cluster.logs()
 

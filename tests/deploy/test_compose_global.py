@@ -5,6 +5,8 @@ Method: `make compose-global-up`, and writes at the second region's global endpo
 `docker network disconnect`.
 """
 
+from functools import partial
+
 import pytest
 
 from boreal.loopback import Hosts
@@ -13,12 +15,12 @@ from tests.deploy.composed import composed_regions
 from tests.deploy.docker_engine import docker
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.containers, pytest.mark.timeout(900, func_only=True)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900, func_only=True)]
 
 
 @pytest.fixture(scope="module")
-def regions(image_builds):
-    with composed_regions() as running:
+def regions(image):
+    with composed_regions(image) as running:
         yield running
 
 
@@ -35,7 +37,8 @@ def global_dsn(region):
 
 def await_rows(region, count):
     question = "select count(*) from items"
-    until(lambda: region.query(question, region.reader_dsn) == [(count,)], f"{count} rows")
+    read = partial(region.query, question, region.reader_dsn, across_restarts=True)
+    until(lambda: read() == [(count,)], f"{count} rows")
 
 
 def test_only_the_replicators_share_a_network(regions):

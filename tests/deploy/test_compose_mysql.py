@@ -15,12 +15,12 @@ from tests.deploy.monitored import check_monitoring
 from tests.e2e.mysql.cluster import query
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.containers, pytest.mark.timeout(900, func_only=True)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900, func_only=True)]
 
 
 @pytest.fixture(scope="module")
-def cluster(image_builds):
-    with composed_cluster("ENGINE=mysql", "RUNTIME=docker") as running:
+def cluster(image):
+    with composed_cluster(image, "ENGINE=mysql", "RUNTIME=docker") as running:
         yield running
 
 
@@ -39,10 +39,13 @@ def test_the_writer_is_killed(cluster):
     former = cluster.writer()
     cluster.kill(former)
     until(lambda: cluster.writer() != former, "the failover")
-    query(dsn, "insert ignore into items values (2)")
+    query(dsn, "insert into items values (2)")
     reader = dsn.replace("127.0.0.1", "127.0.16.128")
     question = "select count(*), @@super_read_only from items"
-    until(lambda: query(reader, question) == [(2, 1)], "a reader to have both rows")
+    until(
+        lambda: query(reader, question, across_restarts=True) == [(2, 1)],
+        "a reader to have both rows",
+    )
     cluster.start(former)
 
 

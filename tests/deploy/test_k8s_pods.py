@@ -1,7 +1,7 @@
 """Goal: every pod of deploy/k8s works as closed as its manifest makes it: no root, no writable root
 file system, no capabilities, keys that only its group reads; and together they are a database.
 
-Method: Docker runs each pod as rendered (tests/deploy/pods_in_docker.py), and its probes inside it.
+Method: Docker runs each pod as rendered (tests/deploy/pods_in_docker.py), and its probes are sent.
 Scheduler, claims, Services and NetworkPolicies have no part in this.
 """
 
@@ -11,23 +11,23 @@ import json
 import os
 import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 import psycopg
 import pytest
 
 from boreal.names import HOST
-from tests.deploy.docker_engine import engine, need_base_image
 from tests.deploy.manifests import Pod
 from tests.deploy.monitored import check_monitoring, token_of_a_new_user
 from tests.deploy.pods_in_docker import PodsInDocker, pods_in_docker
 from tests.e2e.local import BOREAL
-from tests.kubernetes.programs import program
 from tests.support.aws_account import Account
+from tests.support.services import needs_root
 from tests.support.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.containers, pytest.mark.timeout(900, func_only=True)]
+# Only root can make files as the kubelet makes those of Secrets.
+pytestmark = [needs_root, pytest.mark.timeout(900, func_only=True)]
 
 _CONNECT_TIMEOUT_S = 40
 """More than the endpoints let a connection wait for a writer."""
@@ -39,14 +39,9 @@ def scratch(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def pods(scratch: Path) -> Iterator[PodsInDocker]:
-    if os.geteuid() != 0:
-        pytest.skip("only root can make files as the kubelet makes those of Secrets")
-    program("kubectl")
-    with ExitStack() as stack:
-        stack.enter_context(engine())
-        need_base_image()
-        yield stack.enter_context(pods_in_docker(scratch))
+def pods(image: str, scratch: Path) -> Iterator[PodsInDocker]:
+    with pods_in_docker(image, scratch) as running:
+        yield running
 
 
 @contextmanager
@@ -80,7 +75,7 @@ def test_pods_answer_all_their_probes(pods: PodsInDocker) -> None:
 
 
 def test_nothing_outside_the_volumes_can_be_written(pods: PodsInDocker) -> None:
-    for pod in pods.pods:
+    for pod in {each.component: each for each in pods.pods}.values():
         assert pods.run(pod, "id", "-u") == "10001"
         answer = pods.run(pod, "touch", "/var/lib/boreal/touched", check=False)
         assert "Read-only file system" in answer, pod.name
@@ -144,6 +139,7 @@ def test_they_are_monitored(pods: PodsInDocker, scratch: Path) -> None:
         assert own.execute("select session_user::text").fetchone() == ("jane",)
 
 
+@pytest.mark.long
 def test_storage_is_scaled_by_its_replicas(pods: PodsInDocker, scratch: Path) -> None:
     _, boreal = from_outside(pods, scratch)
     drained = pods.manifests.one("storage")

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from boreal.local.cluster import directory_of
 from tests.e2e.local import LocalCluster
+from tests.e2e.mysql.cluster import MysqlCluster
 from tests.support.waiting import TIMEOUT_S
 
 
@@ -34,3 +35,19 @@ def writers(cluster: LocalCluster) -> dict[str, str | None]:
 
 def names(cluster: LocalCluster) -> list[str]:
     return list(writers(cluster))
+
+
+@contextmanager
+def created(fleet, name, *options, verb="create"):
+    """A cluster by `boreal create`, `clone` or `restore` with these options; then dropped.
+
+    A clone is much faster than a new database.
+    """
+    home = directory_of(fleet.directory, name)
+    try:
+        fleet.boreal(verb, name, *options)
+        is_mysql = LocalCluster(home).config.engine == "mysql"
+        yield MysqlCluster(home) if is_mysql else LocalCluster(home)
+    finally:
+        if home.exists():
+            fleet.boreal("drop", name, "--yes")

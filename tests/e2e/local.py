@@ -25,24 +25,39 @@ from boreal.names import CACHE_RECORD
 from boreal.rpc.generated import compute_pb2
 from boreal_cli import status
 from boreal_cli.pausing import resumed
+from tests.support import sql
+from tests.support.incidents import expect, fleet_logs
 from tests.support.waiting import TIMEOUT_S, until
 
 BOREAL = str(Path(sys.executable).with_name("boreal"))
 NODES = tuple(f"sn-{n}" for n in range(1, 7))
 
 
+def _provoked_by(verb: str, arguments: list[str]) -> tuple[str, ...]:
+    """The incidents that a command is meant to cause. The loss of a storage node causes none."""
+    disrupts = verb in {"kill", "pause", "restart"}
+    if verb == "failover" or (disrupts and any(name.startswith("db-") for name in arguments)):
+        return ("restart", "failover")
+    if verb == "kill" and not any(name.startswith("sn-") for name in arguments):
+        return ("restart",)
+    return ()
+
+
 class LocalCluster:
     """One cluster in a directory of its own."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, program: str | Path = BOREAL) -> None:
         self.directory = directory
+        self.program = program
         self.port = ports.free_ports(1)[0]
 
     def boreal(self, *arguments: str, timeout_s: float = TIMEOUT_S, check: bool = True) -> str:
         """Run one `boreal` command on this cluster; return what it printed."""
         verb, *rest = arguments
+        expect(*_provoked_by(verb, rest))
+        fleet_logs.open_new()
         done = subprocess.run(
-            [BOREAL, verb, f"--data-dir={self.directory}", *rest],
+            [self.program, *verb.split(), f"--data-dir={self.directory}", *rest],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -87,18 +102,9 @@ class LocalCluster:
         """An autocommit connection of the master user; without a `dsn`, to the writer endpoint."""
         return psycopg.connect(dsn or self.dsn, autocommit=True, connect_timeout=30, **options)
 
-    def query(self, statement: str, dsn: str | None = None) -> list[tuple[Any, ...]]:
-        """Run one statement on a connection of its own, waiting for somebody who answers."""
-        what = f"the cluster to answer {statement!r}"
-        return until(lambda: self._attempt(statement, dsn), what)
-
-    def _attempt(self, statement: str, dsn: str | None) -> list[tuple[Any, ...]] | None:
-        try:
-            with self.connect(dsn) as connection:
-                cursor = connection.execute(statement.encode())
-                return cursor.fetchall() if cursor.description else []
-        except psycopg.OperationalError:
-            return None
+    def query(self, statement: str, dsn: str | None = None, **options: bool) -> list[tuple]:
+        """`sql.query`; without a `dsn`, at the writer endpoint."""
+        return sql.query(lambda: self.connect(dsn), statement, **options)
 
     # --- instances -------------------------------------------------------------------------------
 
@@ -209,6 +215,7 @@ class LocalCluster:
         process = psutil.Process(pid)
         assert process.name() == name
         assert any(str(self.directory) in part for part in process.cmdline())
+        expect("restart", "failover")
         process.kill()
 
     def pgbench(self, *arguments: str, dsn: str | None = None) -> subprocess.Popen[str]:
@@ -223,16 +230,25 @@ class LocalCluster:
 
 
 @contextmanager
-def local_cluster(*options: str, kind: type[LocalCluster] = LocalCluster) -> Iterator[LocalCluster]:
-    """A running cluster, gone without a trace afterwards. `options` are those of `boreal up`."""
+def fleet_directory() -> Iterator[Path]:
+    """An empty directory for a fleet, with its logs watched. Stopped and deleted afterwards."""
     directory = Path(tempfile.mkdtemp(prefix="boreal-test-", dir="/var/tmp"))
-    directory.chmod(0o755)  # PostgreSQL's account must get in
-    running = kind(directory)
+    directory.chmod(0o755)  # the server's account must get in
     try:
+        with fleet_logs.watching(directory):
+            try:
+                yield directory
+            finally:
+                LocalCluster(directory).boreal("down")
+    finally:
+        if directory.exists():  # a refused first `up` deletes it
+            shutil.rmtree(directory)
+
+
+@contextmanager
+def local_cluster(*options: str, kind: type[LocalCluster] = LocalCluster) -> Iterator[LocalCluster]:
+    """A running cluster in a `fleet_directory`. `options` are those of `boreal up`."""
+    with fleet_directory() as directory:
+        running = kind(directory)
         running.up(*options)
         yield running
-    finally:
-        try:
-            running.boreal("down", timeout_s=TIMEOUT_S)
-        finally:
-            shutil.rmtree(directory)

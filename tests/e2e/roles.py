@@ -48,9 +48,9 @@ def await_replay(cluster: LocalCluster, *names: str) -> None:
 def await_answer(
     cluster: LocalCluster, question: str, expected: list[tuple[Any, ...]], dsn: str
 ) -> None:
-    """Repeat the query until it returns `expected`."""
+    """Repeat the query until it returns `expected`. The instance may restart meanwhile."""
     what = f"{expected} to be the answer to {question!r}"
-    until(lambda: cluster.query(question, dsn) == expected, what)
+    until(lambda: cluster.query(question, dsn, across_restarts=True) == expected, what)
 
 
 def await_new_life(cluster: LocalCluster, name: str, former: str) -> None:

@@ -28,6 +28,8 @@ class SharedCluster:
     kind: type[LocalCluster] = LocalCluster
     options: tuple[str, ...] = ("--postgres=bundled",)
     ledger = "create table ledger (client text, n int, primary key (client, n))"
+    any_writer = False
+    """Whether another instance than db-1 may stay the writer, which saves a failover."""
 
     def __init__(self) -> None:
         self._kept = ExitStack()
@@ -51,7 +53,8 @@ class SharedCluster:
         if not self._is_whole(cluster):
             cluster.up()
         settled(cluster)  # the module before may have ended one a moment ago
-        if cluster.writer_name() != _FIRST:
+        writers = cluster.instances[: readers + 1] if self.any_writer else (_FIRST,)
+        if cluster.writer_name() not in writers:
             cluster.boreal("failover", f"--target={_FIRST}", timeout_s=TIMEOUT_S)
         for name in cluster.instances[readers + 1 :]:
             cluster.boreal("remove-reader", name)

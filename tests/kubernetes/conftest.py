@@ -2,11 +2,13 @@
 
 import pytest
 
+from boreal.engines.postgres.installation import bundled
 from tests.kubernetes.installation import installation
 
 
 @pytest.fixture(scope="package")
 def installed():
+    bundled()  # a pod resolves no outside names, so it cannot download
     with installation() as made:
         made.install()
         try:

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -24,6 +25,18 @@ from tests.support.aws_account import Account
 from tests.support.waiting import TIMEOUT_S, until
 
 _SMALLER = "replicas:\n  - {name: db, count: 1}\n  - {name: endpoints, count: 1}\n"
+_PAUSE_S = 0.2
+
+
+def _poll(condition, what):
+    """`until` at a lower rate: each attempt takes CPU from the pods that it waits for."""
+
+    def attempt():
+        if not (value := condition()):
+            time.sleep(_PAUSE_S)
+        return value
+
+    return until(attempt, what)
 
 
 class Installation:
@@ -90,7 +103,7 @@ class Installation:
             except (Unreachable, UnknownOutcome):
                 return None
 
-        return {each.spec.name: each for each in until(listed, "the control plane").entries}
+        return {each.spec.name: each for each in _poll(listed, "the control plane").entries}
 
     def update(self, name, change):
         """Change a catalog entry, as any front end does."""
@@ -106,7 +119,7 @@ class Installation:
             found = {each.name: each.serving for each in entry.state.instances}
             return found == dict.fromkeys(instances, True) and entry.state.writer in instances
 
-        until(serving, f"{instances} to serve")
+        _poll(serving, f"{instances} to serve")
 
     def apply(self, name, **spec):
         """`kubectl apply` a BorealCluster."""
@@ -118,7 +131,7 @@ class Installation:
         def told():
             return text in str(self.api.objects(RESOURCES).get(name, {}).get("status"))
 
-        until(told, f"{text!r} in the status of {name}")
+        _poll(told, f"{text!r} in the status of {name}")
 
     def pods(self, prefix):
         """The UIDs of the pods whose names have that prefix, by name."""
@@ -134,7 +147,7 @@ class Installation:
             left = any(each.startswith(f"{name}-") for each in found)
             return not left and name not in {*self.entries(), *self.api.objects(RESOURCES)}
 
-        until(gone, f"{name} to be gone")
+        _poll(gone, f"{name} to be gone")
 
     def query(self, service, statement, port=5432, **login):
         """The rows, once the Service answers; by default as the master user."""
@@ -157,7 +170,7 @@ class Installation:
                     raise
                 return None
 
-        with until(connected, f"{service} to answer") as connection:
+        with _poll(connected, f"{service} to answer") as connection:
             cursor = connection.execute(statement)
             return cursor.fetchall() if cursor.description else []
 

@@ -10,13 +10,14 @@ from contextlib import contextmanager
 from typing import Any
 
 import psycopg
-import pytest
 
 from boreal.names import HOST
 from tests.deploy.docker_engine import docker, run
 from tests.deploy.manifests import DEPLOY, NAMESPACE
+from tests.support import sql
 from tests.support.aws_account import Account
 from tests.support.ports import free_ports
+from tests.support.services import unavailable
 from tests.support.waiting import until
 
 MACHINES = ("boreal-worker", "boreal-worker2", "boreal-worker3")
@@ -112,20 +113,7 @@ def _leads_somewhere(service: str) -> bool:
 
 def query(dsn: str, statement: str) -> list[tuple[Any, ...]]:
     """The rows, once the server answers."""
-    found: list[tuple[Any, ...]] = []
-
-    def answered() -> bool:
-        nonlocal found
-        try:
-            with psycopg.connect(dsn, connect_timeout=10, autocommit=True) as session:
-                cursor = session.execute(statement)
-                found = cursor.fetchall() if cursor.description else []
-        except psycopg.OperationalError:
-            return False
-        return True
-
-    until(answered, "an answer")
-    return found
+    return sql.query(lambda: psycopg.connect(dsn, connect_timeout=10, autocommit=True), statement)
 
 
 def is_healthy() -> bool:
@@ -145,11 +133,11 @@ def kind_cluster() -> Iterator[None]:
     """Boreal runs within the block. Skips the test if a prerequisite is missing."""
     for program in ("docker", "kind", "kubectl"):
         if shutil.which(program) is None:
-            pytest.skip(f"{program} is not installed")
+            unavailable(f"{program} is not installed")
     if "Server Version" not in docker("info", check=False):
-        pytest.skip("no Docker engine answers")
+        unavailable("no Docker engine answers")
     if _IMAGE not in docker("images", "--format={{.Repository}}:{{.Tag}}"):
-        pytest.skip(f"there is no image {_IMAGE}: `make image`")
+        unavailable(f"there is no image {_IMAGE}: `make image`")
     if "boreal" in run(["kind", "get", "clusters"], timeout_s=60).split():
         yield
         return

@@ -3,7 +3,8 @@
 A pod is a process with the pod's arguments, variables, volumes and service account token. Every pod
 and Service has a loopback address of its own, so all ports are those of the manifests. A mount
 namespace gives each process an /etc/hosts with the cluster's names, and no other resolver.
-Images, limits, security contexts and network policies are ignored.
+Images, limits, security contexts and network policies are ignored. The pods' logs are watched for
+incidents.
 """
 
 from __future__ import annotations
@@ -13,7 +14,6 @@ import http.client
 import itertools
 import os
 import select
-import shutil
 import socket
 import socketserver
 import subprocess
@@ -31,7 +31,8 @@ import psutil
 from boreal.names import HOST
 from tests.deploy.manifests import NAMESPACE, ZONES, Pod, matches
 from tests.kubernetes.api_server import CORE
-from tests.kubernetes.programs import program
+from tests.support.incidents import fleet_logs
+from tests.support.services import require
 
 _POLL_S = 0.3
 _RESTART_S = 1.0
@@ -86,6 +87,7 @@ class Kubelet:
             lambda: "127.{}.{}.1{:02}".format(200 + api.port % 50, *divmod(next(numbers), 100))
         )
         self._proxies = ExitStack()
+        self._servers = []
         (directory / "nsswitch.conf").write_text("passwd: files\ngroup: files\nhosts: files\n")
 
     def address(self, name):
@@ -111,7 +113,7 @@ class Kubelet:
         """The end of each pod's log."""
         return "\n".join(
             f"--- {log.stem}\n" + "".join(log.read_text().splitlines(keepends=True)[-lines:])
-            for log in sorted(self._directory.glob("*.log"))
+            for log in sorted(self._directory.glob("logs/*.log"))
         )
 
     def run(self, stop):
@@ -120,8 +122,12 @@ class Kubelet:
                 while not stop.wait(_POLL_S):
                     self._sync()
             finally:
-                for container in self._containers.values():
+                # The control plane first, or it would fail over.
+                found = self._containers.values()
+                for container in sorted(found, key=lambda each: each.pod.component != "control"):
                     container.kill()
+                with ThreadPoolExecutor(len(self._servers) + 1) as threads:
+                    threads.map(_Proxy.shutdown, self._servers)
 
     def _sync(self):
         pods = self._api.objects(f"{CORE}/pods")
@@ -206,12 +212,12 @@ class Kubelet:
         }
         unprivileged = ("--map-current-user", "--keep-caps") if os.geteuid() else ()
         command = [
-            *(program("unshare"), "--mount", *unprivileged),
+            *("unshare", "--mount", *unprivileged),
             *("sh", "-c", _ENTER, "sh", self._directory, container.root),
             *(self.interpreters[pod.container["image"]], "-P", "-m"),
             *map(localized, pod.arguments),
         ]
-        with (self._directory / f"{pod.name}.log").open("a") as log:
+        with (self._directory / "logs" / f"{pod.name}.log").open("a") as log:
             container.process = subprocess.Popen(
                 command, env=environment, cwd=container.root, stdout=log, stderr=log
             )
@@ -251,8 +257,8 @@ class Kubelet:
                     return
 
         proxy = self._proxies.enter_context(_Proxy((self.address(service), port["port"]), relay))
-        threading.Thread(target=proxy.serve_forever, args=(0.1,), daemon=True).start()
-        self._proxies.callback(proxy.shutdown)
+        threading.Thread(target=proxy.serve_forever, args=(0.5,), daemon=True).start()
+        self._servers.append(proxy)
 
 
 class _Proxy(socketserver.ThreadingTCPServer):
@@ -286,13 +292,13 @@ def _probe(container):
 @contextmanager
 def kubelet(api, directory):
     """Run pods within the block. `directory` must be reachable for PostgreSQL's account."""
-    directory.mkdir()
+    require("unshare")
+    (directory / "logs").mkdir(parents=True)
     node, stop = Kubelet(api, directory), threading.Event()
-    with ThreadPoolExecutor(1) as thread:
+    with fleet_logs.watching(directory), ThreadPoolExecutor(1) as thread:
         running = thread.submit(node.run, stop)
         try:
             yield node
         finally:
             stop.set()
             running.result()
-            shutil.rmtree(directory)

@@ -1,44 +1,40 @@
-"""The Kubernetes programs that the tests run: `python -m tests.kubernetes.programs` installs them.
+"""The Kubernetes programs that the tests run, from conda-forge.
 
-They come from conda-forge and go into the virtual environment (650 MB).
+They are downloaded into Boreal's cache on first use, or by `python -m tests.kubernetes.programs`.
 """
 
 from __future__ import annotations
 
-import asyncio
 import os
 import shutil
-import sys
-from pathlib import Path
 
+from boreal import conda
+from boreal.engines.downloads import cached_download
+from boreal.errors import BadUsage
 from tests.support.services import unavailable
 
-PACKAGES = ("kubernetes-server ==1.34.3", "kubernetes-client ==1.34.3", "etcd >=3.4")
-PREFIX = Path(sys.prefix) / "kubernetes"
-_INSTALL_TIMEOUT_S = 600
+VERSION = "1.34.3"
+PACKAGES = (f"kubernetes-server =={VERSION}", f"kubernetes-client =={VERSION}", "etcd >=3.4")
+PREFIX = cached_download(f"kubernetes-{VERSION}")
 
 
 def program(name):
-    """The path of a program. If it is missing the test is skipped, or fails in CI."""
-    found = shutil.which(name, path=PREFIX / "bin") or shutil.which(name)
-    if found is None:
-        unavailable(f"{name} is not installed: run `python -m tests.kubernetes.programs`")
-    return found
+    """The path of a program; of the one on PATH if the download fails.
+
+    Without either the test is skipped, or fails in CI.
+    """
+    try:
+        install()
+    except BadUsage as error:
+        return shutil.which(name) or unavailable(f"no {name}: {error}")
+    return str(PREFIX / "bin" / name)
 
 
-async def install():
-    from rattler import Platform, VirtualPackage, install, solve
-
-    async with asyncio.timeout(_INSTALL_TIMEOUT_S):
-        records = await solve(
-            ["conda-forge"],
-            PACKAGES,
-            platforms=[Platform.current(), "noarch"],
-            virtual_packages=VirtualPackage.detect(),
-        )
-        await install(records, target_prefix=PREFIX, show_progress=False)
+def install():
+    """Download the programs, unless they are there. Concurrent callers wait for the first."""
+    conda.install(PACKAGES, PREFIX, unused=("bin/kubeadm", "bin/kubelet", "bin/kube-proxy"))
 
 
 if __name__ == "__main__":
-    asyncio.run(install())
+    install()
     os._exit(0)  # a thread of rattler's that still runs would abort the interpreter's shutdown

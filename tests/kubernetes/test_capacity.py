@@ -68,8 +68,10 @@ async def test_resizes_are_rate_limited_retried_and_given_up_when_refused():
     assert await calls_after(INTERVAL_S, SMALL) == 3
 
 
-@pytest.mark.apiserver
-def test_a_resource_changes_its_range_without_a_restart(k8s):
+@pytest.mark.parametrize(("before", "after"), [(2, 1), pytest.param(1, 2, marks=pytest.mark.long)])
+def test_a_resource_changes_its_range_without_a_restart(k8s, before, after):
+    """Requests shrink with the limits, but grow only `INTERVAL_S` after them."""
+
     def apply(**spec):
         k8s.apply("flex", **{"from": {"cluster": "main"}}, **spec)
 
@@ -85,23 +87,25 @@ def test_a_resource_changes_its_range_without_a_restart(k8s):
         k8s.update("main", lambda spec: set_range(spec, SMALL))
     with pytest.raises(AssertionError, match="a multiple of"):
         apply(capacity={"min": 0.7, "max": 1})
-    apply(capacity={"min": 0.5, "max": 1})
+    apply(capacity={"min": before - 0.5, "max": before})
     k8s.wait_serving("flex", "flex-db-1")
-    assert (resources()["limits"]["cpu"], resources()["limits"]["memory"]) == ("250m", "2Gi")
+    limits = resources()["limits"]
+    assert (limits["cpu"], limits["memory"]) == (f"{250 * before}m", f"{2 * before}Gi")
     with pytest.raises(BadUsage, match="auto-pause"):
         k8s.update("flex", lambda spec: setattr(spec.capacity, "min_acu", 0))
     pods, started = k8s.pods("flex-db-"), template()
 
-    apply(capacity={"min": 2, "max": 2})
-    k8s.wait_told("flex", "2:2")
-    until(lambda: resources()["limits"]["memory"] == "4Gi", "the new limits")
-    until(lambda: resources()["requests"]["memory"] == "4Gi", "requests of the new capacity")
-    assert resources()["requests"]["cpu"] == "499m"
+    memory = f"{2 * after}Gi"
+    apply(capacity={"min": after, "max": after})
+    k8s.wait_told("flex", f"{after}:{after}")
+    until(lambda: resources()["limits"]["memory"] == memory, "the new limits")
+    until(lambda: resources()["requests"]["memory"] == memory, "requests of the new capacity")
+    assert resources()["requests"]["cpu"] == f"{250 * after - 1}m"
     assert (k8s.pods("flex-db-"), template()) == (pods, started)
 
     k8s.update("flex", lambda spec: setattr(spec.instances[0], "restarts", 1))
     k8s.wait_serving("flex", "flex-db-1")
-    assert template()["spec"]["containers"][0]["resources"]["limits"]["memory"] == "4Gi"
+    assert template()["spec"]["containers"][0]["resources"]["limits"]["memory"] == memory
 
     apply()
     until(lambda: range_of(k8s.entries()["flex"].spec) is None, "the range to be removed")
@@ -109,7 +113,7 @@ def test_a_resource_changes_its_range_without_a_restart(k8s):
     k8s.wait_gone("flex")
 
 
-@pytest.mark.apiserver
+@pytest.mark.long
 def test_a_pod_that_cannot_be_resized_is_replaced_for_a_new_maximum(k8s):
     def is_refused():
         try:

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from lab.workloads.ledger_run import LedgerRun
-from tests.deploy.composed import REPOSITORY
 from tests.deploy.docker_engine import docker, run
+from tests.deploy.image import REPOSITORY
 from tests.e2e.local import BOREAL
 from tests.kubernetes.kind import (
     MACHINES,

@@ -9,13 +9,12 @@ import re
 
 import pytest
 
+from boreal.engines.mysql import installation as mysql
 from boreal.names import connection_string
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from tests.e2e.mysql.cluster import query
 from tests.kubernetes.api_server import RESOURCES
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.apiserver
 
 CLONE = {"from": {"cluster": "main"}}
 
@@ -25,6 +24,7 @@ def create(k8s, name, **spec):
     return k8s.catalog(lambda catalog: catalog.create(new)).spec
 
 
+@pytest.mark.expects("failover")
 def test_the_life_of_a_resource(k8s):
     spec = CLONE | {"settings": {"work_mem": "7MB"}, "lastSnapshot": "taken"}
     k8s.apply("dev", **spec)
@@ -72,6 +72,7 @@ def test_the_life_of_a_resource(k8s):
     k8s.wait_gone("restored")
 
 
+@pytest.mark.long
 def test_a_deleted_resource_is_restored_from_its_backup(k8s):
     def backup_of(name):
         return k8s.api.objects(RESOURCES)[name].get("status", {}).get("backup", {})
@@ -79,7 +80,7 @@ def test_a_deleted_resource_is_restored_from_its_backup(k8s):
     with pytest.raises(AssertionError, match="either `cluster` or `backup`"):
         k8s.apply("both", **{"from": {"cluster": "main", "backup": "main"}})
     k8s.apply("kept", backupRetentionDays=1, **CLONE)
-    until(lambda: bool(backup_of("kept").get("latestRestorableTime")), "the first base image")
+    until(lambda: backup_of("kept").get("latestRestorableTime"), "the first base image")
     k8s.query("kept-writer", "create table kept as select 1")
     k8s.kubectl("delete", "borealcluster/kept", "--wait=false")
     k8s.wait_gone("kept")
@@ -105,11 +106,13 @@ def test_a_foreign_cluster_is_mirrored_and_adopted_only_on_request(k8s):
     assert k8s.entries()["theirs"].spec == theirs
 
     k8s.kubectl("annotate", "borealcluster/theirs", f"boreal.dev/adopt={theirs.uid}")
-    until(lambda: bool(k8s.entries()["theirs"].spec.owner))
+    until(lambda: k8s.entries()["theirs"].spec.owner)
     k8s.kubectl("delete", "borealcluster/theirs")
     k8s.wait_gone("theirs")
 
 
+@pytest.mark.expects("failover")
+@pytest.mark.long
 def test_the_first_commands_of_an_aurora_user(k8s):
     account = k8s.account()
     cluster = account.aws(
@@ -154,11 +157,14 @@ def test_the_first_commands_of_an_aurora_user(k8s):
     k8s.wait_gone("prod-app")
 
 
+@pytest.mark.expects("failover")
+@pytest.mark.long
 def test_a_mysql_resource_serves_fails_over_and_keeps_its_engine(k8s):
     def dsn(service):
         password = (k8s.secrets / "master-password").read_text().strip()
         return connection_string("mysql", k8s.node.address(service), 3306, password)
 
+    mysql.obtain(mysql.BUNDLED)  # a pod cannot download it
     k8s.apply("shop", engine="mysql", instances=2)
     k8s.wait_serving("shop", "shop-db-1", "shop-db-2")
     query(dsn("shop-writer"), "create table items as select 7 as n")

@@ -20,8 +20,6 @@ from tests.kubernetes.api_server import APPS, CORE
 from tests.support.ports import free_ports
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.apiserver
-
 PLAIN = {"tier": 1}
 
 
@@ -29,6 +27,7 @@ def instance(spec, name):
     return next(each for each in spec.instances if each.name == name)
 
 
+@pytest.mark.expects("failover")
 def test_the_catalog_and_the_statefulset_db_follow_each_other(k8s):
     first = k8s.pods("db-")
     k8s.kubectl("scale", "statefulset/db", "--replicas=2")
@@ -71,7 +70,8 @@ def test_what_cannot_run_is_refused(k8s, spec, why):
     ) == before
 
 
-def test_single_instances_are_removed_resized_restarted_and_stopped(k8s):
+@pytest.mark.expects("failover")
+def test_single_instances_are_removed_resized_and_updated(k8s):
     new = ClusterSpec(name="many", origin={"source": "main"}, instances=[PLAIN] * 3)
     k8s.catalog(lambda catalog: catalog.create(new))
     k8s.wait_serving("many", "many-db-1", "many-db-2", "many-db-3")
@@ -114,19 +114,31 @@ def test_single_instances_are_removed_resized_restarted_and_stopped(k8s):
 
     k8s.update("many", lambda spec: spec.instances.pop(0))  # the last in the shared StatefulSet
     k8s.wait_serving("many", "many-db-3")
-    before = k8s.pods("many-db-")
-    k8s.update("many", lambda spec: setattr(spec.instances[0], "restarts", 2))
-    k8s.wait_serving("many", "many-db-3")
-    assert k8s.pods("many-db-") != before
-
-    k8s.update("many", lambda spec: setattr(spec, "power", ClusterSpec.STOPPED))
-    until(lambda: k8s.entries()["many"].state.phase == ClusterState.STOPPED)
-    assert not k8s.pods("many-db-")
-    k8s.update("many", lambda spec: setattr(spec, "power", ClusterSpec.RUNNING))
     assert k8s.query("many-writer", "table kept") == [(1,)]
     k8s.wait_serving("main", "db-1")
     k8s.boreal("drop", "many", "--yes")
     k8s.wait_gone("many")
+
+
+@pytest.mark.long
+def test_an_instance_with_its_own_statefulset_is_restarted_and_stopped(k8s):
+    new = ClusterSpec(name="own", origin={"source": "main"}, instances=[{"tier": 0}])
+    k8s.catalog(lambda catalog: catalog.create(new))
+    k8s.wait_serving("own", "own-db-1")
+    k8s.query("own-writer", "create table kept as select 1")
+    before = k8s.pods("own-db-")
+    assert before.keys() == {"own-db-1-0"}
+    k8s.update("own", lambda spec: setattr(spec.instances[0], "restarts", 1))
+    k8s.wait_serving("own", "own-db-1")
+    assert k8s.pods("own-db-") != before
+
+    k8s.update("own", lambda spec: setattr(spec, "power", ClusterSpec.STOPPED))
+    until(lambda: k8s.entries()["own"].state.phase == ClusterState.STOPPED)
+    assert not k8s.pods("own-db-")
+    k8s.update("own", lambda spec: setattr(spec, "power", ClusterSpec.RUNNING))
+    assert k8s.query("own-writer", "table kept") == [(1,)]
+    k8s.boreal("drop", "own", "--yes")
+    k8s.wait_gone("own")
 
 
 @contextmanager
@@ -181,6 +193,8 @@ def killed_at_each_write(k8s):
             server.shutdown()
 
 
+@pytest.mark.expects("failover")
+@pytest.mark.long
 def test_kill_9_of_the_control_plane_at_each_step(k8s):
     with killed_at_each_write(k8s) as attempts:
         k8s.apply("crash", lastSnapshot="crash-last", **{"from": {"cluster": "main"}})

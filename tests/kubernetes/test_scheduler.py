@@ -14,8 +14,6 @@ from tests.kubernetes.api_server import CORE, api_server
 from tests.kubernetes.test_lost_nodes import storage
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.apiserver
-
 
 @pytest.fixture
 def api(tmp_path):

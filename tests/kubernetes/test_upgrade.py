@@ -7,13 +7,9 @@ StatefulSet are put into the form that release left them in. Then both start aga
 import sqlite3
 from contextlib import closing
 
-import pytest
-
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from tests.kubernetes.api_server import APPS, RESOURCES
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.apiserver
 
 LABEL = {"boreal.dev/cluster": "old"}
 

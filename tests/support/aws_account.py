@@ -56,8 +56,7 @@ class Account:
     def text(self, command: str) -> str:
         """The same as text, for commands that print no JSON."""
         words = [_AWS, *shlex.split(command), "--output=json"]
-        if "us-east-1" in f"{command} {self.variables['AWS_REGION']}":
-            # There version 1 would send calls of RDS to AWS, whatever the variables say.
+        if "--endpoint-url" not in command:
             words.append(f"--endpoint-url={self.variables['AWS_ENDPOINT_URL']}")
         done = subprocess.run(
             words,

@@ -7,7 +7,6 @@ from collections import deque
 from boreal.local import ports
 
 _REMEMBERED = 1000
-"""A third of what a worker has: see conftest.py."""
 _given: deque[int] = deque(maxlen=_REMEMBERED)
 
 

@@ -5,10 +5,13 @@ Its unix socket is open to every role, without a password.
 
 from __future__ import annotations
 
+import atexit
 import shutil
+import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -19,24 +22,35 @@ from boreal.types import InstanceName
 from compute_node.config import ADMIN, ComputeConfig
 from compute_node.engines.postgres import extension
 from compute_node.engines.postgres.bundles.create_volume import make_cluster
-from tests.support.stock_postgres import StockPostgres
+from tests.support.stock_postgres import StockPostgres, laid_out
+from tests.support.waiting import TIMEOUT_S
+
+
+@cache
+def _template() -> Path:
+    """A data directory from create_volume. That takes seconds, so it runs once."""
+    home = Path(tempfile.mkdtemp(prefix="boreal-prepared-"))
+    atexit.register(shutil.rmtree, home, ignore_errors=True)
+    home.chmod(0o755)
+    laid_out().account.own(home)
+    config = ComputeConfig(
+        name=InstanceName("db-1"),
+        data_dir=home,
+        engine_dir=home / "engine",
+        host="",
+        control="",
+        port=0,
+        postgres_port=0,
+        master_password="secret",
+    )
+    return make_cluster(config, laid_out()).path
 
 
 class PreparedPostgres(StockPostgres):
     """Made by `prepared_postgres`."""
 
     def create(self) -> None:
-        config = ComputeConfig(
-            name=InstanceName("db-1"),
-            data_dir=self.socket_directory,
-            engine_dir=self.socket_directory / "engine",
-            host="",
-            control="",
-            port=0,
-            postgres_port=0,
-            master_password="secret",
-        )
-        make_cluster(config, self.engine).path.rename(self.data)
+        subprocess.run(("cp", "--archive", _template(), self.data), check=True, timeout=TIMEOUT_S)
         self._admit("")
 
     def let_in(self, rule: str) -> None:

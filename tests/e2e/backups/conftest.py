@@ -12,6 +12,7 @@ import pytest
 
 from tests.e2e.backups.helpers import archive_directory
 from tests.e2e.local import local_cluster
+from tests.support.incidents import fleet_logs
 
 _numbers = itertools.count(1)
 
@@ -39,10 +40,16 @@ def names(fleet):
         given.append(f"backup-{next(_numbers)}")
         return given[-1]
 
+    async def drop(catalog):
+        specs = [each.spec for each in (await catalog.listing()).entries if each.spec.name in given]
+        for spec in specs:
+            await catalog.delete(spec.name)
+        for spec in specs:
+            await catalog.wait_deleted(spec)
+
     yield unused
-    for chosen in reversed(given):
-        if fleet.catalog(lambda catalog, chosen=chosen: catalog.find(chosen)):
-            fleet.boreal("drop", chosen, "--yes")
+    fleet_logs.open_new()
+    fleet.catalog(drop)
 
 
 @pytest.fixture

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import json
+import os
+import subprocess
 import tempfile
 import time
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from boreal.client.backups import restore_spec
 from boreal.local.cluster import directory_of
-from tests.support.waiting import until
+from tests.e2e.local import BOREAL
+from tests.support.waiting import TIMEOUT_S, until
 
 
 @contextmanager
@@ -46,7 +51,49 @@ def await_restorable(fleet, unix_us=None, name=""):
     """
     unix_us = unix_us or now_us()
     until(
-        lambda: any(each.to_unix_us >= unix_us for each in windows(fleet, name)) or None,
+        lambda: any(each.to_unix_us >= unix_us for each in windows(fleet, name)),
         f"the backup of {name or 'main'} to reach {time_text(unix_us)}",
     )
     return unix_us
+
+
+def run_command(fleet, verb, *arguments, **variables):
+    """Run a `boreal` command that may fail, with further environment variables."""
+    return subprocess.run(
+        [BOREAL, verb, f"--data-dir={fleet.directory}", *map(str, arguments)],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=False,
+        env=os.environ | variables,
+    )
+
+
+def refused(fleet, *arguments, code=2):
+    """The output of a command that must fail with `code`."""
+    done = run_command(fleet, *arguments)
+    assert done.returncode == code, done.stdout
+    return done.stdout
+
+
+def backups_named(fleet, name, *options):
+    """The entries of `boreal backups --json` with this name."""
+    backups = json.loads(fleet.boreal("backups", "--json", *options))["backups"]
+    return [each for each in backups if each["name"] == name]
+
+
+def begin_restore(fleet, backup, name, url=""):
+    """Create the entry of a restore without instances, and do not wait for it."""
+    spec = restore_spec(backup, name, url=url)
+    fleet.catalog(lambda catalog: catalog.create(spec))
+
+
+def state_of(fleet, name):
+    return fleet.catalog(lambda catalog: catalog.get(name)).state
+
+
+def with_password(dsn, former, new):
+    assert former in dsn
+    return dsn.replace(former, new)

@@ -19,32 +19,28 @@ from boreal.archive.history import DAY_US
 from boreal.archive.objects import Archive
 from boreal.archive.store import Store
 from boreal.client.backups import restore_spec
-from boreal.client.control import connect
 from boreal.errors import BadUsage
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
 from tests.e2e.backups.helpers import (
     archive_directory,
     await_restorable,
+    backups_named,
     cluster_of,
     now_us,
+    refused,
     time_text,
     windows,
 )
 from tests.e2e.local import NODES, local_cluster
 from tests.e2e.mysql.cluster import MysqlCluster
-from tests.e2e.test_wal_retention import go_on, moved_past, starts
+from tests.e2e.roles import ask_control
+from tests.e2e.wal import go_on, moved_past, starts
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.backups
 
 
 def backups(fleet, call):
-    async def ask():
-        async with connect(fleet.config) as control:
-            return await call(control.backups)
-
-    return asyncio.run(ask())
+    return ask_control(fleet, lambda control: call(control.backups))
 
 
 def listed(fleet, uid, *, cached=False):
@@ -110,36 +106,40 @@ def failing(fleet, archive):
             aside.rename(archive)
 
 
-def test_kills_and_a_failing_store_leave_no_gap(fleet, archive, name):
-    began = await_restorable(fleet)
-    fleet.query("create table archived (n int)")
+@pytest.mark.long
+def test_kills_and_a_failing_store_leave_no_gap(fleet, archive, names):
+    name = names()  # a clone, so that other tests need not restore its large record
+    fleet.boreal("clone", name, "--retention=1")
+    cluster = cluster_of(fleet, name)
+    began = await_restorable(fleet, name=name)
+    cluster.query("create table archived (n int)")
     with failing(fleet, archive):
-        until(lambda: str(archive) in fleet.entry().state.backup.error, "the store's error")
-        fleet.query("insert into archived values (1)")
+        until(lambda: str(archive) in cluster.entry().state.backup.error, "the store's error")
+        cluster.query("insert into archived values (1)")
         written = now_us()
-        until(lambda: fleet.entry().state.backup.lag_bytes > 0, "the lag")
-        assert windows(fleet)[-1].to_unix_us < written
-    await_restorable(fleet)
-    until(lambda: not fleet.entry().state.backup.error, "the error to end")
+        until(lambda: cluster.entry().state.backup.lag_bytes > 0, "the lag")
+        assert windows(fleet, name)[-1].to_unix_us < written
+    await_restorable(fleet, name=name)
+    until(lambda: not cluster.entry().state.backup.error, "the error to end")
 
     fleet.boreal("kill", "replicator")
-    fleet.query(
+    cluster.query(
         "select pg_logical_emit_message(true, 'longer than an object', repeat('x', 20e6::int))"
     )
-    fleet.boreal("kill", "db-1")
-    fleet.query("insert into archived values (2)")
+    cluster.boreal("kill", "db-1")
+    cluster.query("insert into archived values (2)")
     target = now_us()
-    fleet.query("insert into archived values (3)")
-    await_restorable(fleet)
-    assert windows(fleet)[-1].from_unix_us <= began
-    copy = restored(fleet, fleet.entry().spec.uid, name, target)
+    cluster.query("insert into archived values (3)")
+    await_restorable(fleet, name=name)
+    assert windows(fleet, name)[-1].from_unix_us <= began
+    copy = restored(fleet, cluster.entry().spec.uid, names(), target)
     assert copy.query("select sum(n) from archived") == [(3,)]
 
 
+@pytest.mark.long
 def test_a_backup_follows_a_backtrack_and_outlives_its_cluster(fleet, archive, names):
-    name = names()
-    fleet.boreal("clone", name)
-    change(fleet, name, backup_retention_days=1)
+    name, again = names(), names()
+    fleet.boreal("clone", name, "--retention=2")
     cluster, began = cluster_of(fleet, name), await_restorable(fleet, name=name)
     uid = cluster.entry().spec.uid
     cluster.query("create table followed as select 1 n")
@@ -160,13 +160,25 @@ def test_a_backup_follows_a_backtrack_and_outlives_its_cluster(fleet, archive, n
     fleet.boreal("drop", name, "--yes")
     until(lambda: listed(fleet, uid, cached=True).dropped_unix_ms > 0, "the backup to be dropped")
     assert restored(fleet, uid, names()).query("select sum(n) from followed") == [(101,)]
-    assert restored(fleet, uid, names(), undone).query("select sum(n) from followed") == [(11,)]
-    backups(fleet, lambda client: client.delete(uid))
+
+    restore = ("restore", again, f"--from={name}")
+    assert "cannot be restored" in refused(fleet, *restore, "--to=1 day ago")
+    branch(fleet, name)  # the name is reused, by a cluster whose history lacks the table
+    fleet.boreal(*restore, f"--to={time_text(undone)}")
+    assert cluster_of(fleet, again).query("select sum(n) from followed") == [(11,)]
+    assert entry(fleet, again).spec.backup_retention_days == 7
+    fleet.boreal("backups", "retention", "0", f"--cluster={again}")
+    assert entry(fleet, again).spec.backup_retention_days == 0
+    assert "nothing was deleted" in refused(fleet, "backups", "delete", name)
+    fleet.boreal("backups", "delete", uid, "--yes")
+    assert backups_named(fleet, name) == []
     assert listed(fleet, uid, cached=True) is None
 
 
+@pytest.mark.long
 def test_a_snapshot_needs_a_base_image_only_if_its_source_has_no_backup(fleet, archive, names):
     linked, clone, own = names(), names(), names()
+    await_restorable(fleet)
     fleet.query("create table snapshotted as select 1 n")
     branch(fleet, clone)
     specs = [branch(fleet, linked, snapshot=True), branch(fleet, own, clone, snapshot=True)]
@@ -236,7 +248,6 @@ def test_a_start_expires_a_dropped_backup_and_repairs_a_damaged_record(fleet, ar
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_mysql_is_archived_across_a_crash_a_backtrack_and_a_snapshot():
     with (
         archive_directory() as archive,
@@ -261,8 +272,8 @@ def test_mysql_is_archived_across_a_crash_a_backtrack_and_a_snapshot():
         assert restored(fleet, fleet.entry().spec.uid, "undone", undone).query(total) == [(11,)]
 
 
+@pytest.mark.expects("restart")
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_wal_is_retained_up_to_a_limit_and_a_gap_ends_with_a_base_image():
     options = ("--page-copies=3", "--history-size=0", "--window=1s", "--retain-log-mib=16")
     with (
@@ -312,14 +323,14 @@ def test_wal_is_retained_up_to_a_limit_and_a_gap_ends_with_a_base_image():
             assert copy.query(counted) == fleet.query(counted)
 
 
+@pytest.mark.expects("restart")
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_sigterm_archives_the_rest_and_a_rolled_back_fleet_is_refused(tmp_path):
     with (
         archive_directory() as archive,
         local_cluster("--readers=0", f"--archive={archive}", "--archive-timeout=1h") as fleet,
     ):
-        until(lambda: bool(windows(fleet)), "the first base image")
+        until(lambda: windows(fleet), "the first base image")
         fleet.query("create table stopped as select 1 n")
         written, replicator = now_us(), psutil.Process(fleet.pid("replicator"))
         with frozen(fleet):

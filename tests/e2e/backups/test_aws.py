@@ -18,14 +18,18 @@ import pytest
 from botocore.exceptions import WaiterError
 
 from boreal.client.control import connect
-from tests.e2e.backups.helpers import archive_directory, await_restorable, cluster_of
+from tests.e2e.backups.helpers import (
+    archive_directory,
+    await_restorable,
+    backups_named,
+    cluster_of,
+)
 from tests.e2e.local import local_cluster
-from tests.e2e.test_aws import add_instance, available, deleted, described, snapshots
+from tests.e2e.rds import add_instance, available, deleted, described, snapshots
 from tests.support.aws_account import Account
 from tests.support.waiting import until
 
 POSTGRES, MYSQL = "aurora-postgresql", "aurora-mysql"
-pytestmark = pytest.mark.backups
 
 BOTH = [POSTGRES, pytest.param(MYSQL, marks=pytest.mark.long)]
 SKIP = {"SkipFinalSnapshot": True}
@@ -106,7 +110,8 @@ def now():
 def test_a_deleted_cluster_is_restored_to_a_time_and_then_deleted_for_good(fleet, names, engine):
     user, app, again = User(fleet), names(), names()
     rds = user.rds
-    created = user.create(app, engine, BackupRetentionPeriod=3)
+    created = user.create(app, engine, BackupRetentionPeriod=3, StorageEncrypted=True)
+    assert backups_named(fleet, app)[0]["master_key"]
     rds.modify_db_cluster(DBClusterIdentifier=app, BackupRetentionPeriod=5)
     user.sql(app, "insert into t values (1)")
     then, first_password = now(), user.password(app)
@@ -124,7 +129,7 @@ def test_a_deleted_cluster_is_restored_to_a_time_and_then_deleted_for_good(fleet
     with pytest.raises(rds.exceptions.InvalidRestoreFault, match="can be restored to times from"):
         user.restore(again, backup, RestoreToTime=created["ClusterCreateTime"])
     user.restore(again, backup, RestoreToTime=then)
-    user.start(again)
+    assert user.start(again)["StorageEncrypted"]
     assert user.password(again) == first_password
     assert user.sql(again, "select n from t") == [1]
 
@@ -144,7 +149,8 @@ def test_a_deleted_cluster_is_restored_to_a_time_and_then_deleted_for_good(fleet
     until(lambda: again not in user.in_archive(), "the backup to go with its cluster")
 
 
-@pytest.mark.parametrize("engine", BOTH)
+@pytest.mark.long
+@pytest.mark.parametrize("engine", [POSTGRES, MYSQL])
 def test_a_new_fleet_restores_what_a_lost_one_left(engine):
     with archive_directory() as archive:
         options = ("--readers=0", "--postgres=bundled", "--archive-timeout=1s")

@@ -7,12 +7,10 @@ from __future__ import annotations
 
 import json
 
-import pytest
-
 from tests.support.prometheus import BACKUP_METRIC, DEPLOY, needed, prometheus
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.backups, needed]
+pytestmark = needed
 
 
 def test_the_panels_have_data_and_the_alerts_their_metrics(fleet, tmp_path):

@@ -13,8 +13,6 @@ from boreal.archive.store import Store
 from boreal.errors import ArchiveDenied, MissingObject
 from tests.support.s3_server import s3_server
 
-pytestmark = pytest.mark.backups
-
 
 @pytest.fixture
 def url(tmp_path, monkeypatch):

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import threading
 from contextlib import contextmanager
 
 from boreal.local.cluster import directory_of
+from tests.e2e.imports.json_output import checked_json
 from tests.e2e.mysql.cluster import MysqlCluster, rows
 from tests.support.waiting import until
 
@@ -73,7 +73,7 @@ def imported(fleet, name):
 
 
 def status_of(fleet, name):
-    return json.loads(fleet.boreal("import", name, "--json"))
+    return checked_json("(mysql)", fleet.boreal("import", name, "--json"))
 
 
 def await_caught_up(source, cluster):

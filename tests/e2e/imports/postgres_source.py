@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from contextlib import contextmanager
 
 import psycopg
@@ -13,6 +12,7 @@ from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.local.cluster import directory_of
 from boreal.local.ports import free_ports
 from boreal_cli.imports.postgres.programs import home_of
+from tests.e2e.imports.json_output import checked_json
 from tests.e2e.local import LocalCluster
 from tests.support.stock_postgres import stock_postgres
 
@@ -88,8 +88,8 @@ def contents(session):
     }
 
 
-def as_json(fleet, *arguments, **options):
-    """The result of a verb with --json, without the progress before it or an error after it."""
-    said = fleet.boreal(*arguments, "--json", **options)
-    start = min(at for at in (said.find("{\n"), said.find("[\n")) if at >= 0)
-    return json.JSONDecoder().raw_decode(said, start)[0]
+def import_json(fleet, name, *arguments, **options):
+    """The result of `boreal import NAME --json`; without `arguments`, the import's status."""
+    steps = [step for step in ("--check", "--finish", "--abort", "--from") if step in arguments]
+    output = fleet.boreal("import", name, *arguments, "--json", **options)
+    return checked_json(" ".join((*steps[:1], "(postgres)")), output)

@@ -25,8 +25,6 @@ from tests.e2e.local import BOREAL
 from tests.support.stock_postgres import stock_postgres
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.imports
-
 
 @pytest.fixture(scope="module")
 def listener():

@@ -17,12 +17,11 @@ import pytest
 
 from boreal.errors import BadUsage, CorruptData
 from tests.e2e.imports import mysql_source
+from tests.e2e.imports.json_output import checked_json
 from tests.e2e.imports.postgres_files import DATABASE, assert_imports, changed, check, client, fill
 from tests.e2e.imports.postgres_source import imported
 from tests.support.mysql_server import stock_mysql
 from tests.support.stock_postgres import stock_postgres
-
-pytestmark = pytest.mark.imports
 
 FROM_RDS = b"""
 SET transaction_timeout = 0;
@@ -73,6 +72,7 @@ def test_a_custom_dump_gets_the_roles_that_it_mentions(fleet, name, server, file
     assert "created without LOGIN: Odd" in assert_imports(fleet, name, server, path)
 
 
+@pytest.mark.long
 def test_a_tar_dump_of_inserts_in_another_encoding(fleet, name, server, file):
     options = ("--format=tar", "--inserts", "--encoding=LATIN1", "--quote-all-identifiers")
     path = file(gzip.compress(client(server, "pg_dump", *options, DATABASE)))
@@ -135,5 +135,7 @@ def test_a_mysqldump(fleet, name, file):
     with pytest.raises(BadUsage, match="truncated"):
         check(fleet, file(text[: text.index(b"INSERT")]))
     path = file(gzip.compress(text.replace(b"\n", b"\r\n")))
-    fleet.boreal("import", name, f"--from={path}")
+    command = ("import", name, f"--from={path}", "--json")
+    assert checked_json("--check (file)", fleet.boreal(*command, "--check"))["stage"] == "checked"
+    assert checked_json("--from (file)", fleet.boreal(*command))["stage"] == "finished"
     assert mysql_source.contents(mysql_source.imported(fleet, name).connect(), "shop") == expected

@@ -6,17 +6,17 @@ is followed; then the tables' checksums are compared.
 
 from __future__ import annotations
 
-import json
 import re
 import signal
 import subprocess
+from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 
 import pymysql
 import pytest
 
-from boreal.errors import Failed, NotNow
-from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportChannel, ImportSource
+from boreal.errors import NotNow
+from boreal.rpc.generated.compute_pb2 import ControlImportRequest
 from boreal_cli.imports.destination import Destination
 from boreal_cli.imports.mysql.address import parse
 from boreal_cli.imports.mysql.agent import Agent
@@ -24,6 +24,7 @@ from boreal_cli.imports.mysql.live import LiveMysql
 from boreal_cli.imports.mysql.snapshot import Snapshot
 from boreal_cli.reporter import Silent
 from tests.e2e.backups.helpers import await_restorable
+from tests.e2e.imports.json_output import checked_json
 from tests.e2e.imports.mysql_source import (
     SHOP,
     await_caught_up,
@@ -37,17 +38,25 @@ from tests.e2e.mysql.cluster import MysqlCluster, rows
 from tests.support.mysql_server import stock_mysql
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.imports
-
 PREPARE_XA = ("xa start 'x'", "xa end 'x'", "xa prepare 'x'")
 GTIDS = {"gtid_mode": "ON", "enforce_gtid_consistency": "ON"}
 
 
-def findings(fleet, name, url, severity):
+def findings(fleet, name, url):
+    """By severity: the objects of each finding, or else the first word of its text."""
     output = fleet.boreal("import", name, f"--from={url}", "--check", "--json", check=False)
-    result, _ = json.JSONDecoder().raw_decode(output[output.index("{\n") :])
-    chosen = [each for each in result["findings"] if each["severity"] == severity]
-    return {item for each in chosen for item in each["objects"] or [each["text"].split()[0]]}
+    found = defaultdict(set)
+    for finding in checked_json("--check (mysql)", output)["findings"]:
+        found[finding["severity"]].update(finding["objects"] or finding["text"].split()[:1])
+    return found
+
+
+def refused_cutover(fleet, name, source):
+    """The output of a --finish that is expected to fail. The source then takes writes again."""
+    source.run("set global super_read_only = on")
+    output = fleet.boreal("import", name, "--finish", check=False)
+    source.run("set global read_only = off")
+    return output
 
 
 def assert_no_account(cluster, dsn=None):
@@ -94,24 +103,26 @@ def test_the_check_names_what_cannot_be_imported(fleet, name):
             "create event daily on schedule every 1 day do do 0",
         )
         source.run(*PREPARE_XA[:1], "insert into d.fine values (1)", *PREPARE_XA[1:])
-        assert findings(fleet, name, url, "note") >= {
+        found = findings(fleet, name, url)
+        assert found["note"] >= {
             *("binlogs", "there", "gtid_mode"),
             *("d.isam", "d.fired", "d.daily"),
         }
-        assert findings(fleet, name, url, "refused") == {
+        assert found["refused"] == {
             *("binlog_format", "binlog_row_image", "binlog-do-db"),
             *("d.isam (MyISAM)", "d.small", "d/apart"),
         }
         left = {"boreal@%", "@%", "rdsadmin@%", "root@localhost"}
-        assert findings(fleet, name, url, "left behind") == left
+        assert found["left behind"] == left
         source.run("revoke trigger, reload on *.* from mover")
-        assert findings(fleet, name, url, "refused") == {"TRIGGER", "RELOAD or LOCK TABLES"}
+        assert findings(fleet, name, url)["refused"] == {"TRIGGER", "RELOAD or LOCK TABLES"}
         denied = fleet.boreal("import", name, f"--from={url.replace('pw', 'no')}", check=False)
         assert "Access denied" in denied
         assert "m0ver-secret" not in denied
     assert not fleet.catalog(lambda catalog: catalog.find(name))
 
 
+@pytest.mark.long
 def test_a_snapshot_holds_no_lock_and_notices_a_swap_of_tables():
     with stock_mysql() as source:
         address = parse(url_of(source) + "?ssl-mode=REQUIRED")
@@ -125,6 +136,7 @@ def test_a_snapshot_holds_no_lock_and_notices_a_swap_of_tables():
                 snapshot.check_definitions()
 
 
+@pytest.mark.long
 def test_a_snapshot_waits_for_a_prepared_transaction():
     with stock_mysql() as source, ThreadPoolExecutor(1) as pool:
         address = parse(url_of(source))
@@ -144,7 +156,8 @@ def test_a_managed_server_without_gtids_moves_in(fleet, name):
         url = url_of(source, lock="LOCK TABLES")
         source.run(*SHOP)
         with writing(source):
-            fleet.boreal("import", name, f"--from={url}", "--yes")
+            output = fleet.boreal("import", name, f"--from={url}", "--yes", "--json")
+            assert checked_json("--from (mysql)", output)["stage"] == "following"
             cluster = imported(fleet, name)
             await_caught_up(source, cluster)
             cluster.boreal("kill", cluster.writer_name())
@@ -176,8 +189,16 @@ def test_a_managed_server_without_gtids_moves_in(fleet, name):
         our_ticks = f"select count(*) from shop.ticks where origin = '{ours}'"
         assert cluster.run(our_ticks) == [(0,)]
 
+        source.run(*PREPARE_XA[:1], "insert into shop.no_key values (7)", *PREPARE_XA[1:])
+        assert "prepared XA" in refused_cutover(fleet, name, source)
+        source.run("xa commit 'x'", "set sql_log_bin = 0", "create table shop.unlogged (id int)")
+        assert "shop.unlogged" in refused_cutover(fleet, name, source)
+        source.run("set sql_log_bin = 0", "drop table shop.unlogged")
+
         source.run("set global super_read_only = on")
-        assert "shop.orphan (nobody@%)" in fleet.boreal("import", name, "--finish")
+        output = fleet.boreal("import", name, "--finish", "--json")
+        assert checked_json("--finish (mysql)", output)["stage"] == "finished"
+        assert "shop.orphan (nobody@%)" in output
 
         expected = contents(source.connect(), "shop", without={"ticks"})
         assert contents(cluster.connect(), "shop", without={"ticks"}) == expected
@@ -298,20 +319,6 @@ def test_a_purged_binlog_fails_plainly_and_a_restore_does_not_follow(fleet, name
 
 
 @pytest.mark.long
-def test_a_failed_start_leaves_nothing(fleet, name):
-    with MysqlCluster(fleet.directory).another("create", name, "--engine=mysql") as cluster:
-        agent = Agent(fleet.config, name)
-        invalid = ImportSource(
-            host="127.0.0.1", port=1, password="m0ver-secret", transactions="no set"
-        )
-        with pytest.raises(Failed, match="GTID"):
-            agent.call(ControlImportRequest.START, invalid)
-        assert agent.call(ControlImportRequest.RESUME).state == ImportChannel.ABSENT
-        assert_no_channel(cluster)
-        cluster.run("create table t (id int)")
-
-
-@pytest.mark.long
 @pytest.mark.parametrize("settings", [{}, GTIDS], ids=["positions", "gtids"])
 def test_a_cutover_that_fails_or_is_interrupted_can_be_repeated(fleet, name, settings):
     with stock_mysql(settings) as source:
@@ -322,16 +329,10 @@ def test_a_cutover_that_fails_or_is_interrupted_can_be_repeated(fleet, name, set
         cluster, agent = imported(fleet, name), Agent(fleet.config, name)
         source.run("drop procedure shop.p", *routine)  # the accounts are as before
 
-        def refusal():
-            source.run("set global super_read_only = on")
-            output = fleet.boreal("import", name, "--finish", check=False)
-            source.run("set global read_only = off")
-            return output
-
         source.run(*PREPARE_XA[:1], "insert into shop.orders (n) values (7)", *PREPARE_XA[1:])
-        assert "prepared XA" in refusal()
+        assert "prepared XA" in refused_cutover(fleet, name, source)
         source.run("xa commit 'x'", "set sql_log_bin = 0", "create table shop.unlogged (id int)")
-        assert "shop.unlogged" in refusal()
+        assert "shop.unlogged" in refused_cutover(fleet, name, source)
         source.run("set sql_log_bin = 0", "drop table shop.unlogged")
         await_caught_up(source, cluster)
         with writing(source):
@@ -366,7 +367,7 @@ def test_an_interrupted_copy_starts_over_and_later_grants_arrive(fleet, name):
         reading = (
             "select id from information_schema.processlist where info like 'SELECT CONCAT%wide`'"
         )
-        until(lambda: source.run(reading) != [], "the copy of the rows")
+        until(lambda: source.run(reading), "the copy of the rows")
         source.stop(signal.SIGKILL)
         source.start()
         assert "starting over" in importing.result()

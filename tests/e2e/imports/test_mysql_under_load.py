@@ -22,7 +22,7 @@ from tests.e2e.imports.mysql_source import SHOP, contents, imported, status_of, 
 from tests.support.mysql_server import mysql_binaries, stock_mysql
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.imports, pytest.mark.long, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 
 SIZE_MB = int(os.environ.get("BOREAL_IMPORT_MB", "10"))
 TABLES = sysbench.Tables(count=4, rows=SIZE_MB * 2**20 // 4 // sysbench.ROW_BYTES)

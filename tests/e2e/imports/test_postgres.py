@@ -17,11 +17,16 @@ import pytest
 
 from boreal.engines.postgres.installation import client_program
 from boreal.local.cluster import directory_of
-from tests.e2e.imports.postgres_source import PASSWORD, as_json, contents, imported, running_source
+from tests.e2e.imports.json_output import checked_json
+from tests.e2e.imports.postgres_source import (
+    PASSWORD,
+    contents,
+    import_json,
+    imported,
+    running_source,
+)
 from tests.e2e.local import BOREAL, LocalCluster
 from tests.support.waiting import TIMEOUT_S, until
-
-pytestmark = pytest.mark.imports
 
 SHOP = '''
 create role "Shop ""Owner""" nologin;
@@ -150,11 +155,12 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
     source.server.stop()
     source.server.start()
     source.server.run("insert into orders (note) values ('last')", database="shop")
-    until(lambda: not as_json(fleet, "import", name)["problems"], "the subscription to work")
+    until(lambda: not import_json(fleet, name)["problems"], "the subscription to work")
     public = said + str(cluster.entry()) + cluster.boreal("logs", "db-1")
 
-    finished = fleet.boreal("import", name, "--finish")
+    finished = fleet.boreal("import", name, "--finish", "--json")
 
+    assert checked_json("--finish (postgres)", finished)["stage"] == "finished"
     assert "public.history is equal" in finished
     assert "public.tally is copied again" in finished
     assert source.leftovers("shop") == []
@@ -178,21 +184,33 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
     assert not (cluster.directory / "import-source").exists()
 
 
-def test_a_schema_change_prevents_the_cut_over_and_abort_cleans_up(fleet, source, name, small):
+@pytest.mark.long
+def test_after_a_schema_change_or_a_backtrack_only_abort_works(fleet, source, name, small):
     assert "say --yes" in fleet.boreal("import", name, "--from", small, check=False)
-    result = as_json(fleet, "import", name, "--from", small, "--yes")
+    result = import_json(fleet, name, "--from", small, "--yes")
     assert "cannot read; set them with ALTER ROLE" in findings(result, "left behind")
+    before = datetime.now(UTC)
+    source.server.run("insert into t default values", database=name)
+    with imported(fleet, name, name) as new:
+        until(lambda: new.execute("select n from t where n = 2").fetchone(), "the row to arrive")
+        new.execute("set default_transaction_read_only = off")
+        new.execute("create table durable ()")  # unlike the subscription, it waits for storage
+    assert import_json(fleet, name)["problems"] == []
     # The definition stays the same, and logical replication sends nothing.
     source.server.run("alter table t alter n type int using n + 100", database=name)
 
     assert "schema has changed" in fleet.boreal("import", name)
     assert "schema has changed" in fleet.boreal("import", name, "--finish", check=False)
 
-    fleet.boreal("import", name, "--abort", "--yes")
+    fleet.boreal("backtrack", f"--cluster={name}", f"--to={before}")
+    assert "backtracked" in fleet.boreal("import", name, "--finish", check=False)
+
+    assert import_json(fleet, name, "--abort", "--yes")["stage"] == "aborted"
     assert source.leftovers(name) == []
     assert name not in fleet.boreal("clusters")
 
 
+@pytest.mark.long
 def test_nothing_is_lost_or_held_up_unnoticed_around_the_cut_over(fleet, source, name, small):
     source.server.run(
         "create extension hstore; grant execute on function akeys to manager",
@@ -281,19 +299,6 @@ def test_the_copy_starts_over_when_the_source_restarts(fleet, source, name, smal
     assert source.leftovers(name) == []
 
 
-@pytest.mark.long
-def test_a_backtracked_import_cannot_finish(fleet, source, name, small):
-    fleet.boreal("import", name, "--from", small, "--yes")
-    before = datetime.now(UTC)
-    source.server.run("insert into t default values", database=name)
-    with imported(fleet, name, name) as new:
-        until(lambda: new.execute("select from t where n = 2").fetchone(), "the row to arrive")
-        new.execute("set default_transaction_read_only = off")
-        new.execute("create table durable ()")  # unlike the subscription, it waits for storage
-    fleet.boreal("backtrack", f"--cluster={name}", f"--to={before}")
-    assert "backtracked" in fleet.boreal("import", name, "--finish", check=False)
-
-
 def test_the_check_names_all_obstacles_and_changes_nothing(fleet, source, name, small):
     source.server.run(
         "create extension adminpack",
@@ -307,7 +312,8 @@ def test_the_check_names_all_obstacles_and_changes_nothing(fleet, source, name, 
         f"alter database \"{name}\" set app.key = 'x'",
         database=name,
     )
-    result = as_json(fleet, "import", name, "--from", small, "--yes", check=False)
+    output = fleet.boreal("import", name, "--from", small, "--yes", "--json", check=False)
+    result = checked_json("--from (postgres, refused)", output)
     for word in ("adminpack", "publish these", "raw(integer)", "large objects", "public.hidden"):
         assert word in findings(result, "refused")
     for word in ("materialized", "pg_sleep", "app.key"):

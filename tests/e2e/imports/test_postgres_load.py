@@ -16,11 +16,11 @@ import pytest
 
 from boreal.engines.postgres.installation import client_program
 from boreal.local.cluster import directory_of
-from tests.e2e.imports.postgres_source import as_json, contents, imported, running_source
+from tests.e2e.imports.postgres_source import contents, import_json, imported, running_source
 from tests.e2e.local import LocalCluster
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.imports, pytest.mark.long]
+pytestmark = pytest.mark.long
 
 SIZE_MB = int(os.environ.get("BOREAL_IMPORT_MB", "15"))
 TPS = int(os.environ.get("BOREAL_IMPORT_TPS", "0"))
@@ -51,7 +51,7 @@ def test_pgbench_moves_in(fleet, name, major, method):
         load = [pgbench, "-n", "-c4", f"-T{2 * LIMIT_S}", *([f"-R{TPS}"] if TPS else []), url]
 
         def is_close():
-            status = as_json(fleet, "import", name)
+            status = import_json(fleet, name)
             print(status)
             return not status["problems"] and status["lag_bytes"] < LITTLE_LAG_BYTES
 

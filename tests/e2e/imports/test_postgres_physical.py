@@ -18,12 +18,17 @@ import pytest
 from boreal.local.cluster import directory_of
 from boreal_cli.imports.postgres.physical.sequences import Ahead, set_back
 from boreal_cli.imports.postgres.server import Server
-from tests.e2e.imports.postgres_source import PASSWORD, as_json, contents, imported, running_source
+from tests.e2e.imports.postgres_source import (
+    PASSWORD,
+    contents,
+    import_json,
+    imported,
+    running_source,
+)
 from tests.e2e.imports.test_postgres import CHANGES, SHOP, schema_of, writing
 from tests.e2e.local import BOREAL, LocalCluster
+from tests.support.incidents import expect
 from tests.support.waiting import TIMEOUT_S, until
-
-pytestmark = pytest.mark.imports
 
 POWERS = """
 create role boss superuser login password 'boss-secret';
@@ -110,11 +115,11 @@ def cluster_of(fleet, name):
 
 
 def problems(fleet, name):
-    return " ".join(as_json(fleet, "import", name)["problems"])
+    return " ".join(import_json(fleet, name)["problems"])
 
 
 def findings(fleet, name, url, *more):
-    result = as_json(fleet, "import", name, "--from", url, "--check", *more, check=False)
+    result = import_json(fleet, name, "--from", url, "--check", *more, check=False)
     return result["method"], str(result["findings"])
 
 
@@ -205,9 +210,10 @@ def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, nam
         )
 
 
+@pytest.mark.long
 def test_an_import_outlasts_restarts_and_a_crash_of_its_first_writer(fleet, source, name):
     url, server = source.url("postgres"), source.server
-    assert as_json(fleet, "import", name, "--from", url, "--yes")["method"] == "physical"
+    assert import_json(fleet, name, "--from", url, "--yes")["method"] == "physical"
     cluster = cluster_of(fleet, name)
     with writing(source, "postgres", "insert into t default values"):
         fleet.boreal("restart", "replicator")
@@ -265,6 +271,7 @@ def test_a_sequence_that_a_client_draws_from_is_not_set_back(source):
         assert client.execute("select nextval('s')").fetchone() == (34,)
 
 
+@pytest.mark.long
 def test_what_appears_later_on_the_source_stops_the_import(fleet, source, name):
     server = source.server
     fleet.boreal("import", name, "--from", source.url("postgres"), "--yes")
@@ -339,7 +346,7 @@ def held_up(fleet, source, name):
         [*command, "--from", source.url("postgres")], stdout=subprocess.PIPE, text=True
     ) as process:
         try:
-            until(lambda: source.server.run(f"select pid {BACKUPS}") != [], "the base backup")
+            until(lambda: source.server.run(f"select pid {BACKUPS}"), "the base backup")
             yield process
         finally:
             os.kill(checkpointer, signal.SIGCONT)
@@ -372,6 +379,7 @@ def test_a_base_backup_outlasts_the_death_of(fleet, source, name, victim):
         if victim == "sender":
             source.server.run(f"select pg_terminate_backend(pid) {BACKUPS}")
         elif victim == "replicator":
+            expect("restart")
             os.kill(fleet.pid("replicator"), signal.SIGKILL)
         else:
             process.kill()
@@ -406,7 +414,7 @@ def test_an_encrypted_import_with_a_reader_outlasts_a_restart_of_the_fleet(fleet
 
 
 @pytest.mark.long
-def test_a_damaged_page_and_a_failover_of_the_source_end_the_import(fleet, source, name):
+def test_a_damaged_page_ends_the_import(fleet, source, name):
     server, url = source.server, source.url("postgres")
     ((path,),) = server.run("select pg_relation_filepath('t')")
     server.stop()
@@ -417,7 +425,10 @@ def test_a_damaged_page_and_a_failover_of_the_source_end_the_import(fleet, sourc
     assert "checksum" in fleet.boreal("import", name, "--from", url, "--yes", check=False)
     assert source.leftovers("postgres") == []
 
-    (server.data / path).write_bytes(sound)
+
+@pytest.mark.long
+def test_a_failover_of_the_source_ends_the_import(fleet, source, name):
+    server, url = source.server, source.url("postgres")
     fleet.boreal("import", name, "--from", url, "--yes")
     server.stop()
     server.open_timeline()

@@ -1,6 +1,7 @@
 """One fleet for all modules here. Each leaves it running, with one instance in each cluster.
 
-A test that takes `database` runs once for each engine; `-k postgres` starts no MySQL.
+A test that takes `database` runs once for each engine. Metrics arrive every ten seconds, so
+tests that wait for them share a scenario: a fixture of their module.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from tests.e2e.monitoring.database import Database
 from tests.e2e.mysql.cluster import MysqlCluster
 from tests.support.aws_account import Account
 from tests.support.aws_api.roles import trusting
+from tests.support.sns_subscriber import Subscriber
 
 
 @pytest.fixture(scope="package")
@@ -47,3 +49,19 @@ def database(request):
 def monitoring_role(account):
     """A `MonitoringRoleArn`."""
     return account.client("iam").create_role(**trusting(name="enhanced-monitoring"))["Role"]["Arn"]
+
+
+@pytest.fixture(scope="module")
+def subscriber():
+    with Subscriber() as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def topic(account, subscriber):
+    """The ARN of a topic that delivers to `subscriber`."""
+    sns = account.client("sns")
+    arn = sns.create_topic(Name="alerts")["TopicArn"]
+    subscriber.subscribe(sns, arn)
+    yield arn
+    sns.delete_topic(TopicArn=arn)

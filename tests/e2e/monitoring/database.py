@@ -6,8 +6,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
+import pytest
+
 from tests.e2e.local import LocalCluster
 from tests.support.waiting import until
+
+MYSQL_IS_LONG = ("postgres", pytest.param("mysql", marks=pytest.mark.long))
+"""The engines of a slow test in which little depends on the engine."""
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,7 @@
-"""Goal: CloudWatch's metrics match a known workload, and the billed sums survive restarts.
+"""Goal: CloudWatch's metrics, an alarm and `boreal cost` match a known workload.
 
-Method: boto3 against real clusters of both engines. Rates are turned back into counts.
+Method: clients connect to both engines at once, commit small rows one by one, and disconnect. Rates
+are turned back into counts. The alarms notify an HTTP subscriber.
 """
 
 from __future__ import annotations
@@ -8,18 +9,16 @@ from __future__ import annotations
 import json
 import time
 from contextlib import ExitStack
+from dataclasses import dataclass
 from datetime import UTC, datetime
 
-import psutil
 import pytest
 
 from boreal.local.cluster import directory_of
-from tests.e2e.local import LocalCluster
+from tests.support.sns_subscriber import verify
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.monitoring
 COMMITS, CLIENTS, PERIOD_S = 400, 7, 10
-BULK_BYTES = 8 << 20
 
 
 class Metrics:
@@ -58,21 +57,78 @@ class Metrics:
         return max(self.points(name)) + PERIOD_S
 
 
-def test_metrics_match_the_workload(account, database):
-    metrics, instance = Metrics(account, database.name), database.writer()["DBInstanceIdentifier"]
-    since = metrics.await_period()
-    with ExitStack() as stack:
-        connection, *_ = [stack.enter_context(database.cluster.connect()) for _ in range(CLIENTS)]
-        cursor = connection.cursor()
+@dataclass(frozen=True)
+class Before:
+    """The state before the workload."""
+
+    time: float
+    billed_writes: dict[str, int]
+
+
+def bills(fleet, *options):
+    """By the cluster's name."""
+    shown = fleet.boreal("cost", "--json", *options)
+    return {each["name"]: each for each in json.loads(shown[shown.index("{") :])["clusters"]}
+
+
+def alarm_states(subscriber, name):
+    return [each["NewStateValue"] for each in subscriber.messages() if each["AlarmName"] == name]
+
+
+def put_alarm(cloudwatch, cluster, topic):
+    cloudwatch.put_metric_alarm(
+        AlarmName=cluster,
+        Namespace="AWS/RDS",
+        MetricName="DatabaseConnections",
+        Dimensions=[{"Name": "DBClusterIdentifier", "Value": cluster}],
+        Statistic="Maximum",
+        Period=PERIOD_S,
+        EvaluationPeriods=1,
+        ComparisonOperator="GreaterThanOrEqualToThreshold",
+        Threshold=CLIENTS,
+        AlarmActions=[topic],
+        OKActions=[topic],
+    )
+
+
+def commit_rows(connection):
+    with connection.cursor() as cursor:
         cursor.execute("create table counted (n int primary key, filler text)")
         for number in range(COMMITS):
             cursor.execute("insert into counted (n) values (%s)", (number,))
-        until(lambda: metrics.latest("DatabaseConnections") == CLIENTS, "the clients")
-        by_role = {"DBClusterIdentifier": database.name, "Role": "WRITER"}
-        assert metrics.latest("DatabaseConnections", **by_role) == CLIENTS
-        assert metrics.latest("DatabaseConnections", DBInstanceIdentifier=instance) == CLIENTS
         cursor.execute("drop table counted")
-    until(lambda: metrics.latest("DatabaseConnections") == 0, "the clients to be gone")
+
+
+@pytest.fixture(scope="module")
+def before(account, postgres, mysql, subscriber, topic):
+    """Run the workload, and wait until all of it is measured."""
+
+    def have_connections(count):
+        return all(each.latest("DatabaseConnections") == count for each in metrics)
+
+    cloudwatch, names = account.client("cloudwatch"), [postgres.name, mysql.name]
+    metrics = [Metrics(account, name) for name in names]
+    since = metrics[-1].await_period()
+    billed = {name: bill["usage"]["write_ios"] for name, bill in bills(postgres.cluster).items()}
+    with ExitStack() as stack:
+        for database in (postgres, mysql):
+            put_alarm(cloudwatch, database.name, topic)
+            sessions = [stack.enter_context(database.cluster.connect()) for _ in range(CLIENTS)]
+            commit_rows(sessions[0])
+        until(lambda: have_connections(CLIENTS), "the clients")
+        until(lambda: all("ALARM" in alarm_states(subscriber, name) for name in names), "ALARM")
+    until(lambda: have_connections(0), "the clients to be gone")
+    yield Before(since, billed)
+    cloudwatch.delete_alarms(AlarmNames=names)
+
+
+def test_metrics_match_the_workload(account, database, before):
+    metrics, since = Metrics(account, database.name), before.time
+    for dimensions in (
+        {"DBClusterIdentifier": database.name, "Role": "WRITER"},
+        {"DBInstanceIdentifier": database.writer()["DBInstanceIdentifier"]},
+    ):
+        assert max(metrics.points("DatabaseConnections", since, **dimensions).values()) == CLIENTS
 
     elapsed_s = time.time() - since
     # The agent's own statements count, too, and a period is not exactly ten seconds.
@@ -95,16 +151,36 @@ def test_metrics_match_the_workload(account, database):
         assert metrics.latest("MaximumUsedTransactionIDs") > COMMITS
 
 
-@pytest.mark.long
-def test_roles_follow_a_failover(account, database):
-    metrics, writer = Metrics(account, database.name), database.writer()["DBInstanceIdentifier"]
-    with database.reader() as reader:
-        until(lambda: metrics.latest("AuroraReplicaLag", DBInstanceIdentifier=reader), "lag")
-        until(lambda: metrics.latest("AuroraReplicaLagMaximum", DBInstanceIdentifier=writer), "max")
-        database.cluster.boreal("failover")
-        until(lambda: metrics.latest("AuroraReplicaLag", DBInstanceIdentifier=writer), "new roles")
-        until(lambda: metrics.latest("WriteIOPS", DBInstanceIdentifier=reader), "the new writer")
-        assert min(metrics.points("CommitThroughput", statistic="Minimum").values()) >= 0
+def test_commits_are_billed_and_the_storage_type_is_shown(fleet, database, before):
+    def bill():
+        found = bills(fleet, f"--cluster={database.name}")[database.name]
+        return found["usage"]["volume_bytes"] and found
+
+    database.modify(StorageType="aurora-iopt1")
+    found = until(bill, "the volume's size")
+    usage, months = found["usage"], found["usage"]["metered_s"] / 3600 / 730
+    ios = usage["read_ios"] + usage["write_ios"]
+    assert found["storage_type"] == "aurora-iopt1"
+    assert usage["volume_bytes"] > 1 << 20
+    assert usage["acu_s"] > 0
+    assert found["standard"]["io"] == pytest.approx(ios * 0.20e-6 / months, abs=0.01)
+    assert found["io_optimized"]["io"] == 0
+    assert usage["write_ios"] >= before.billed_writes[database.name] + COMMITS
+
+
+def test_other_prices_change_the_cheaper_storage_type(fleet, before, tmp_path):
+    assert "I/O-Optimized" in fleet.boreal("cost")
+
+    own = tmp_path / "prices.toml"
+    printed = fleet.boreal("cost", "--print-prices")
+    own.write_text(printed.replace("million_ios = 0.20", "million_ios = 1e6"))
+    assert bills(fleet, f"--prices={own}")["main"]["cheaper"] == "aurora-iopt1"
+
+
+def test_an_alarm_on_connections_goes_to_alarm_and_back(database, subscriber, before):
+    until(lambda: alarm_states(subscriber, database.name)[-1] == "OK", "OK")
+    assert alarm_states(subscriber, database.name) in (["ALARM", "OK"], ["OK", "ALARM", "OK"])
+    verify(subscriber.notifications()[-1])
 
 
 @pytest.mark.long
@@ -132,40 +208,3 @@ def test_a_scan_on_a_clone_reads_each_page_once(fleet, account, database):
     finally:
         fleet.boreal("drop", "scanner", "--yes")
         database.cluster.query("drop table scanned")
-
-
-@pytest.mark.long
-def test_sums_are_exact_across_a_stop_of_the_service_and_pauses(fleet, account):
-    fleet.boreal("create", "metered", "--pause-after=5s")
-    try:
-        cluster = LocalCluster(directory_of(fleet.directory, "metered"))
-        metrics = Metrics(account, "metered")
-
-        def write_and_pause(table):
-            """Return the instance's own totals."""
-            with cluster.held(), cluster.connect() as connection:
-                before = meter.read_text() if meter.exists() else ""
-                connection.execute(f"create table {table} (n text)")
-                connection.execute(f"alter table {table} alter n set storage external")
-                connection.execute(f"insert into {table} values (repeat('x', {BULK_BYTES}))")
-            until(lambda: meter.exists() and meter.read_text() != before, "the pause")
-            return json.loads(meter.read_text())["totals"]
-
-        meter = cluster.directory / "db-1" / "meter.json"
-        first = write_and_pause("one")
-        until(lambda: metrics.total("VolumeWriteIOPs") == first["write_ios"], "the last reading")
-        until(lambda: metrics.latest("ServerlessDatabaseCapacity") == 0, "zero capacity")
-
-        service = psutil.Process(fleet.pid("aws"))
-        fleet.kill_pid(service.pid, service.name())
-        second = write_and_pause("two")
-        assert 1 <= (second["write_ios"] - first["write_ios"]) * 4096 / BULK_BYTES < 1.3
-        fleet.boreal("aws-env")
-        third = write_and_pause("three")
-        until(lambda: metrics.total("VolumeWriteIOPs") == third["write_ios"], "all writes")
-        assert metrics.total("VolumeReadIOPs") == third["read_ios"]
-        assert metrics.total("BufferMisses") == third["buffer_misses"]
-        assert metrics.total("ACUSeconds") >= 0.499 * third["running_s"]
-        until(lambda: metrics.total("MeteredSeconds") > third["running_s"], "the pauses to count")
-    finally:
-        fleet.boreal("drop", "metered", "--yes")

@@ -19,10 +19,11 @@ from playwright.async_api import async_playwright, expect
 
 from tests.e2e.monitoring import workload
 from tests.e2e.monitoring.console import button, group, perform, run_sql, running_console
+from tests.e2e.monitoring.database import MYSQL_IS_LONG
 from tests.support.services import require
 from tests.support.waiting import TIMEOUT_S, until
 
-pytestmark = [pytest.mark.monitoring, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 expect.set_options(timeout=TIMEOUT_S * 1000)
 
 MARKUP = "<script>alert(1)</script><img src=x onerror=alert(2)>"
@@ -104,6 +105,8 @@ def reader(postgres):
         yield identifier.removeprefix("main-")
 
 
+@pytest.mark.expects("restart", "failover")
+@pytest.mark.long
 async def test_a_failover_by_keyboard(page, reader):
     await visit(page, "/topology")
     await expect(group(page, reader)).to_contain_text("serving")
@@ -140,6 +143,7 @@ def repaired(fleet, account):
     fleet.boreal("resume", "aws", check=False)
 
 
+@pytest.mark.expects("restart", "failover")
 async def test_killed_and_frozen_nodes_lose_the_write_quorum(page, fleet, repaired):
     await visit(page, "/topology")
     assert await perform(page, "Kill sn-3") == "boreal kill sn-3"
@@ -156,6 +160,7 @@ async def test_killed_and_frozen_nodes_lose_the_write_quorum(page, fleet, repair
     await expect(group(page, "Write quorum")).to_contain_text("Held, 6 of 6")
 
 
+@pytest.mark.parametrize("database", MYSQL_IS_LONG, indirect=True)
 async def test_markup_stays_text(page, database, account):
     quoted, sleep, export = (f'"{MARKUP}"', "pg_sleep", "postgresql")
     if database.engine == "mysql":
@@ -224,6 +229,7 @@ def under_load(fleet, database):
         yield database
 
 
+@pytest.mark.long
 async def test_load_ranks_the_slow_statement_and_the_commit_wait_first(page, under_load):
     await visit(page, f"/load?cluster={under_load.name}")
     waits = group(page, "Load by wait event").get_by_role("listitem")
@@ -237,6 +243,15 @@ async def test_load_ranks_the_slow_statement_and_the_commit_wait_first(page, und
     )
 
 
+async def test_the_pages_of_snapshots_cost_and_storage(page):
+    await visit(page, "/snapshots")
+    await expect(page.get_by_text("No continuous backup")).to_be_visible()
+    await visit(page, "/cost")
+    await expect(page.get_by_text("As configured", exact=True)).to_be_visible()
+    await visit(page, "/storage")
+    await expect(group(page, "Up")).to_contain_text("6 of 6")
+
+
 @pytest.fixture
 def past(postgres):
     """An LSN at which a table had one row. It has two now."""
@@ -248,6 +263,8 @@ def past(postgres):
     query("drop table console_past")
 
 
+@pytest.mark.expects("restart", "failover")
+@pytest.mark.long
 async def test_snapshot_restore_backtrack_and_a_paused_clone(page, fleet, past):
     await visit(page, "/snapshots")
     await expect(page.get_by_text("No continuous backup")).to_be_visible()
@@ -302,6 +319,7 @@ async def test_a_killed_control_plane_shows_and_is_restarted(page, fleet, repair
     await expect(page.locator(".notice, .stale")).to_have_count(0)
 
 
+@pytest.mark.long
 async def test_a_frozen_aws_service_shows_and_recovers(page, fleet, repaired):
     fleet.boreal("restart", "aws")  # the page's button runs this, and the console must outlast it
     fleet.boreal("pause", "aws")
@@ -328,6 +346,7 @@ def managed(account):
     return name
 
 
+@pytest.mark.long
 async def test_with_only_the_apis(browser, fleet, account, managed):
     config = fleet.config
     remote = (f"--control={config.control_address}", f"--tls-dir={config.command_tls_dir}")

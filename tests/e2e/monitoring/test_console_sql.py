@@ -13,8 +13,6 @@ from boreal_console.fleet import Fleet, Setup
 from boreal_console.sql import execution, routes
 from tests.support.waiting import until_async
 
-pytestmark = pytest.mark.monitoring
-
 SLEEP = {"postgres": "select pg_sleep(600)", "mysql": "select 1 from (select 1) t where sleep(600)"}
 SLEEPING = {
     "postgres": "select 1 from pg_stat_activity where wait_event = 'PgSleep'",

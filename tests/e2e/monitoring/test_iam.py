@@ -7,38 +7,23 @@ engines' drivers. The reason for a refusal is read from the instance's log.
 
 from __future__ import annotations
 
-import uuid
 from dataclasses import replace
 
-import psycopg
-import pymysql
 import pytest
 from botocore.exceptions import ClientError
 
-from aws_api.names import ACCOUNT
-from boreal.local.cluster import directory_of
+from tests.e2e.monitoring.database import MYSQL_IS_LONG
+from tests.e2e.monitoring.logins import (
+    CONNECT,
+    JOHN,
+    User,
+    assert_refused,
+    dbuser,
+    logs_in,
+    with_iam_users,
+)
 from tests.support.aws_api.policies import allow, deny, document, trust
 from tests.support.waiting import until
-from tests.unit.shared.test_iam_token import made
-
-pytestmark = pytest.mark.monitoring
-
-CONNECT = "rds-db:connect"
-ROLES = ("iam_jane", "iam_john")
-JANE, JOHN = ROLES
-
-
-class User:
-    """A new IAM user with a key."""
-
-    def __init__(self, account):
-        self.iam, self.name = account.client("iam"), f"user-{uuid.uuid4().hex[:8]}"
-        self.arn = self.iam.create_user(UserName=self.name)["User"]["Arn"]
-        self.key = self.iam.create_access_key(UserName=self.name)["AccessKey"]
-
-    def may(self, *statements):
-        policy = document(*statements)
-        self.iam.put_user_policy(UserName=self.name, PolicyName="p", PolicyDocument=policy)
 
 
 @pytest.fixture
@@ -48,52 +33,7 @@ def user(account):
 
 @pytest.fixture
 def ready(database):
-    """It has the two database users, and IAM authentication."""
-    if database.engine == "mysql":
-        how = "identified with AWSAuthenticationPlugin as 'RDS'"
-        database.cluster.run(*(f"create user if not exists {each} {how}" for each in ROLES))
-    elif not database.cluster.query(f"select 1 from pg_roles where rolname = '{JANE}'"):
-        for each in ROLES:
-            database.cluster.query(f"create role {each} login; grant rds_iam to {each}")
-    database.modify(EnableIAMDatabaseAuthentication=True)
-    return database
-
-
-def dbuser(database, role=JANE):
-    resource_id = database.describe()["DbClusterResourceId"]
-    return f"arn:aws:rds-db:us-west-2:{ACCOUNT}:dbuser:{resource_id}/{role}"
-
-
-def logs_in(database, key, role=JANE, *, at="Endpoint", signed_for=None):
-    described = database.describe()
-    host, port = described[at], described["Port"]
-    token = made(
-        *(signed_for or host, port, role),
-        key=key["AccessKeyId"],
-        secret=key["SecretAccessKey"],
-        session_token=key.get("SessionToken"),
-    )
-    options = {"sslmode": "require"}
-    if database.engine == "mysql":
-        authority = database.cluster.config.tls_dir / "ca.crt"
-        options = {"database": None, "ssl_ca": authority, "ssl_verify_identity": False}
-    try:
-        database.cluster.connect(host=host, port=port, user=role, password=token, **options).close()
-    except (psycopg.OperationalError, pymysql.OperationalError) as error:
-        if "PAM authentication failed" in str(error) or "Access denied" in str(error):
-            return False
-        raise
-    return True
-
-
-def assert_refused(database, why, *login, **options):
-    def count():
-        logs = database.cluster.directory.glob("logs/db-*.log")
-        return sum(each.read_text().count(why) for each in logs)
-
-    before = count()
-    assert not logs_in(database, *login, **options)
-    until(lambda: count() > before, f"{why!r} in the log", timeout_s=20)
+    return with_iam_users(database)
 
 
 def test_a_login_needs_connect_on_that_database_user(ready, user):
@@ -153,14 +93,7 @@ def test_the_data_api_needs_its_action_and_the_secret(postgres, user, account):
     assert data.execute_statement(**call)["records"] == [[{"stringValue": "iam_data"}]]
 
 
-def test_readers_ask_too(ready, user):
-    user.may(allow(CONNECT, dbuser(ready)))
-    with ready.reader():
-        assert logs_in(ready, user.key, at="ReaderEndpoint")
-        assert_refused(ready, "is not authorized", user.key, JOHN, at="ReaderEndpoint")
-
-
-@pytest.mark.long
+@pytest.mark.parametrize("database", MYSQL_IS_LONG, indirect=True)
 def test_only_root_logs_in_until_a_frozen_service_is_replaced(ready, user, account, fleet):
     user.may(allow(CONNECT, dbuser(ready)))
     known = replace(ready, rds=_Described(ready))
@@ -182,20 +115,3 @@ class _Described:
 
     def describe_db_clusters(self, **_):
         return {"DBClusters": self._clusters}
-
-
-@pytest.mark.long
-def test_a_clone_is_another_resource_and_a_login_resumes_it(ready, user, fleet):
-    user.may(allow(CONNECT, dbuser(ready)))
-    fleet.boreal("clone", "iam-clone", f"--from={ready.name}", "--pause-after=2s")
-    try:
-        cluster = type(ready.cluster)(directory_of(fleet.directory, "iam-clone"))
-        clone = replace(ready, name="iam-clone", cluster=cluster)
-        clone.modify(EnableIAMDatabaseAuthentication=True)
-        assert_refused(clone, f"on resource: {dbuser(clone)}", user.key)
-        user.may(allow(CONNECT, dbuser(clone)))
-        for _ in range(3):
-            until(lambda: cluster.entry().state.phase == cluster.entry().state.PAUSED, "a pause")
-            assert logs_in(clone, user.key)
-    finally:
-        fleet.boreal("drop", "iam-clone", "--yes")

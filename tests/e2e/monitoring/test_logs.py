@@ -1,7 +1,7 @@
-"""Goal: what a server logs reaches `aws logs` exactly once, and Enhanced Monitoring is measured.
+"""Goal: what a server logs reaches `aws logs`, and Enhanced Monitoring is measured.
 
-Method: real clusters of both engines, boto3 and the AWS CLI. Statements carry numbered marks,
-which are counted in the exported log after a failover, a crash and a restart of the AWS service.
+Method: real clusters of both engines, boto3 and the AWS CLI. test_failover.py checks that each
+event arrives exactly once.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import asyncio
 import json
 import re
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from urllib.parse import urlsplit
 
 import psutil
@@ -19,16 +19,20 @@ import pytest
 
 from aws_api import engines
 from aws_api.engines.interface import Login, MasterUser
+from tests.e2e.monitoring.database import MYSQL_IS_LONG
+from tests.e2e.monitoring.exported_logs import (
+    EXPORTS,
+    SLOW,
+    await_logging,
+    group,
+    search,
+    slow_statement,
+)
+from tests.e2e.monitoring.samples import sees_clients, streamed
+from tests.e2e.roles import await_new_life
+from tests.support import incidents
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.monitoring
-
-EXPORTS = {"postgres": ["postgresql"], "mysql": ["error", "general", "slowquery"]}
-SLOW_LOG = {"postgres": "postgresql", "mysql": "slowquery"}
-SLOW = {
-    "postgres": {"log_min_duration_statement": "100"},
-    "mysql": {"slow_query_log": "1", "long_query_time": "0.1", "log_output": "FILE"},
-}
 EVERYTHING = {
     "postgres": {"log_statement": "all", "log_min_duration_statement": "0"},
     "mysql": {"general_log": "1", "slow_query_log": "1", "long_query_time": "0"},
@@ -55,36 +59,6 @@ def configure(database):
     yield change
     if changed:
         database.cluster.boreal("settings", *changed)
-
-
-def group(database, log_type=None):
-    return f"/aws/rds/cluster/{database.name}/{log_type or SLOW_LOG[database.engine]}"
-
-
-def search(logs, name, pattern="", **more):
-    """The events that match; None if there are none."""
-    with suppress(logs.exceptions.ResourceNotFoundException):
-        pages = logs.get_paginator("filter_log_events")
-        found = pages.paginate(logGroupName=name, filterPattern=pattern, **more)
-        return found.build_full_result()["events"] or None
-    return None
-
-
-def slow_statement(database, mark):
-    sleep = "pg_sleep" if database.engine == "postgres" else "sleep"
-    statement = f"select '{mark}',\n  {sleep}(0.12)"
-    database.cluster.query(statement)
-    return statement
-
-
-def await_logging(database, logs, mark):
-    """A setting takes a moment to reach the server."""
-
-    def is_logged():
-        slow_statement(database, mark)
-        return search(logs, group(database), f'"{mark}"')
-
-    until(is_logged, "a slow statement to be exported")
 
 
 def test_a_slow_statement_is_one_event(database, configure, logs, account):
@@ -115,44 +89,24 @@ def test_a_slow_statement_is_one_event(database, configure, logs, account):
     assert account.aws(f"logs get-log-events {names}")["events"][-1]["message"] == event["message"]
 
 
-def test_no_event_is_lost_or_repeated(database, configure, logs, fleet):
-    configure(SLOW)
-    await_logging(database, logs, "steady")
-    cluster, marks = database.cluster, [f"mark-{number}" for number in range(5)]
-    with database.reader():
-        slow_statement(database, marks[0])
-        until(lambda: search(logs, group(database), f'"{marks[0]}"'), "the first mark")
-        fleet.boreal("kill", "aws")
-        slow_statement(database, marks[1])
-        cluster.boreal("failover")
-        slow_statement(database, marks[2])
-        fleet.boreal("aws-env")
-        slow_statement(database, marks[3])
-        cluster.boreal("kill", crashed := cluster.writer_name())
-        slow_statement(database, marks[4])
-        cluster.boreal("restart", crashed)
-
-        def found():
-            events = search(logs, group(database), '"mark-"')
-            return events if events and len(events) >= len(marks) else None
-
-        events = until(found, "all marks")
-    assert sorted(re.search(r"mark-\d", each["message"])[0] for each in events) == marks
-    assert len({each["logStreamName"] for each in events}) == 2
-    assert not search(logs, group(database), '"Boreal: part of the log"')
-
-
-def test_a_crash_is_in_the_log(database, configure, logs):
+@pytest.mark.expects("restart", "failover")
+@pytest.mark.parametrize("database", MYSQL_IS_LONG, indirect=True)
+def test_a_crash_is_in_the_log_and_sampling_continues(database, configure, logs):
     cluster, writer = database.cluster, database.cluster.writer_name()
-    if database.engine == "postgres":
-        with closing(cluster.connect()) as session:
-            psutil.Process(session.info.backend_pid).kill()
-        name, words = group(database), "terminated by signal 9"
-    else:
-        psutil.Process(cluster.instance_status(writer).postgres_pid).send_signal(11)
-        name, words = group(database, "error"), "got signal 11"
-    until(lambda: search(logs, name, f'"{words}"'), "the crash to be exported")
-    until(lambda: words in cluster.boreal("logs", writer, "--lines=2000"), "standard error")
+    former = cluster.instance_status(writer)
+    with streamed(cluster, writer) as samples:
+        if database.engine == "postgres":
+            with closing(cluster.connect()) as session:
+                psutil.Process(session.info.backend_pid).kill()
+            name, words = group(database), "terminated by signal 9"
+        else:
+            name, words = group(database, "error"), "got signal 11"
+            incidents.expect("panic", matching=words)
+            psutil.Process(former.postgres_pid).send_signal(11)
+        until(lambda: search(logs, name, f'"{words}"'), "the crash to be exported")
+        until(lambda: words in cluster.boreal("logs", writer, "--lines=2000"), "standard error")
+        await_new_life(cluster, writer, former.incarnation)
+        sees_clients(database, samples, writer)
     cluster.query("select 1")
 
 
@@ -193,6 +147,7 @@ def test_a_name_or_a_statement_cannot_forge_an_event(postgres, logs):
     assert not any(each.startswith("2030") for each in events)
 
 
+@pytest.mark.parametrize("database", MYSQL_IS_LONG, indirect=True)
 def test_enhanced_monitoring_follows_the_load(database, logs, monitoring_role):
     database.modify(MonitoringInterval=1, MonitoringRoleArn=monitoring_role)
     writer = database.writer()

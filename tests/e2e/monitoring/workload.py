@@ -32,6 +32,12 @@ LOCK_WAIT = {"postgres": "Lock:", "mysql": "wait/synch/cond/innodb/row_lock_wait
 
 _LOCKED_STATEMENT = f"update {LOCKED_MARK} set amount = amount - 1 where id = 1"
 _TABLES = ("load_orders", "load_payments")
+_SESSION_OPTIONS = {
+    # psycopg prepares a statement that it has run five times. Both DO blocks then show under
+    # one query id, and together they outrank the slow statement.
+    "postgres": {"prepare_threshold": None},
+    "mysql": {"client_flag": CLIENT.MULTI_STATEMENTS},
+}
 _SLOWED_NODES = NODES[:3]
 """Every write quorum has one of them."""
 
@@ -67,7 +73,7 @@ def known_load(fleet, database):
         *[_commits(database.engine, table) for table in _TABLES]
         * (COMMITTING_SESSIONS // len(_TABLES)),
     ]
-    options = {"client_flag": CLIENT.MULTI_STATEMENTS} if database.engine == "mysql" else {}
+    options = _SESSION_OPTIONS[database.engine]
     stop = threading.Event()
     with ExitStack() as stack:
         holder, *sessions = (

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
+import os
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pymysql
@@ -10,10 +12,8 @@ import pymysql
 from boreal.engines.mysql.binaries import find_binaries
 from boreal.local.cluster import directory_of
 from tests.e2e.local import LocalCluster
+from tests.support import sql
 from tests.support.waiting import TIMEOUT_S, until
-
-CONNECTION_ERRORS = frozenset({1053, 2003, 2006, 2013})
-"""The endpoints' refusal, and the client's errors for a server that is gone."""
 
 
 def connect(dsn, **options):
@@ -38,19 +38,9 @@ def rows(connection, statement, arguments=None):
         return list(cursor.fetchall())
 
 
-def _attempt(dsn, statement):
-    try:
-        with connect(dsn) as connection:
-            return rows(connection, statement)
-    except pymysql.OperationalError as error:
-        if error.args[0] not in CONNECTION_ERRORS:
-            raise
-        return None
-
-
-def query(dsn, statement):
-    """Run one statement on a connection of its own, retrying until an instance answers."""
-    return until(lambda: _attempt(dsn, statement), f"an answer to {statement!r}")
+def query(dsn, statement, **options):
+    """`sql.query` at `dsn`."""
+    return sql.query(lambda: connect(dsn), statement, **options)
 
 
 class MysqlCluster(LocalCluster):
@@ -59,9 +49,6 @@ class MysqlCluster(LocalCluster):
     def connect(self, dsn=None, **options):
         """A connection of the master user; without a `dsn`, to the writer endpoint."""
         return connect(dsn or self.dsn, **options)
-
-    def _attempt(self, statement, dsn):
-        return _attempt(dsn or self.dsn, statement)
 
     def run(self, *statements):
         """Run statements in one session at the writer, once; return the last one's rows."""
@@ -74,18 +61,31 @@ class MysqlCluster(LocalCluster):
         """The MySQL that it runs: `engine.tool("mysqldump")`."""
         return find_binaries(self.config.engine_dir, self.config.mysql)
 
-    def gtids(self, dsn=None):
+    def gtids(self, dsn=None, **options):
         """`gtid_executed`; without a `dsn`, the writer's."""
-        return self.query("select @@global.gtid_executed", dsn)[0][0]
+        return self.query("select @@global.gtid_executed", dsn, **options)[0][0]
 
     def await_replay(self, *names):
         """Return once the named instances, or all readers, show what is committed by now."""
-        question = f"select gtid_subset('{self.gtids()}', @@global.gtid_executed)"
+        committed = self.gtids(across_restarts=True)
+        question = f"select gtid_subset('{committed}', @@global.gtid_executed)"
         for name in names or self.reader_names():
+            dsn = self.dsn_of(name)
             until(
-                lambda name=name: self.query(question, self.dsn_of(name)) == [(1,)],
+                lambda dsn=dsn: self.query(question, dsn, across_restarts=True) == [(1,)],
                 f"{name} to apply the binlog",
             )
+
+    def stored_files_with(self, word):
+        """The files of the fleet's storage nodes that contain `word` in the clear."""
+        found = []
+        for volumes in self.config.fleet.glob("sn-*/volumes"):
+            for directory, _, names in os.walk(volumes):
+                for path in (Path(directory, name) for name in names):
+                    with suppress(FileNotFoundError):  # a running node deletes files
+                        if word.encode() in path.read_bytes():
+                            found.append(path)
+        return found
 
     @contextmanager
     def another(self, verb, name, *options, kind=None):

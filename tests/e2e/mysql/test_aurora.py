@@ -24,8 +24,6 @@ from tests.unit.shared.test_iam_token import KEY, SECRET, made
 
 READERS = 1
 
-pytestmark = pytest.mark.long
-
 
 @contextmanager
 def driver(cluster, **options):
@@ -58,11 +56,19 @@ def test_every_instance_knows_the_writer(cluster):
         until(lambda dsn=dsn, expected=expected: cluster.query(question, dsn) == expected, name)
 
 
-@pytest.mark.parametrize("planned", [True, False], ids=["planned", "killed"])
+@pytest.mark.parametrize(
+    "planned", [pytest.param(True, marks=pytest.mark.long), False], ids=["planned", "killed"]
+)
 def test_the_driver_follows_a_failover(cluster, planned):
+    """The session is idle until the promotion has ended.
+
+    Otherwise the wrapper (3.1.0) may connect its monitor to the reader just before the promotion
+    restarts that server. It never replaces that connection, and so never finds the new writer.
+    """
     with driver(cluster) as session:
         former = who(session)
         cluster.boreal("failover") if planned else cluster.boreal("kill", former)
+        until(lambda: cluster.writer_name() != former, "the promotion")
         with pytest.raises(FailoverSuccessError):
             rows(session, "select 1")
         session.cursor().execute(f"insert into ledger values ('driver', {planned})")
@@ -78,6 +84,7 @@ def test_the_driver_sends_what_only_reads_to_a_reader(cluster):
         assert who(session) == writer
 
 
+@pytest.mark.long
 def test_dynamic_settings_apply_at_once_and_static_ones_at_a_start(cluster):
     def states():
         return {each["name"]: each for each in json.loads(cluster.boreal("settings", "--json"))}
@@ -99,6 +106,8 @@ def test_dynamic_settings_apply_at_once_and_static_ones_at_a_start(cluster):
     until(lambda: cluster.query(question) == [("SYSTEM", 3, "ON")], "the reset")
 
 
+@pytest.mark.long
+@pytest.mark.expects("restart", "failover")
 def test_an_iam_token_logs_in_at_the_endpoint(cluster, shared_cluster):
     keys = cluster.directory / "access-keys.json"
     keys.write_text(json.dumps({KEY: SECRET}))

@@ -14,7 +14,8 @@ import pytest
 
 from boreal.local.cluster import directory_of
 from tests.e2e.mysql.cluster import MysqlCluster
-from tests.e2e.test_aws import add_instance, available, deleted, described, iso, snapshots
+from tests.e2e.rds import add_instance, available, deleted, described, iso, snapshots
+from tests.e2e.roles import settled
 from tests.support.aws_account import Account
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -96,6 +97,12 @@ def mysql(cluster, shop, password):
     return run
 
 
+@pytest.fixture(scope="module")
+def local(cluster, shop):
+    """The same cluster as `shop`, for the `boreal` command."""
+    return MysqlCluster(directory_of(cluster.directory, "shop"))
+
+
 def writer_of(rds):
     members = described(rds, "shop")["DBClusterMembers"]
     return next((each["DBInstanceIdentifier"] for each in members if each["IsClusterWriter"]), None)
@@ -105,8 +112,6 @@ def now():
     return datetime.now(UTC)
 
 
-@pytest.mark.long
-@pytest.mark.safety
 def test_the_description_is_true(rds, shop, mysql):
     assert (shop["Engine"], shop["EngineVersion"]) == ("aurora-mysql", VERSION)
     version, *session = mysql("select version(), current_user(), current_role(), database()")
@@ -122,29 +127,43 @@ def test_the_description_is_true(rds, shop, mysql):
 
 
 @pytest.mark.long
-@pytest.mark.safety
-def test_the_writer_is_killed_and_a_dropped_table_comes_back(cluster, account, rds, mysql):
-    mysql("create table items (id int primary key); insert into items values (1), (2)")
-    former, local = writer_of(rds), MysqlCluster(directory_of(cluster.directory, "shop"))
-    killed = local.writer_name()
-    local.boreal("kill", killed)
+def test_the_api_follows_the_failover_from_a_killed_writer(local, rds, mysql):
+    mysql("create table sales (id int primary key); insert into sales values (1), (2)")
+    former = writer_of(rds)
+    local.boreal("kill", local.writer_name())
     until(lambda: writer_of(rds) not in {None, former}, "the failover")
-    assert mysql("insert into items values (3); select count(*) from items") == ["3"]
-    local.boreal("restart", killed)
+    assert mysql("insert into sales values (3); select count(*) from sales") == ["3"]
+    settled(local)
     available(rds, "shop")
 
-    before = iso(now())
+
+def test_a_backtrack_undoes_a_drop_and_not_a_rotation(account, rds, shop, mysql, password):
+    mysql("create table items (id int primary key); insert into items values (1), (2), (3)")
+    old, before = password(), iso(now())
     mysql("select sleep(0.01); drop table items")
+    account.client("secretsmanager").rotate_secret(SecretId=shop["MasterUserSecret"]["SecretArn"])
+    assert password() != old
+    mysql("create table later (id int primary key)")
     account.aws(f"rds backtrack-db-cluster --db-cluster-identifier shop --backtrack-to {before}")
     available(rds, "shop")
-    shown = account.aws("rds describe-db-cluster-backtracks --db-cluster-identifier shop")
+    shown = rds.describe_db_cluster_backtracks(**SHOP)
     assert [each["Status"] for each in shown["DBClusterBacktracks"]] == ["completed"]
     for at in ("Endpoint", "ReaderEndpoint"):
         assert mysql("select id from items order by id", at=at) == ["1", "2", "3"]
+    assert "later" not in mysql("show tables")
+    with pytest.raises(AssertionError, match="Access denied"):
+        mysql("select 1", login=("admin", old))
 
 
-@pytest.mark.long
-@pytest.mark.safety
+def test_encrypted_storage_shows_no_name_and_no_row(cluster, local, mysql):
+    statements = ("create table {0} (word char(20) primary key)", "insert into {0} values ('{0}')")
+    mysql(";".join(statements).format("nuthatch"))
+    local.take_bundle()
+    cluster.run(*(each.format("starling") for each in statements))
+    assert cluster.stored_files_with("starling")
+    assert cluster.stored_files_with("nuthatch") == []
+
+
 def test_a_token_logs_in_as_its_user_only(account, shop, mysql):
     for user in ("jane", "john"):
         mysql(
@@ -161,27 +180,13 @@ def test_a_token_logs_in_as_its_user_only(account, shop, mysql):
         mysql("select 1", *options, login=("john", token))
 
 
-@pytest.mark.long
-def test_a_rotated_password_outlasts_a_backtrack(account, rds, shop, mysql, password):
-    old, before = password(), now()
-    account.client("secretsmanager").rotate_secret(SecretId=shop["MasterUserSecret"]["SecretArn"])
-    assert password() != old
-    mysql("create table later (id int primary key)")
-    rds.backtrack_db_cluster(**SHOP, BacktrackTo=iso(before))
-    available(rds, "shop")
-    assert "later" not in mysql("show tables")
-    with pytest.raises(AssertionError, match="Access denied"):
-        mysql("select 1", login=("admin", old))
-
-
-@pytest.mark.long
-@pytest.mark.safety
 def test_a_parameter_reaches_every_instance(rds, mysql):
     set_parameters(rds, wait_timeout="777")
     for at in ("Endpoint", "ReaderEndpoint"):
         until(lambda at=at: mysql("select @@global.wait_timeout", at=at) == ["777"], "the value")
 
 
+@pytest.mark.expects("restart", "failover")
 @pytest.mark.long
 def test_failover_reboot_stop_and_start_keep_the_data(rds, mysql):
     mysql("create table kept (id int primary key); insert into kept values (1)")

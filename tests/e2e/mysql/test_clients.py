@@ -26,8 +26,6 @@ from tests.e2e.mysql.cluster import MysqlCluster, connect, rows
 from tests.support.mysql_server import mysql_binaries, stock_mysql
 from tests.support.services import require
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
-
 _CLIENTS = Path(__file__).with_name("clients")
 _SQLALCHEMY = "sqlalchemy-2.0.59"
 _SQLALCHEMY_TESTS = ("test/dialect/mysql", "test/dialect/test_suite.py")
@@ -140,6 +138,7 @@ def test_pymysql(filled: tuple[str, str], tmp_path: Path, tls: bool) -> None:
     assert boreal == stock
 
 
+@pytest.mark.long
 def test_mysql2(filled: tuple[str, str], tmp_path: Path) -> None:
     require("npm")
     programs = shutil.copytree(_CLIENTS, tmp_path / "programs")
@@ -168,7 +167,14 @@ def _client(program: str, dsn: str, *arguments: str, stdin: bytes = b"") -> byte
     )
 
 
-@pytest.mark.parametrize("locking", ["--single-transaction", "--lock-all-tables", "--lock-tables"])
+@pytest.mark.parametrize(
+    "locking",
+    [
+        "--single-transaction",
+        pytest.param("--lock-all-tables", marks=pytest.mark.long),
+        pytest.param("--lock-tables", marks=pytest.mark.long),
+    ],
+)
 def test_a_mysqldump_round_trip(filled: tuple[str, str], locking: str) -> None:
     """As on Aurora, the master user cannot load a dump that sets GTID_PURGED."""
     options = ("--routines", "--events", "--set-gtid-purged=OFF", "--skip-comments", locking)
@@ -210,6 +216,8 @@ def _sqlalchemy_failures(source: Path, dsn: str) -> tuple[int, dict[str, str]]:
     return sum(not len(case) for case in cases), failed
 
 
+@pytest.mark.long
+@pytest.mark.timeout(3600)
 def test_sqlalchemy(servers: tuple[str, str], tmp_path: Path) -> None:
     """Only tests that need MyISAM or MEMORY may fail on Boreal alone."""
     download = (sys.executable, "-m", "pip", "download", "--no-deps", "--no-binary=sqlalchemy")

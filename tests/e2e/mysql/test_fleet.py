@@ -14,7 +14,7 @@ import pytest
 
 from boreal.rpc.generated.catalog_pb2 import ClusterState
 from boreal.testing import Cluster
-from tests.e2e.local import BOREAL, NODES, LocalCluster
+from tests.e2e.local import BOREAL, LocalCluster
 from tests.e2e.mysql.cluster import connect, rows
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -52,7 +52,6 @@ def test_status_names_the_engine(cluster):
     assert f"MySQL {report['compute'][0]['mysql']['version']}" in cluster.boreal("status")
 
 
-@pytest.mark.long
 def test_a_pause_cuts_no_session_and_a_connection_ends_it(cluster):
     with cluster.another("clone", "dev", "--pause-after=1") as dev:
         with dev.held():
@@ -124,12 +123,6 @@ def test_both_engines_share_a_fleet_across_down_and_up(cluster):
         assert [each["engine"] for each in listed] == ["mysql", "postgres"]
 
 
-def files_with(cluster, word):
-    """The storage nodes must be down: they remove files in the background."""
-    paths = (path for node in NODES for path in (cluster.directory / node).glob("volumes/**/*"))
-    return [path for path in paths if path.is_file() and word.encode() in path.read_bytes()]
-
-
 @pytest.mark.long
 def test_an_encrypted_cluster_and_its_clone_cannot_be_read_on_disk(cluster):
     def write(target, word):
@@ -147,8 +140,9 @@ def test_an_encrypted_cluster_and_its_clone_cannot_be_read_on_disk(cluster):
             write(dev, "kingfisher")
             cluster.boreal("down")
             try:
-                assert files_with(cluster, "sparrow")
-                assert files_with(cluster, "zebrafinch") == files_with(cluster, "kingfisher") == []
+                assert cluster.stored_files_with("sparrow")
+                assert cluster.stored_files_with("zebrafinch") == []
+                assert cluster.stored_files_with("kingfisher") == []
                 assert "0 damages" in cluster.boreal("verify", "--offline=sn-1")
             finally:
                 cluster.up()

@@ -51,19 +51,6 @@ def backtrack(cluster, moment):
     return re.search(r"--to '(.*)'", cluster.boreal("backtrack", f"--to={moment}"))[1]
 
 
-def test_a_backtrack_brings_back_a_dropped_table(cluster):
-    new_orders(cluster)
-    moment, gtids = now(), cluster.gtids()
-    undone = order(cluster)
-    cluster.run("drop table orders")
-    backtrack(cluster, moment)
-    assert cluster.gtids() == gtids
-    order(cluster)
-    assert cluster.query(ORDERS) == [(1,), (2,), (3,)]
-    assert not has(cluster, undone)
-
-
-@pytest.mark.long
 def test_a_backtrack_to_an_lsn_is_undone_with_its_passwords(cluster):
     new_orders(cluster)
     cluster.run("create user jane identified by 'first'", "grant select on boreal.* to jane")
@@ -80,6 +67,7 @@ def test_a_backtrack_to_an_lsn_is_undone_with_its_passwords(cluster):
     with pytest.raises(pymysql.OperationalError, match="Access denied"):
         orders_with("second")
     abandoned = order(cluster)
+    assert not has(cluster, later)
     backtrack(cluster, undo)
     assert orders_with("second") == [(1,), (2,), (3,)]
     order(cluster)
@@ -100,9 +88,10 @@ def test_a_backtrack_to_an_lsn_is_undone_with_its_passwords(cluster):
 def test_a_time_just_before_a_statement_has_nothing_of_it(cluster, mistake):
     """Such a state ends just before the next commit, so the statement has begun in it."""
     new_orders(cluster)
-    moment = now()
+    moment, gtids = now(), cluster.gtids()
     cluster.run(mistake)
     backtrack(cluster, moment)
+    assert cluster.gtids() == gtids
     order(cluster)
     assert cluster.query("select * from orders") == [(1,), (2,), (3,)]
 
@@ -129,8 +118,6 @@ def test_readers_go_back_too_and_can_take_over(cluster):
     cluster.boreal("remove-reader", "db-2")
 
 
-@pytest.mark.long
-@pytest.mark.safety
 def test_a_clone_and_its_source_go_separate_ways(cluster):
     new_orders(cluster)
     with cluster.connect() as session:
@@ -205,7 +192,7 @@ def test_a_state_amid_ddl_is_consistent(cluster):
     with ThreadPoolExecutor(1) as threads:
         changing = threads.submit(change_schema, cluster, stop, rounds)
         try:
-            until(lambda: bool(rounds) or changing.done(), "a round of DDL")
+            until(lambda: rounds or changing.done(), "a round of DDL")
             for name in names:
                 cluster.boreal("snapshot", name)
         finally:

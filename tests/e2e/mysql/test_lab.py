@@ -50,7 +50,7 @@ def _run(cluster: MysqlCluster, file: Path, *options: str) -> subprocess.Complet
 
 
 @pytest.mark.long
-@pytest.mark.safety
+@pytest.mark.expects("restart", "failover")
 def test_a_clone_and_a_lost_disk_amid_ddl(cluster: MysqlCluster, tmp_path: Path) -> None:
     file = tmp_path / "mine.yaml"
     file.write_text(_EXPERIMENT)

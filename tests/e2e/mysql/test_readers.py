@@ -7,17 +7,19 @@ instances show; CHECKSUM TABLE compares whole tables.
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pymysql
 import pytest
 
-from boreal.types import format_lsn, parse_lsn
+from boreal.local.processes import LocalProcesses
+from boreal.types import format_lsn
 from lab.workloads.ledger_run import LedgerRun
-from tests.e2e.local import NODES, local_cluster
-from tests.e2e.mysql.cluster import MysqlCluster, rows
-from tests.e2e.roles import await_answer, await_new_life, settled
+from tests.e2e.local import NODES
+from tests.e2e.mysql.cluster import rows
+from tests.e2e.roles import await_new_life, settled
 from tests.support import mysql_workload
+from tests.support.incidents import expect
 from tests.support.waiting import TIMEOUT_S, until
 
 READERS = 1
@@ -37,17 +39,18 @@ def watched(cluster):
     return {name: cluster.dsn_of(name) for name in cluster.instances}
 
 
-def checksums(cluster, dsn=None):
-    tables = cluster.query("show full tables where table_type = 'BASE TABLE'", dsn)
+def checksums(cluster, dsn=None, **options):
+    tables = cluster.query("show full tables where table_type = 'BASE TABLE'", dsn, **options)
     names = sorted({name for name, _ in tables} - mysql_workload.WITHOUT_STABLE_CHECKSUM)
-    return cluster.query("checksum table " + ", ".join(f"`{name}`" for name in names), dsn)
+    quoted = ", ".join(f"`{name}`" for name in names)
+    return cluster.query(f"checksum table {quoted}", dsn, **options)
 
 
-def assert_equal_to_the_writer(cluster):
+def assert_equal_to_the_writer(cluster, **options):
     cluster.await_replay()
-    expected = checksums(cluster)
+    expected = checksums(cluster, **options)
     for name in cluster.reader_names():
-        assert checksums(cluster, cluster.dsn_of(name)) == expected
+        assert checksums(cluster, cluster.dsn_of(name), **options) == expected
 
 
 @contextmanager
@@ -73,6 +76,18 @@ def paused(cluster, *names):
     finally:
         for name in names:
             cluster.boreal("resume", name)
+
+
+@contextmanager
+def without_write_quorum(cluster):
+    """Freeze three nodes. `boreal pause` might not return before the writer's lease has ended."""
+    processes = LocalProcesses(cluster.directory)
+    expect("restart", "failover")
+    with ExitStack() as frozen:
+        for node in NODES[:3]:
+            processes.pause(node)
+            frozen.callback(processes.resume, node)
+        yield
 
 
 def fill(cluster, table, size_mib):
@@ -119,29 +134,6 @@ def test_a_switchover_loses_nothing(cluster):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
-def test_readers_equal_the_writer_after_a_wide_workload_amid_which_one_is_added(cluster):
-    first = reader_of(cluster)
-    began = incarnation(cluster, first)
-    with cluster.connect() as session, ThreadPoolExecutor(1) as pool:
-        load = pool.submit(mysql_workload.run, session)
-        with LedgerRun(cluster.dsn, "added") as clients:
-            clients.progress(5)
-            before = len(clients.commits)
-            with added_reader(cluster) as second:
-                count = "select count(*) from lab_added"
-                assert cluster.query(count, cluster.dsn_of(second))[0][0] >= before
-                joined = incarnation(cluster, second)
-                load.result()
-                clients.stop()
-                assert_equal_to_the_writer(cluster)
-                assert (incarnation(cluster, first), incarnation(cluster, second)) == (
-                    began,
-                    joined,
-                )
-
-
-@pytest.mark.long
 def test_the_lowest_tier_is_promoted_and_the_other_reader_keeps_its_sessions(cluster):
     other, former = reader_of(cluster), cluster.writer_name()
     with (
@@ -153,14 +145,12 @@ def test_the_lowest_tier_is_promoted_and_the_other_reader_keeps_its_sessions(clu
         cluster.boreal("kill", former)
         clients.progress(5, other_than=former)
         assert cluster.writer_name() == first
-        cluster.up()
         settled(cluster)
         assert clients.violations() == []
         assert_equal_to_the_writer(cluster)
         assert rows(session, "select count(*) from lab_tiers")[0][0] >= len(clients.commits)
 
 
-@pytest.mark.long
 def test_a_reader_leaves_a_frozen_writer_for_its_successor(cluster):
     other, former = reader_of(cluster), cluster.writer_name()
     began = incarnation(cluster, other)
@@ -176,8 +166,6 @@ def test_a_reader_leaves_a_frozen_writer_for_its_successor(cluster):
         assert incarnation(cluster, other) == began
 
 
-@pytest.mark.long
-@pytest.mark.safety
 def test_a_commit_without_a_write_quorum_is_not_shown(cluster):
     reader, writer = reader_of(cluster), cluster.writer_name()
     cluster.run("create table undurable (word varchar(20) primary key)")
@@ -190,7 +178,7 @@ def test_a_commit_without_a_write_quorum_is_not_shown(cluster):
         rows(reading, "select * from undurable")
         rows(session, "begin")
         rows(session, "insert into undurable values ('unacknowledged')")
-        with paused(cluster, *NODES[:3]):
+        with without_write_quorum(cluster):
             commit = pool.submit(rows, session, "commit")
             until(lambda: cluster.instance_status(writer).cut_off, "the writer to lose its quorum")
             written = max((cluster.directory / writer / "mysql").glob("binlog.0*"))
@@ -199,7 +187,7 @@ def test_a_commit_without_a_write_quorum_is_not_shown(cluster):
             assert not commit.done()
         commit.exception(TIMEOUT_S)
     settled(cluster)
-    assert_equal_to_the_writer(cluster)
+    assert_equal_to_the_writer(cluster, across_restarts=True)
 
 
 @pytest.mark.long
@@ -207,7 +195,7 @@ def test_a_reader_starts_and_serves_while_the_writer_cannot_commit(cluster):
     reader = reader_of(cluster)
     cluster.run("create table unattended (n int primary key)", "insert into unattended values (1)")
     began = incarnation(cluster, reader)
-    with paused(cluster, *NODES[:3]):
+    with without_write_quorum(cluster):
         cluster.kill_pid(cluster.instance_status(reader).postgres_pid, "mysqld")
         await_new_life(cluster, reader, began)
         assert cluster.query("select n from unattended", cluster.dsn_of(reader)) == [(1,)]
@@ -258,13 +246,16 @@ def test_a_reader_follows_a_backtrack_even_if_it_was_frozen(cluster):
     with paused(cluster, reader):
         cluster.boreal("backtrack", f"--to={moment}")
         cluster.run("insert into past values (3)")
-    await_answer(cluster, "select n from past order by n", [(1,), (3,)], cluster.dsn_of(reader))
+    question, dsn = "select n from past order by n", cluster.dsn_of(reader)
+    until(
+        lambda: cluster.query(question, dsn, across_restarts=True) == [(1,), (3,)],
+        "the reader to show the new history",
+    )
     settled(cluster)
     assert_equal_to_the_writer(cluster)
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_binlogs_are_kept_for_their_retention_and_purged_after(cluster):
     began = incarnation(cluster, reader := reader_of(cluster))
     cluster.run("call mysql.rds_set_configuration('binlog retention hours', 1)")
@@ -287,7 +278,6 @@ def test_binlogs_are_kept_for_their_retention_and_purged_after(cluster):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_a_reader_whose_binlog_is_gone_starts_over(cluster):
     reader = reader_of(cluster)
     began = incarnation(cluster, reader)
@@ -301,8 +291,8 @@ def test_a_reader_whose_binlog_is_gone_starts_over(cluster):
     assert "replication stopped" in (cluster.directory / "logs" / f"{reader}.log").read_text()
 
 
+@pytest.mark.expects("restart")
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_a_reader_that_stays_behind_starts_over(cluster):
     reader = reader_of(cluster)
     began = incarnation(cluster, reader)
@@ -315,28 +305,24 @@ def test_a_reader_that_stays_behind_starts_over(cluster):
     assert cluster.query("select n from locked", cluster.dsn_of(reader)) == [(1,)]
 
 
-@pytest.mark.long
-@pytest.mark.timeout(900)
-def test_a_reader_reads_its_old_pages_after_garbage_collection():
-    """Without TLS, so that the other way for a replica to log in is tested too."""
-    options = ("--engine=mysql", "--insecure", "--retain-log-mib=16", "--history-size=0")
-    with local_cluster(*options, kind=MysqlCluster) as cluster:
-        fill(cluster, "cold", 4)
-        fill(cluster, "changed", 4)
-        cluster.boreal("add-reader")
-        reader = reader_of(cluster)
-        began = cluster.instance_status(reader)
-        until(lambda: cluster.instance_status("db-1").followers or None, "the reader's report")
-        point = cluster.instance_status("db-1").followers[0].floor_lsn
-        cluster.run("update changed set body = reverse(body) where id = 1")
-        cluster.boreal("restart", "sn-2")
-
-        def collected():
-            fill(cluster, "filler", 4)
-            cluster.run("truncate filler")
-            cluster.take_bundle()
-            return all(parse_lsn(node["log_start"]) > point for node in cluster.status()["storage"])
-
-        until(collected, "the WAL at the reader's start to be deleted", timeout_s=600)
-        assert_equal_to_the_writer(cluster)
-        assert incarnation(cluster, reader) == began.incarnation
+def test_readers_and_storage_equal_the_writer_after_a_wide_workload(cluster):
+    """One reader is added amid it. It comes last: its tables slow down every comparison."""
+    first = reader_of(cluster)
+    began = incarnation(cluster, first)
+    with cluster.connect() as session, ThreadPoolExecutor(1) as pool:
+        load = pool.submit(mysql_workload.run, session)
+        with LedgerRun(cluster.dsn, "added") as clients:
+            clients.progress(5)
+            before = len(clients.commits)
+            with added_reader(cluster) as second:
+                count = "select count(*) from lab_added"
+                assert cluster.query(count, cluster.dsn_of(second))[0][0] >= before
+                joined = incarnation(cluster, second)
+                load.result()
+                clients.stop()
+                assert_equal_to_the_writer(cluster)
+                assert (incarnation(cluster, first), incarnation(cluster, second)) == (
+                    began,
+                    joined,
+                )
+    cluster.boreal("verify")

@@ -1,7 +1,8 @@
-"""Goal: a MySQL volume's storage is rebuilt after garbage collection, and frees what was deleted.
+"""Goal: garbage collection keeps what readers and rebuilds need, and frees what was deleted.
 
-Method: an encrypted cluster that keeps little WAL. Two nodes lose their disks under load. Then a
-table is dropped and the binlogs are purged, and a stopped node is checked for their images.
+Method: an encrypted cluster that keeps little WAL. After a collection a reader reads its old pages,
+and two nodes lose their disks under load. Then a table is dropped and the binlogs are purged, and a
+stopped node is checked for their images.
 """
 
 from __future__ import annotations
@@ -18,25 +19,40 @@ from lab.workloads.ledger_run import LedgerRun
 from storage_node.check.node import main as check
 from storage_node.index.entries import FORK_KEY_BYTES, fork_of_key
 from storage_node.index.page_index import stored_index
+from tests.e2e.disks import lose_disk, whole
 from tests.e2e.local import local_cluster
 from tests.e2e.mysql.cluster import MysqlCluster
-from tests.e2e.test_lost_disk import lose_disk, whole
+from tests.e2e.mysql.test_readers import (
+    added_reader,
+    assert_equal_to_the_writer,
+    binlogs,
+    fill,
+    incarnation,
+)
 from tests.support.waiting import until
 
+READERS = 1
+"""It sorts this module after all that use the shared fleet."""
 _RETAIN_BINLOGS = "call mysql.rds_set_configuration('binlog retention hours', {})"
 
 
-def collect_garbage(cluster):
-    """Write until every node has deleted the WAL that exists now."""
-    written = parse_lsn(cluster.status()["volume"]["vdl"])
+def durable_lsn(cluster):
+    return parse_lsn(cluster.status()["volume"]["vdl"])
 
-    def collected():
+
+def collect_garbage(cluster, lsn=None):
+    """Write until every node has deleted the WAL up to `lsn`, or all that exists now."""
+    lsn = lsn or durable_lsn(cluster)
+
+    def is_deleted():
+        starts = [node["log_start"] for node in cluster.status()["storage"]]
+        if all(start and parse_lsn(start) > lsn for start in starts):
+            return True
         cluster.run("replace into filler values (1, repeat(md5(rand()), 200000))")
         cluster.take_bundle()
-        starts = [node["log_start"] for node in cluster.status()["storage"]]
-        return all(start and parse_lsn(start) > written for start in starts)
+        return False
 
-    until(collected, "every node to delete the WAL", timeout_s=600)
+    until(is_deleted, "every node to delete the WAL", timeout_s=600)
 
 
 def large_forks(cluster, node):
@@ -52,35 +68,70 @@ def large_forks(cluster, node):
     return {fork for fork, count in images.items() if count > 100}
 
 
+@pytest.fixture(scope="module")
+def cluster(shared_cluster):
+    """Without TLS, so that the other way for a replica to log in is tested too."""
+    shared_cluster.discard()
+    little_wal = ("--retain-log-mib=16", "--history-size=0")
+    options = ("--engine=mysql", "--readers=0", "--encrypt", "--insecure", *little_wal)
+    with local_cluster(*options, kind=MysqlCluster) as running:
+        yield running
+
+
+@pytest.fixture(scope="module", autouse=True)
+def filled_lsn(cluster):
+    cluster.run(
+        _RETAIN_BINLOGS.format(1),
+        "create table filler (id int primary key, b longblob)",
+        "create table doomed (id int primary key, b longblob)",
+        "insert into doomed values (1, repeat('x', 9000000))",
+    )
+    return durable_lsn(cluster)
+
+
+@pytest.fixture(scope="module")
+def collected(cluster, filled_lsn):
+    """The cluster, once no node has the WAL that filled its tables."""
+    collect_garbage(cluster, filled_lsn)
+    return cluster
+
+
+def test_a_reader_reads_its_old_pages_after_garbage_collection(cluster):
+    fill(cluster, "changed", 2)
+    with added_reader(cluster) as reader:
+        began = incarnation(cluster, reader)
+        until(lambda: cluster.instance_status("db-1").followers, "the reader's report")
+        cluster.run("update changed set body = reverse(body) where id = 1")
+        cluster.boreal("restart", "sn-2")
+        collect_garbage(cluster)
+        assert_equal_to_the_writer(cluster)
+        assert incarnation(cluster, reader) == began
+
+
 @pytest.mark.long
-@pytest.mark.timeout(1200)
-def test_rebuilt_nodes_have_every_page_and_free_what_was_deleted():
-    options = ("--engine=mysql", "--encrypt", "--retain-log-mib=16", "--history-size=0")
-    with local_cluster(*options, kind=MysqlCluster) as cluster:
-        ((space,),) = cluster.run(
-            _RETAIN_BINLOGS.format(1),
-            "create table filler (id int primary key, b longblob)",
-            "create table doomed (id int primary key, b longblob)",
-            "insert into doomed values (1, repeat('x', 9000000))",
-            "select space from information_schema.innodb_tables where name = 'boreal/doomed'",
-        )
-        collect_garbage(cluster)
-        forks = large_forks(cluster, "sn-1")
-        binlogs = {fork for fork in forks if fork.tablespace == FILE_FORKS}
-        assert fork_of(0, space) in forks
-        assert binlogs
+def test_nodes_that_are_rebuilt_without_the_old_wal_have_every_page(collected):
+    with LedgerRun(collected.dsn, clients=2) as clients:
+        clients.progress(20)
+        lose_disk(collected, "sn-3", "sn-6")
+        clients.progress(20)
+        whole(collected)
+    assert clients.violations() == []
+    collected.boreal("verify")
 
-        with LedgerRun(cluster.dsn, clients=2) as clients:
-            clients.progress(20)
-            lose_disk(cluster, "sn-3", "sn-6")
-            clients.progress(20)
-            whole(cluster)
-        assert clients.violations() == []
-        cluster.boreal("verify")
 
-        cluster.run("drop table doomed", "flush binary logs", _RETAIN_BINLOGS.format("null"))
-        until(lambda: len(cluster.query("show binary logs")) == 1, "the binlogs to be purged")
-        collect_garbage(cluster)
-        assert not large_forks(cluster, "sn-1") & {fork_of(0, space), *binlogs}
-        large_forks(cluster, "sn-3")
-        cluster.boreal("verify")
+@pytest.mark.long
+def test_a_dropped_table_and_purged_binlogs_are_freed(collected):
+    ((space,),) = collected.run(
+        "select space from information_schema.innodb_tables where name = 'boreal/doomed'"
+    )
+    forks = large_forks(collected, "sn-1")
+    retained = {fork for fork in forks if fork.tablespace == FILE_FORKS}
+    assert fork_of(0, space) in forks
+    assert retained
+
+    collected.run("drop table doomed", "flush binary logs", _RETAIN_BINLOGS.format("null"))
+    until(lambda: len(binlogs(collected)) == 1, "the binlogs to be purged")
+    collect_garbage(collected)
+    assert not large_forks(collected, "sn-1") & {fork_of(0, space), *retained}
+    large_forks(collected, "sn-3")
+    collected.boreal("verify")

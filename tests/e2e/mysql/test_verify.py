@@ -20,12 +20,10 @@ from boreal.types import parse_lsn
 from storage_node.index.imported_pages import PageStore
 from tests.e2e.local import NODES, local_cluster
 from tests.e2e.mysql.cluster import MysqlCluster, rows
-from tests.e2e.test_verify import NODE, caught_up, verify, volume
+from tests.e2e.verifying import NODE, caught_up, verify, volume
 from tests.support import mysql_workload
 from tests.support.storage_node.image_kit import change_page, contents_of
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.timeout(900)
 
 
 def total(text, what):

@@ -10,10 +10,24 @@ from urllib.request import urlopen
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from boreal.local.processes import LocalProcesses
 from lab.workloads.ledger_run import LedgerRun
+from tests.support.incidents import expect
 from tests.support.waiting import TIMEOUT_S, until
 
 _EMPTY_SCHEMAS = ("plain", "a-b c", "é日本", "aux")
+
+
+def _crash_without_files(cluster, name):
+    """The files go first, while the instance is frozen: a killed one is restarted at once."""
+    processes, lost = LocalProcesses(cluster.directory), cluster.directory / "lost"
+    expect("restart", "failover")
+    processes.pause(name)
+    try:
+        (cluster.directory / name / "mysql").rename(lost)
+    finally:
+        processes.kill(name)
+    shutil.rmtree(lost)
 
 
 def test_a_start_without_local_files_has_all_that_was_acknowledged(cluster):
@@ -30,9 +44,7 @@ def test_a_start_without_local_files_has_all_that_was_acknowledged(cluster):
     )
     with LedgerRun(cluster.dsn, clients=2) as clients:
         clients.progress(20)
-        cluster.boreal("kill", writer)
-        shutil.rmtree(cluster.directory / writer / "mysql")
-        cluster.boreal("restart", writer)
+        _crash_without_files(cluster, writer)
         clients.progress(20)
     assert clients.violations() == []
     assert cluster.run("insert into counted values ()", "select id from counted") == [(4,)]
@@ -61,6 +73,6 @@ def test_the_metrics_know_the_engine(cluster):
     assert _value(cluster, "boreal_mysql_flushed_pages_total", sent="yes") > 0
     assert _value(cluster, "boreal_cache_local_bytes") > 0
     until(
-        lambda: _value(cluster, "boreal_mysql_transactions_total", outcome="commit") or None,
+        lambda: _value(cluster, "boreal_mysql_transactions_total", outcome="commit") > 0,
         "InnoDB's statistics",
     )

@@ -14,17 +14,15 @@ def reader_of(secondary):
     return name
 
 
-def assert_equal(primary, secondary):
+def assert_equal(primary, secondary, **options):
     """Every reader of both regions comes to have the writer's GTIDs and tables."""
     gtids, tables = primary.gtids(), checksums(primary)
     for cluster, names in ((primary, primary.reader_names()), (secondary, secondary.instances)):
         for dsn in map(cluster.dsn_of, names):
-            until(lambda at=cluster, dsn=dsn: at.gtids(dsn) == gtids, f"the GTIDs {gtids}")
-            assert checksums(cluster, dsn) == tables
-
-
-def switch_over(name, target):
-    target.control(lambda control: control.regions.switchover(name, target.region))
+            until(
+                lambda at=cluster, dsn=dsn: at.gtids(dsn, **options) == gtids, f"the GTIDs {gtids}"
+            )
+            assert checksums(cluster, dsn, **options) == tables
 
 
 def server_uuid(cluster):

@@ -1,37 +1,36 @@
-"""Goal: AWS's own calls build, switch, fail over and take apart what spans two regions.
+"""Goal: AWS's own calls build, switch and take apart what spans two regions.
 
 Method: boto3 and the `aws` command against linked fleets, with the variables of one `aws-env`.
-What the API reports is compared with what the databases do.
+What the API reports is compared with what the databases do. test_aws_endpoint.py has the failover.
 """
 
 from __future__ import annotations
 
-import json
 import time
 from contextlib import suppress
+from functools import partial
 
 import psycopg
 import pymysql
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.e2e.test_aws import described
+from tests.e2e.rds import described
 from tests.support.aws_account import Account
 from tests.support.regions import EAST, WEST
+from tests.support.sql import query
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.regions
 
 ENGINE = {"Engine": "aurora-postgresql"}
 USER = {"MasterUsername": "anna", "MasterUserPassword": "first-password"}
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def account(east, west):
     return Account(east.boreal("aws-env"))
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def regions(account):
     return [account.client("rds", region_name=name) for name in (EAST, WEST)]
 
@@ -61,17 +60,16 @@ def delete(rds, cluster):
     until(lambda: cluster not in str(rds.describe_db_clusters()["DBClusters"]), "the deletion")
 
 
-def sql(cluster, statement, endpoint="Endpoint", password=USER["MasterUserPassword"]):
-    login = {"user": "anna", "password": password, "dbname": "orders"}
-    with psycopg.connect(host=cluster[endpoint], port=cluster["Port"], **login) as session:
-        cursor = session.execute(statement)
-        return cursor.fetchall() if cursor.description else None
+def sql(cluster, statement, endpoint="Endpoint", **options):
+    login = {"user": "anna", "password": USER["MasterUserPassword"], "dbname": "orders"}
+    connect = partial(psycopg.connect, host=cluster[endpoint], port=cluster["Port"], **login)
+    return query(connect, statement, **options)
 
 
-def await_rows(cluster, rows):
+def await_rows(cluster, rows, **options):
     def has_them():
         with suppress(psycopg.errors.UndefinedTable):
-            return sql(cluster, "select n from t order by n", "ReaderEndpoint") == rows
+            return sql(cluster, "select n from t order by n", "ReaderEndpoint", **options) == rows
 
     until(has_them, f"the rows in {cluster['DBClusterArn']}")
 
@@ -98,6 +96,7 @@ def await_connected(rds, name):
     until(lambda: statuses() == {"connected"}, f"the secondaries of {name}")
 
 
+@pytest.mark.expects("restart")
 def test_a_global_cluster_from_creation_to_deletion(account, regions):
     east, west = regions
     shop, replica = {"GlobalClusterIdentifier": "shop"}, "shop-in-the-west-with-a-name-that-is-long"
@@ -157,7 +156,7 @@ def test_a_global_cluster_from_creation_to_deletion(account, regions):
     )
     west.modify_db_cluster(DBClusterIdentifier=replica, MasterUserPassword="first-password")
     await_connected(west, "shop")
-    await_rows(described(east, "shop-east"), [(1,), (2,), (3,)])
+    await_rows(described(east, "shop-east"), [(1,), (2,), (3,)], across_restarts=True)
     until(
         lambda: west.describe_events(
             SourceType="db-cluster", SourceIdentifier=replica, EventCategories=["global-failover"]
@@ -219,6 +218,7 @@ def test_a_read_replica_and_a_copied_snapshot(regions):
 
 
 @pytest.mark.long
+@pytest.mark.expects("restart")
 def test_an_encrypted_mysql_cluster_becomes_global(regions):
     east, west = regions
     mysql, ledger = {"Engine": "aurora-mysql"}, {"GlobalClusterIdentifier": "ledger"}
@@ -268,29 +268,3 @@ def test_cloudwatch_has_the_secondarys_lag_and_traffic(account, east):
 
     until(has_traffic, "the transferred bytes")
     assert all(values(name) for name in ("ReplicationLag", "RPOLag", "ProgressLag"))
-
-
-@pytest.mark.long
-def test_a_failover_with_the_lost_regions_variables(make_region):
-    lost = make_region(EAST)
-    survivor = make_region(WEST, secondary_of=lost, readers=1)
-    account = Account(lost.boreal("aws-env"))
-    west = account.client("rds", region_name=WEST)
-    await_connected(west, "main-global")
-    lost.kill_region()
-    target = {
-        "GlobalClusterIdentifier": "main-global",
-        "TargetDbClusterIdentifier": arn(WEST, "main"),
-    }
-    with pytest.raises(ClientError, match="InvalidGlobalClusterStateFault"):
-        west.failover_global_cluster(**target)
-    answer = account.aws(
-        f"rds failover-global-cluster --region {WEST} --allow-data-loss "
-        f"--cli-input-json '{json.dumps(target)}'"
-    )
-    assert answer["GlobalCluster"]["FailoverState"]["IsDataLossAllowed"]
-    await_primary(west, "main-global", arn(WEST, "main"))
-    survivor.query("create table after_the_failover ()")
-    lost.revive_region()
-    await_primary(account.client("rds"), "main-global", arn(WEST, "main"))
-    await_connected(west, "main-global")

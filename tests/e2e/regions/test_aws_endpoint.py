@@ -1,35 +1,30 @@
 """Goal: one `boreal aws-env` serves all linked fleets, whichever of them is lost.
 
-Method: boto3, with the URL and the key of one fleet. The last test links two fleets of its own, and
-then suspends, kills and unlinks that one.
+Method: boto3, with the URL and the key of one fleet. The last test suspends and kills that fleet.
 """
 
 from __future__ import annotations
 
 import json
-import socket
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext, suppress
 
 import psycopg
 import pytest
 from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError
+from botocore.exceptions import ClientError
 
-from boreal.local.ports import is_free
 from boreal.local.processes import LocalProcesses
-from tests.e2e.test_aws import described
+from tests.e2e.rds import described
+from tests.e2e.regions.test_aws import await_connected, await_primary
 from tests.support.aws_account import Account
-from tests.support.regions import EAST, EUROPE, WEST
+from tests.support.regions import EAST, EUROPE, GLOBAL, WEST
 from tests.support.sns_subscriber import Subscriber, verify
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.regions
 
 ONCE = Config(retries={"total_max_attempts": 1})
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def account(east, west):
     return Account(east.boreal("aws-env"))
 
@@ -91,16 +86,11 @@ def test_the_urls_in_notifications_lead_to_their_region(account):
     assert not account.client("sns").list_topics()["Topics"]
 
 
-def taken(port):
-    return socket.create_server(("127.0.0.1", port)) if is_free(port) else nullcontext()
-
-
-def test_the_url_and_the_keys_outlive_their_region(make_region):
-    east, west = make_region(EAST), make_region(WEST)
-    account = Account(east.boreal("aws-env"))
-    assert main_in(account, EUROPE) == arn(EAST)  # without links any region's name will do
-    with taken(west.config.region_port):  # it is not open before the first link
-        east.global_("link", west.directory)
+@pytest.mark.usefixtures("main_global")
+@pytest.mark.long
+def test_the_url_and_the_keys_outlive_their_region_and_fail_it_over(account, east, west):
+    survivor = account.client("rds", region_name=WEST)
+    await_connected(survivor, GLOBAL)
     actions = ("DescribeDBClusters", *(f"Other{n}" for n in range(15)))
     key = user_with(account, "operator", *(f"rds:{each}" for each in actions))
 
@@ -121,20 +111,20 @@ def test_the_url_and_the_keys_outlive_their_region(make_region):
     west.boreal("restart", "aws")
     check_that_only_west_serves()
     assert main_in(account, WEST, user_with(account, "later", "rds:DescribeDBClusters"))
+
+    target = {"GlobalClusterIdentifier": GLOBAL, "TargetDbClusterIdentifier": arn(WEST)}
+    with pytest.raises(ClientError, match="InvalidGlobalClusterStateFault"):
+        survivor.failover_global_cluster(**target)
+    answer = account.aws(
+        f"rds failover-global-cluster --region {WEST} --allow-data-loss "
+        f"--cli-input-json '{json.dumps(target)}'"
+    )
+    assert answer["GlobalCluster"]["FailoverState"]["IsDataLossAllowed"]
+    await_primary(survivor, GLOBAL, arn(WEST))
+    west.query("create table after_the_failover ()")
+
     east.revive_region()
     assert Account(east.boreal("aws-env")).variables == account.variables
     assert main_in(account, EAST, key) == arn(EAST)
-
-    kept = [account.client("sts", config=ONCE) for _ in range(8)]
-    for each in kept:  # each keeps a connection to one of the two services
-        each.get_caller_identity()
-    east.global_("unlink", WEST)
-    own = Account(west.boreal("aws-env"))
-    until(lambda: own.client("iam").list_users()["Users"] == [], "the users to stay in the east")
-
-    def only_east_serves():
-        with suppress(ClientError, BotoCoreError):  # the services do not notice at the same time
-            known = all(each.get_caller_identity() for each in kept)
-            return known and all(main_in(account, WEST) == arn(EAST) for _ in range(5))
-
-    until(only_east_serves, "the port's return")
+    await_primary(account.client("rds"), GLOBAL, arn(WEST))
+    await_connected(survivor, GLOBAL)

@@ -1,7 +1,7 @@
 """Goal: `boreal global`, and the other verbs on a secondary, do what docs/global.md says.
 
 Method: the `boreal` command on the shared fleets; a test that changes members has a cluster or
-fleets of its own. test_manual.py has the role changes.
+fleets of its own. test_manual.py has the role changes, and test_unlinking.py the links.
 """
 
 import json
@@ -13,11 +13,10 @@ from boreal.engines import MYSQL
 from boreal.local.regions import linked_fleets
 from boreal_cli import lifecycle
 from tests.e2e.local import BOREAL
+from tests.released.json_fields import check_fields
 from tests.support.ports import free_ports
 from tests.support.regions import EAST, EUROPE, WEST
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.regions
 
 
 def members(fleet, name="main-global"):
@@ -40,6 +39,16 @@ def test_the_status_has_roles_and_connection_strings_that_work(east, west):
     assert west.query(question, endpoints["reader"]) == [(True,)]
     assert west.query(question, endpoints["global"]) == [(False,)]
     assert found[EAST]["endpoints"]["global"] in east.global_("status")
+
+
+def test_the_status_keeps_its_released_json_fields(west):
+    west.await_following()
+    check_fields("global status", json.loads(west.global_("status", "--json")))
+
+
+def test_a_region_answers_at_its_control_planes_address(west):
+    assert "db-1" in remotely(west, "wait")
+    assert f"reads in {WEST}" in remotely(west, "global", "status")
 
 
 def test_the_other_verbs_know_a_secondary(east, west):
@@ -66,18 +75,6 @@ def test_what_would_lose_something_is_refused(east, west):
     assert "main-global" in east.global_("unlink", WEST, check=False)
     assert members(east)[WEST]["role"] == "secondary"
     assert WEST in linked_fleets(east.directory)
-
-
-@pytest.mark.long
-def test_a_snapshot_is_copied_from_another_region(east, west):
-    east.query("create table copied as select 7 as id")
-    east.boreal("snapshot", "monday")
-    west.boreal("snapshot", "monday", f"--from-region={EAST}")
-    east.boreal("drop", "monday", "--yes")
-    west.boreal("restore", "copy", "--snapshot=monday")
-    assert west.sibling("copy").query("table copied") == [(7,)]
-    for name in ("copy", "monday"):
-        west.boreal("drop", name, "--yes")
 
 
 @pytest.mark.long

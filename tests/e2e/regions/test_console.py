@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 import shutil
 
-import pytest
 from playwright.async_api import async_playwright, expect
 
 from tests.e2e.monitoring.console import group, run_sql, running_console
@@ -16,7 +15,6 @@ from tests.support.regions import EAST, WEST
 from tests.support.services import require
 from tests.support.waiting import TIMEOUT_S
 
-pytestmark = pytest.mark.regions
 expect.set_options(timeout=TIMEOUT_S * 1000)
 
 

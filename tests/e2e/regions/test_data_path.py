@@ -31,8 +31,6 @@ from tests.support.compute_node.region_kit import (
 )
 from tests.support.waiting import until_async
 
-pytestmark = pytest.mark.regions
-
 TERM = next_term(0, 4)
 FIRST_OF_TERM = term_start(TERM) + 1
 

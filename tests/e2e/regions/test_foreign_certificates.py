@@ -10,8 +10,6 @@ import socket
 import ssl
 from contextlib import suppress
 
-import pytest
-
 from boreal.certificates import issue
 from boreal.frames import frame
 from boreal.names import HOST, REPLICATOR
@@ -19,8 +17,6 @@ from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated.storage_pb2 import AppendRequest, GetPagesRequest, PageCall
 from boreal.rpc.identity import PEER_NAME
 from tests.support.waiting import TIMEOUT_S
-
-pytestmark = pytest.mark.regions
 
 PEER, DATABASE = ("tls.crt", "tls.key"), ("server.crt", "server.key")
 VOLUME = volume_ref("vol-nobodys", 1)

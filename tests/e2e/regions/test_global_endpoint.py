@@ -1,29 +1,21 @@
 """Goal: each member's global endpoint leads to the writer, with verified TLS and cancel requests,
 before and after a switchover.
 
-Method: real clients of both engines on two linked fleets. test_replication_port.py tests the
+Method: real clients on two linked fleets. The switchovers of test_instances.py and
+test_mysql_secondary.py run within `global_sessions_move`. test_replication_port.py tests the
 tunnel's buffers and races without a database.
 """
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import psycopg
 import pymysql
 import pytest
 
-from boreal.engines import MYSQL, POSTGRES
+from boreal.engines import MYSQL
 from tests.e2e.mysql.cluster import rows
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.regions
-
-
-@pytest.fixture
-def authorities(east, west, tmp_path):
-    """Both regions' ca.crt in one file, as docs/connecting.md has it."""
-    bundle = tmp_path / "regions.crt"
-    bundle.write_text("".join((each.directory / "tls/ca.crt").read_text() for each in (west, east)))
-    return str(bundle)
 
 
 def connect(cluster, authorities):
@@ -32,6 +24,25 @@ def connect(cluster, authorities):
         return cluster.connect(cluster.global_dsn, **verified)
     verified = {"sslmode": "verify-full", "sslrootcert": authorities}
     return psycopg.connect(cluster.global_dsn, autocommit=True, **verified)
+
+
+@contextmanager
+def global_sessions_move(former, target, authorities):
+    """Check that the block ends the sessions at both global endpoints; new ones reach `target`."""
+    insert = "insert into items values (1)"
+    former.query("create table items (n int)")
+    with connect(former, authorities) as local, connect(target, authorities) as tunnelled:
+        for session in (local, tunnelled):
+            session.cursor().execute(insert)
+        yield
+        for session in (local, tunnelled):
+            with pytest.raises((psycopg.OperationalError, pymysql.OperationalError)):
+                session.cursor().execute(insert)
+    for member in (former, target):
+        with connect(member, authorities) as session:
+            session.cursor().execute(insert)
+    assert target.query("select count(*) from items") == [(4,)]
+    target.query("drop table items")
 
 
 def test_tls_ends_at_the_primarys_database(east, west):
@@ -55,21 +66,3 @@ def test_a_query_can_be_cancelled(east, west, authorities):
 def test_a_secondarys_writer_endpoint_says_where_to_write(west):
     with pytest.raises(psycopg.OperationalError, match=r"read-only secondary.*us-east-2"):
         psycopg.connect(west.dsn)
-
-
-@pytest.mark.parametrize("engine", [POSTGRES, pytest.param(MYSQL, marks=pytest.mark.long)])
-def test_it_follows_a_switchover(make_global, authorities, engine):
-    pair = make_global(engine)
-    members = (pair.primary, pair.secondary)
-    pair.primary.query("create table items (n int)")
-    with connect(members[0], authorities) as local, connect(members[1], authorities) as tunnelled:
-        for session in (local, tunnelled):
-            session.cursor().execute("insert into items values (1)")
-        pair.primary.control(lambda to: to.regions.switchover(pair.name, pair.secondary.region))
-        for session in (local, tunnelled):
-            with pytest.raises((psycopg.OperationalError, pymysql.OperationalError)):
-                session.cursor().execute("insert into items values (1)")
-    for member in members:
-        with connect(member, authorities) as session:
-            session.cursor().execute("insert into items values (1)")
-    assert pair.secondary.query("select count(*) from items") == [(4,)]

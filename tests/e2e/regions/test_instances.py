@@ -1,40 +1,38 @@
 """Goal: instances of a global cluster show its state, and behave as documented when roles change.
 
-Method: SQL on global clusters in the shared fleets.
+Method: SQL on global clusters in the shared fleets. test_mysql_secondary.py has MySQL's cases.
 """
 
 from __future__ import annotations
 
+import itertools
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
 from boreal.engines import MYSQL, POSTGRES
 from boreal.names import REPLICATOR
 from boreal.regions import RPO_SETTING
-from tests.e2e.roles import settled
+from tests.e2e.mysql.cluster import rows
+from tests.e2e.regions.test_global_endpoint import global_sessions_move
+from tests.e2e.roles import await_answer, settled
+from tests.support import regions
 from tests.support.regions import EAST, WEST
 from tests.support.waiting import TIMEOUT_S, until
-
-pytestmark = pytest.mark.regions
 
 INSTANCES = {
     POSTGRES: "aurora_global_db_instance_status()",
     MYSQL: "information_schema.aurora_global_db_instance_status",
 }
-
-
-def switch_over(name, target):
-    until(lambda: bool(target.read("select 1")), "a reader")
-    target.await_following()
-    target.control(lambda control: control.regions.switchover(name, target.region))
+SLOTS = "select slot_name from pg_replication_slots where slot_type = 'logical'"
 
 
 def await_topology(cluster, *wanted):
     """Each of `wanted` is an instance's region and whether it is the writer."""
     table = INSTANCES[cluster.config.engine]
     query = f"select aws_region, session_id = 'MASTER_SESSION_ID' from {table} order by 1, 2"
-    until(lambda: cluster.read(query) == list(wanted), f"the topology {wanted}")
+    cluster.await_rows(query, sorted(wanted))
 
 
 def test_both_regions_show_the_status_and_a_far_snapshot_holds_vacuum_back(east, west):
@@ -50,7 +48,7 @@ def test_both_regions_show_the_status_and_a_far_snapshot_holds_vacuum_back(east,
         ((xmin,),) = far.execute("select pg_snapshot_xmin(pg_current_snapshot())::text").fetchall()
         told = f"""select 1 from pg_replication_slots, aurora_global_db_status()
             where xmin::text::int8 <= {xmin} and feedback_xmin between 1 and {xmin}"""
-        until(lambda: bool(east.query(told)), "the feedback")
+        until(lambda: east.query(told), "the feedback")
         east.query("delete from held")
         east.query("vacuum (truncate off) held")
         east.query("create table vacuumed ()")
@@ -58,59 +56,83 @@ def test_both_regions_show_the_status_and_a_far_snapshot_holds_vacuum_back(east,
         assert far.execute("select count(*) from held").fetchall() == [(100,)]
 
 
+@contextmanager
+def staying_readers(*members):
+    """Add a reader with a session to each member. Yields a check that all sessions see a commit."""
+    numbers = itertools.count(1)
+    members[0].query("create table ticks (n int)")
+
+    def tick(primary):
+        number, seen = next(numbers), "select max(n) from ticks"
+        primary.query(f"insert into ticks values ({number})")
+        until(lambda: all(rows(each, seen) == [(number,)] for each in sessions), f"tick {number}")
+
+    with ExitStack() as stack:
+        sessions = []
+        for member in members:
+            member.boreal("add-reader", "--tier=15")
+            name = member.instances[-1]
+            stack.callback(member.boreal, "remove-reader", name)
+            dsn = member.dsn_of(name)
+            await_answer(member, "select to_regclass('ticks') is null", [(False,)], dsn)
+            sessions.append(stack.enter_context(member.connect(dsn)))
+        yield tick
+    members[0].query("drop table ticks")
+
+
+def add_slot_and_unlogged_row(primary):
+    primary.query("create unlogged table scratch as select 1")
+    primary.query("select pg_create_logical_replication_slot('changes', 'pgoutput')")
+
+
+def test_readers_stay_up_and_slots_and_unlogged_rows_stay_behind(main_global, authorities):
+    first, second = main_global.primary, main_global.secondary
+    add_slot_and_unlogged_row(first)
+    with staying_readers(first, second) as tick:
+        for former, target in ((first, second), (second, first)):
+            with global_sessions_move(former, target, authorities):
+                target.switch_over_here()
+            tick(target)
+            assert target.query(SLOTS) == target.query("table scratch") == []
+            regions.settled(first, second)
+            readers = [(each.region, False) for each in (former, former, target)]
+            await_topology(former, (target.region, True), *readers)
+    first.query("drop table scratch")
+
+
 @pytest.mark.long
-def test_readers_stay_up_and_slots_and_unlogged_rows_stay_behind(make_global):
+def test_readers_also_stay_up_through_local_failovers_and_restart_for_settings(make_global):
     pair = make_global()
     first, second = pair.primary, pair.secondary
-    for cluster in (first, second):
-        cluster.boreal("add-reader", "--tier=15")
     first.boreal("add-reader")
-    first.query("create table ticks (n int); create unlogged table scratch as select 1")
-    first.query("select pg_create_logical_replication_slot('changes', 'pgoutput')")
-    slots = "select slot_name from pg_replication_slots where slot_type = 'logical'"
-    with (
-        first.connect(first.dsn_of("db-2")) as here,
-        second.connect(second.dsn_of("db-2")) as there,
-    ):
-
-        def tick(primary, n):
-            primary.query(f"insert into ticks values ({n})")
-            for session in (here, there):
-                seen = "select max(n) from ticks"
-                until(lambda at=session: at.execute(seen).fetchall() == [(n,)], f"tick {n}")  # noqa: B023
-
-        until(lambda: second.read("select to_regclass('ticks')") != [(None,)], "the table")
+    add_slot_and_unlogged_row(first)
+    with staying_readers(first, second) as tick:
         first.boreal("failover")
-        tick(first, 1)
-        assert first.query(slots) == [("changes",)]
+        tick(first)
+        assert first.query(SLOTS) == [("changes",)]
         assert first.query("table scratch") == [(1,)]
-        for n, target in ((2, second), (3, first)):
-            switch_over(pair.name, target)
-            tick(target, n)
-            assert target.query(slots) == target.query("table scratch") == []
+        for target in (second, first):
+            regions.settled(first, second)
+            target.switch_over_here(pair.name)
+            tick(target)
+            assert target.query(SLOTS) == target.query("table scratch") == []
         settled(first)
         first.boreal("kill", first.writer_name())
-        tick(first, 4)
-        assert first.query(slots) == []
-        first.boreal("settings", "max_connections=150")
-        for name in (*first.reader_names(), first.writer_name()):  # any may be the next writer
-            first.boreal("restart", name)
-    until(lambda: second.read("show max_connections") == [("150",)], "the readers' restart")
+        tick(first)
+        assert first.query(SLOTS) == []
+    first.boreal("settings", "max_connections=150")
+    for name in (*first.reader_names(), first.writer_name()):  # any may be the next writer
+        first.boreal("restart", name)
+    second.await_rows("show max_connections", [("150",)], across_restarts=True)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("engine", [POSTGRES, MYSQL])
-def test_the_instances_status_follows_a_switchover(make_global, engine):
-    pair = make_global(engine)
-    first, second = pair.primary, pair.secondary
-    await_topology(first, (EAST, True), (WEST, False))
-    switch_over(pair.name, second)
-    await_topology(first, (EAST, False), (WEST, True))
+def test_the_rpo_blocks_commits_while_a_headless_secondary_is_away(make_global, west):
+    check_that_the_rpo_blocks_commits(make_global(readers=0), west)
 
 
-@pytest.mark.parametrize("engine", [pytest.param(POSTGRES, marks=pytest.mark.long), MYSQL])
-def test_the_rpo_blocks_commits_while_the_secondary_is_away(make_global, west, engine):
-    pair = make_global(engine, readers=0)
+def check_that_the_rpo_blocks_commits(pair, west):
+    """Suspend the replicator of `west`, the secondary's fleet, while a client inserts."""
     primary = pair.primary
     pair.secondary.await_following()
     assert "whole seconds" in primary.boreal("settings", f"{RPO_SETTING}=0", check=False)
@@ -144,3 +166,4 @@ def test_the_rpo_blocks_commits_while_the_secondary_is_away(make_global, west, e
         count = inserting.result(TIMEOUT_S)
     assert primary.query("select count(*) from bounded") == [(count,)]
     assert count > before[0][0]
+    primary.boreal("settings", f"{RPO_SETTING}=-1")

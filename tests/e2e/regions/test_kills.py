@@ -2,8 +2,8 @@
 and ends with one primary that the other region follows.
 
 Method: two regions 200 ms apart, and a ledger at the global endpoint. A control plane logs each
-step once it is committed; the victim is killed as that line appears, and is started again. CI runs
-a few of the cases, and `make long` all of them.
+step once it is committed; the victim is killed as that line appears, and is started again. CI has
+each change, each victim and each step of a switchover once, and `make long` all combinations.
 """
 
 import itertools
@@ -20,22 +20,34 @@ from boreal.local.cluster import directory_of
 from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
-from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState, Member, MemberState
 from lab.workloads.ledger_run import LedgerRun
-from tests.support.regions import EAST, WEST, region
+from tests.support.incidents import expect
+from tests.support.regions import (
+    GLOBAL,
+    WEST,
+    drop_detached,
+    link,
+    partitioned,
+    primary_cluster,
+    restore_roles,
+    settled,
+)
 from tests.support.waiting import TIMEOUT_S, until
 
-pytestmark = pytest.mark.regions
-
-GLOBAL = "main-global"
 OLD, NEW = "old", "new"
 """The region that has the primary at the start, and the other one."""
 VICTIMS = list(itertools.product((OLD, NEW), (CONTROL, "replicator", "db-1", "sn-1")))
+RATE = 5
+"""A client's commits per second while a volume is copied. More only slow the copy down."""
 IN_CI = {
-    "seeding-base_image-new-replicator",
+    "switchover-yielding-old-db-1",
     "switchover-sealing-old-replicator",
+    "switchover-draining-new-sn-1",
+    "switchover-comparing-old-control",
     "switchover-promoting-new-control",
-    "rejoin-saving_tail-old-control",
+    "rejoin-comparing-new-db-1",
+    "rejoin-sealing_tail-old-sn-1",
+    "seeding-base_image-new-replicator",
 }
 _tables = (f"kills_{number}" for number in itertools.count())
 
@@ -51,43 +63,18 @@ def cases(change, steps):
 
 
 @pytest.fixture(scope="module")
-def fleets():
-    with (
-        region(EAST, "--postgres=bundled") as east,
-        region(WEST, "--round-trip=200ms", secondary_of=east, readers=1) as west,
-    ):
-        yield east, west
+def fleets(fleets):
+    link(*fleets, round_trip_ms=200)
+    yield fleets
+    link(*fleets, round_trip_ms=0)
+    restore_roles(*fleets)
 
 
 @pytest.fixture
 def sides(fleets):
-    """The first clusters by side, once all is calm."""
+    """The first clusters by side, once their roles have settled."""
     primary, secondary = settled(*fleets)
     return {OLD: primary, NEW: secondary}
-
-
-def settled(one, other):
-    """The primary and the secondary, once both agree, and a writer and a reader serve."""
-
-    def roles():
-        with suppress(BorealError):
-            states = [one.global_state(), other.global_state()]
-            if all(states) and states[0].record == states[1].record and all(map(is_calm, states)):
-                return (one, other) if states[0].record.primary == one.region else (other, one)
-        return None
-
-    return until(roles, "one primary that the other region follows")
-
-
-def is_calm(state):
-    def works(member):
-        is_primary = member.region == state.record.primary
-        follows = member.stage == MemberState.FOLLOWING and member.connected
-        serves = any(each.serving and each.writer == is_primary for each in member.instances)
-        return serves and (is_primary or follows)
-
-    has_both = len(state.members) == 2
-    return state.change == GlobalClusterState.NONE and has_both and all(map(works, state.members))
 
 
 def logs(member, **fields):
@@ -107,6 +94,7 @@ def logs(member, **fields):
 @contextmanager
 def killing(processes, name, reached):
     """Kill the process as soon as `reached()`, and start it again, while the block runs."""
+    expect("restart")
     given_up = Event()
 
     def kill():
@@ -127,20 +115,15 @@ def killing(processes, name, reached):
             given_up.set()
 
 
-def rows_of(query, table):
-    return set(query(f"select client, number from lab_{table}"))
+def all_rows(table):
+    return f"select client, number from lab_{table} order by 1, 2"
 
 
 def converged(primary, secondary, table):
     """The ledger's rows, once the secondary's reader has the same as the writer."""
-    rows = rows_of(primary.query, table)
-    until(lambda: rows_of(secondary.read, table) == rows, "the reader to have the writer's rows")
-    return rows
-
-
-def tails(cluster):
-    entries = cluster.catalog(lambda catalog: catalog.listing()).entries
-    return [each.spec.name for each in entries if each.spec.name.startswith("unplanned-")]
+    rows = primary.query(all_rows(table))
+    secondary.await_rows(all_rows(table), rows, across_restarts=True)
+    return set(rows)
 
 
 @pytest.mark.parametrize(
@@ -161,46 +144,59 @@ def test_a_switchover_is_completed_or_undone(sides, step, side, process):
         primary, secondary = settled(old, new)
         ledger.progress()
     assert ledger.rows() <= converged(primary, secondary, table)
-    assert tails(old) + tails(new) == []
+    assert old.tails() + new.tails() == []
 
 
 @pytest.mark.parametrize(
     ("step", "side", "process"),
     cases("rejoin", ("comparing", "sealing tail", "saving tail", "reseeding")),
 )
-def test_a_former_primary_rejoins_and_keeps_its_tail(sides, step, side, process):
-    old, new, table = sides[OLD], sides[NEW], next(_tables)
-    with LedgerRun(old.global_dsn, table, clients=2) as ledger:
-        exists = f"select to_regclass('lab_{table}') is not null"
-        until(lambda: new.read(exists) == [(True,)], "the table, which the failover must not lose")
+def test_a_cut_off_primary_rejoins_and_keeps_its_tail(sides, step, side, process):
+    old, new = sides[OLD], sides[NEW]
+    with (
+        checked_failover(old, new) as ledger,
+        killing(LocalProcesses(sides[side].directory), process, logs(old, new=step)),
+        partitioned(old, new),
+    ):
+        new.fail_over_here()
         ledger.progress()
-        reached = logs(old, new=step)
-        with (
-            killing(LocalProcesses(sides[side].directory), process, reached),
-            suppress(BorealError),
-        ):
-            new.control(lambda control: control.regions.failover(GLOBAL, new.region))
-        assert settled(old, new) == (new, old)
-        ledger.progress()
-    lost = ledger.rows() - converged(new, old, table)
-    (snapshot,) = tails(old)
-    old.boreal("clone", "tail", f"--from={snapshot}")
+
+
+@pytest.mark.parametrize(("step", "side", "process"), cases("failover", ("comparing",)))
+def test_a_connected_primary_rejoins_and_keeps_its_tail(sides, step, side, process):
+    """The former primary compares while the new one is still being promoted."""
+    old, new = sides[OLD], sides[NEW]
+    with (
+        checked_failover(old, new, rate=30),
+        killing(LocalProcesses(sides[side].directory), process, logs(old, new=step)),
+        suppress(BorealError),
+    ):
+        new.fail_over_here()
+
+
+@contextmanager
+def checked_failover(old, new, rate=RATE):
+    """Run a ledger while the block fails over. The lost commits must be in a snapshot of `old`."""
+    table = next(_tables)
     try:
-        assert lost, "the old primary wrote nothing while the news travelled"
-        assert lost <= rows_of(old.sibling("tail").query, table)
+        with LedgerRun(old.global_dsn, table, clients=2, rate=rate) as ledger:
+            new.await_rows(f"select count(*) > 0 from lab_{table}", [(True,)])
+            yield ledger
+            assert settled(old, new) == (new, old)
+            ledger.progress()
+        lost = ledger.rows() - converged(new, old, table)
+        assert lost, "the former primary committed nothing after the failover"
+        (snapshot,) = old.tails()
+        old.boreal("clone", "tail", f"--from={snapshot}")
+        assert lost <= set(old.sibling("tail").query(all_rows(table)))
     finally:
-        for name in ("tail", snapshot):
-            old.boreal("drop", name, "--yes")
+        old.drop("tail", *old.tails())
 
 
 @pytest.fixture(scope="module")
-def source(fleets):
-    """The only member of the global cluster `seeded`."""
-    east, _ = fleets
-    east.boreal("create", "source", "--pause-after=never")
-    record = GlobalCluster(name="seeded", members=[Member(region=EAST, cluster="source")])
-    east.control(lambda control: control.regions.create(record))
-    return east.sibling("source")
+def source(east, west):
+    with primary_cluster(east, west) as primary:
+        yield primary
 
 
 def copies(fleet, name, step):
@@ -217,7 +213,7 @@ def copies(fleet, name, step):
 def test_a_secondary_is_seeded(fleets, source, step, side, process):
     (east, west), table = fleets, next(_tables)
     name = table.replace("_", "-")
-    spec = ClusterSpec(name=name, origin=Origin(global_cluster="seeded"))
+    spec = ClusterSpec(name=name, origin=Origin(global_cluster=source.name))
     spec.instances.add(tier=1)
     if step == "base image":
         reached = copies(west, name, step)
@@ -233,15 +229,14 @@ def test_a_secondary_is_seeded(fleets, source, step, side, process):
         if await control.catalog.find(name) is None:
             await control.catalog.create(spec)
 
-    with LedgerRun(source.dsn, table) as ledger:
+    with LedgerRun(source.dsn, table, rate=RATE) as ledger:
         with killing(LocalProcesses(home), process, reached):
             until(lambda: attempt(west, add), "the secondary to be added")
         primary, secondary = settled(source, west.sibling(name))
         ledger.progress()
     assert ledger.rows() <= converged(primary, secondary, table)
-    east.control(lambda control: control.regions.detach("seeded", WEST))
-    until(lambda: not secondary.entry().state.HasField("membership"), "the detach")
-    west.boreal("drop", name, "--yes")
+    east.control(lambda control: control.regions.detach(source.name, WEST))
+    drop_detached(west, name)
 
 
 def both(first, second):

@@ -1,35 +1,24 @@
 """Goal: docs/global.md takes a new user from nothing to a region failover in ten commands.
 
-Method: its first block is run by a shell as it stands, in another directory than /tmp.
+Method: its first block is run by a shell as it stands, in other directories than /tmp. In CI those
+are the shared fleets', so the first two commands find their regions running.
 """
 
 import os
 import re
-import shutil
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 import pytest
 
-from boreal_cli.lifecycle import kill_all
-from tests.support.regions import RegionalCluster
+from tests.e2e.local import fleet_directory
+from tests.support.regions import RegionalCluster, link
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.regions
 MANUAL = Path(__file__).parents[3] / "docs" / "global.md"
 
-
-@pytest.fixture
-def directory():
-    made = Path(tempfile.mkdtemp(prefix="boreal-manual-", dir="/var/tmp"))
-    made.chmod(0o755)
-    yield made
-    for fleet in made.iterdir():
-        kill_all(fleet)
-        RegionalCluster(fleet).boreal("down")
-    shutil.rmtree(made)
+pytestmark = pytest.mark.expects("restart")
 
 
 def run(command):
@@ -43,9 +32,24 @@ def run(command):
     )
 
 
-def test_the_commands_work_in_their_order(directory):
+@pytest.mark.usefixtures("main_global")
+def test_the_commands_work_in_their_order(east, west):
+    follow_the_manual(east, west)
+    link(east, west, round_trip_ms=0)
+
+
+@pytest.mark.long
+def test_the_commands_work_in_empty_directories():
+    with fleet_directory() as east, fleet_directory() as west:
+        follow_the_manual(RegionalCluster(east), RegionalCluster(west))
+
+
+def follow_the_manual(east, west):
     script = re.findall(r"```sh\n(.*?)```", MANUAL.read_text(), re.DOTALL)[0]
-    commands = [line for line in script.replace("/tmp/", f"{directory}/").splitlines() if line]
+    for name, fleet in (("east", east), ("west", west)):
+        script = script.replace(f" /tmp/{name}", f" {fleet.directory}")
+    assert " /tmp/" not in script
+    commands = [line for line in script.splitlines() if line]
     assert len(commands) <= 10
     printed = ""
     for command in commands:
@@ -55,7 +59,6 @@ def test_the_commands_work_in_their_order(directory):
         assert done.returncode == 0, done.stdout + done.stderr
         printed += done.stdout
     assert "Later commits may be missing" in printed
-    east, west = RegionalCluster(directory / "east"), RegionalCluster(directory / "west")
     assert east.entry().state.membership.primary
     east.query("insert into orders values (3)")
     assert west.query("select id from orders order by id", west.global_dsn) == [(1,), (2,), (3,)]

@@ -12,10 +12,8 @@ from boreal.errors import BadUsage, NotNow
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
 from boreal.rpc.generated.control_pb2 import Event
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Link, Member
-from tests.support.regions import EAST, EUROPE, WEST
+from tests.support.regions import EAST, EUROPE, WEST, drop_detached, partitioned
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.regions
 
 
 def events(member, kind):
@@ -27,8 +25,14 @@ def regions_of(member):
 
 
 def await_rows(member, table, *expected):
-    statement, rows = f"select id from {table} order by id", [(each,) for each in expected]
-    until(lambda: member.read(statement) == rows, f"{expected} in {member.region}")
+    rows = [(each,) for each in expected]
+    member.await_rows(f"select id from {table} order by id", rows, across_restarts=True)
+
+
+def await_own_password(member):
+    """Wait until a detached member's writer, which may restart, takes its fleet's password."""
+    until(lambda: not member.entry().state.HasField("membership"), "the detach")
+    member.query("select 1", across_restarts=True)
 
 
 def restored_tail(member, table):
@@ -100,6 +104,8 @@ def test_a_global_cluster_without_members_is_managed_from_any_region(east, west)
     assert in_west("find", "renamed") is None
 
 
+@pytest.mark.expects("restart")
+@pytest.mark.long
 def test_a_headless_secondary_takes_over_with_the_settings_and_is_left_alone(make_global):
     pair = make_global(readers=0)
     first, second = pair.primary, pair.secondary
@@ -116,10 +122,12 @@ def test_a_headless_secondary_takes_over_with_the_settings_and_is_left_alone(mak
     # Each one becomes a cluster of its own, with its own fleet's password.
     for member, row in ((first, 2), (second, 3)):
         second.control(lambda control, m=member: control.regions.detach(pair.name, m.region))
+        await_own_password(member)
         member.query(f"insert into kept values ({row})")
         assert member.query("table kept order by id") == [(1,), (row,)]
 
 
+@pytest.mark.expects("restart")
 @pytest.mark.long
 def test_a_backtracked_clone_is_a_primary_and_a_secondary_can_be_made_again(east, west):
     east.query("create table cloned as select 1 as id")
@@ -134,7 +142,7 @@ def test_a_backtracked_clone_is_a_primary_and_a_secondary_can_be_made_again(east
     spec = ClusterSpec(name="branch", origin=Origin(global_cluster="branch"))
     west.catalog(lambda catalog: catalog.create(spec))
     west.control(lambda control: control.regions.detach("branch", WEST))  # while it is seeded
-    west.boreal("drop", "branch", "--yes")
+    drop_detached(west, "branch")
     spec.backup_retention_days = 1
     west.catalog(lambda catalog: catalog.create(spec))
     secondary = west.sibling("branch")
@@ -146,7 +154,7 @@ def test_a_backtracked_clone_is_a_primary_and_a_secondary_can_be_made_again(east
         west.control(lambda control, region=region: control.regions.detach("branch", region))
     west.control(lambda control: control.regions.delete("branch"))
     for fleet, name in ((west, "of-secondary"), (west, "branch"), (east, "branch")):
-        fleet.boreal("drop", name, "--yes")
+        drop_detached(fleet, name)
 
 
 @pytest.mark.long
@@ -160,20 +168,19 @@ def test_a_cut_off_primary_fails_over_locally_and_later_its_store_is_put_back(ma
     shutil.copytree(store, copy)
     first.boreal("restart", "control")
 
-    cut(first, second)
-    second.control(lambda control: control.regions.failover("main-global", WEST))
-    second.query("insert into orders values (2)")
-    second.control(lambda control: control.change_settings({"work_mem": "9MB"}, ()))
-    for row in (3, 4):
-        first.boreal("wait", "--readers=1")
-        first.boreal("failover")
-        first.query(f"insert into orders values ({row})")
-    backed_up = first.entry().state.backup.windows[-1].to_unix_us
-    first.global_("link", second.directory)
+    with partitioned(first, second):
+        second.control(lambda control: control.regions.failover("main-global", WEST))
+        second.query("insert into orders values (2)")
+        second.control(lambda control: control.change_settings({"work_mem": "9MB"}, ()))
+        for row in (3, 4):
+            first.boreal("wait", "--readers=1")
+            first.boreal("failover")
+            first.query(f"insert into orders values ({row})")
+        backed_up = until(lambda: first.entry().state.backup.windows, "a backup")[-1].to_unix_us
     until(lambda: events(first, Event.GLOBAL_FOLLOWING), "the reseeding")
     await_rows(first, "orders", 1, 2)
     assert restored_tail(first, "orders") == [1, 3, 4]
-    until(lambda: first.read("show work_mem") == [("9MB",)], "the new primary's settings")
+    first.await_rows("show work_mem", [("9MB",)], across_restarts=True)
     assert first.sibling("tail").query("show work_mem") != [("9MB",)]
     until(lambda: first.entry().state.backup.windows[-1].to_unix_us > backed_up, "the backup")
 
@@ -199,25 +206,6 @@ def test_a_cut_off_primary_fails_over_locally_and_later_its_store_is_put_back(ma
     assert len(events(first, Event.GLOBAL_TAIL_SAVED)) == 1
 
 
-def cut(*fleets):
-    """Point these fleets' links to one another at a port where nothing listens."""
-    names = {each.region for each in fleets}
-
-    async def misdirect(control):
-        for state in (await control.regions.links()).links:
-            if state.link.region in names:
-                state.link.address = "127.0.0.1:1"
-                await control.regions.add_link(state.link)
-
-    def is_cut(fleet):
-        links = fleet.control(lambda control: control.regions.links()).links
-        return all("127.0.0.1:1" in each.error for each in links if each.link.region in names)
-
-    for fleet in fleets:
-        fleet.control(misdirect)
-    until(lambda: all(map(is_cut, fleets)), "the links to fail")
-
-
 @pytest.mark.long
 def test_two_failovers_at_once_leave_one_primary_and_an_absent_member_is_detached(make_region):
     first = make_region(EAST)
@@ -226,20 +214,17 @@ def test_two_failovers_at_once_leave_one_primary_and_an_absent_member_is_detache
     for each in (west, europe):
         await_rows(each, "orders", 1)
     first.kill_region()
-    cut(west, europe)
-    for each, row in ((west, 2), (europe, 3)):
-        each.control(
-            lambda control, each=each: control.regions.failover("main-global", each.region)
-        )
-        each.query(f"insert into orders values ({row})")
-    europe.control(lambda control: control.regions.detach("main-global", EAST))
+    with partitioned(west, europe):
+        for each, row in ((west, 2), (europe, 3)):
+            each.fail_over_here()
+            each.query(f"insert into orders values ({row})")
+        europe.control(lambda control: control.regions.detach("main-global", EAST))
 
-    first.revive_region()
-    west.global_("link", europe.directory)
+        first.revive_region()
     until(lambda: events(west, Event.GLOBAL_TAIL_SAVED), "the lower term to lose")
     west.await_following()
     await_rows(west, "orders", 1, 3)
     assert restored_tail(west, "orders") == [1, 2]
     assert regions_of(west) == regions_of(europe) == [WEST, EUROPE]
-    until(lambda: not first.entry().state.HasField("membership"), "the absent one to leave")
+    await_own_password(first)
     first.query("insert into orders values (4)")

@@ -12,17 +12,11 @@ from boreal.names import REPLICATOR
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.mysql.cluster import rows
 from tests.e2e.mysql.test_readers import incarnation
-from tests.e2e.regions.mysql import assert_equal, next_id, reader_of, server_uuid, switch_over
+from tests.e2e.regions.mysql import assert_equal, next_id, reader_of, server_uuid
 from tests.support.regions import EAST, EUROPE, WEST
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.regions, pytest.mark.long]
-
-GLOBAL = "main-global"
-
-
-def fail_over(target):
-    target.control(lambda control: control.regions.failover(GLOBAL, target.region))
+pytestmark = pytest.mark.long
 
 
 def await_tick(session, uuid):
@@ -50,7 +44,7 @@ def test_other_readers_keep_their_sessions_through_a_switchover_and_back(make_gl
         for target in (second, first):
             clients.progress(5)
             reader_of(target)
-            switch_over(pair.name, target)
+            target.switch_over_here(pair.name)
             clients.progress(5)
             for session in (here, there):
                 await_tick(session, server_uuid(target))
@@ -58,7 +52,7 @@ def test_other_readers_keep_their_sessions_through_a_switchover_and_back(make_gl
                 second.boreal("verify")
         assert clients.violations() == []
     first.run("drop event tick")
-    assert_equal(first, second)
+    assert_equal(first, second, across_restarts=True)
     assert [incarnation(*each) for each in staying] == began
 
 
@@ -74,7 +68,7 @@ def test_a_former_primary_with_lost_commits_rejoins_under_another_server_uuid(ma
     east.kill_region()
     west.boreal("kill", REPLICATOR)
     west.up()
-    fail_over(west)
+    west.fail_over_here()
     west.run("insert into words values ('kept')")
     ids.append(next_id(west))
     uuids.append(server_uuid(west))
@@ -83,13 +77,13 @@ def test_a_former_primary_with_lost_commits_rejoins_under_another_server_uuid(ma
         east.revive_region()
         reader_of(east)
         clients.progress(5)
-        switch_over(GLOBAL, east)
+        east.switch_over_here()
         clients.progress(5)
     assert clients.violations() == []
     assert [*ids, next_id(east)] == [1, 2, 3]
     assert len({*uuids, server_uuid(east)}) == 3
     assert east.query("select word from words") == [("kept",)]
-    assert_equal(east, west)
+    assert_equal(east, west, across_restarts=True)
     east.boreal("verify")
 
 
@@ -105,7 +99,7 @@ def test_two_regions_that_promote_at_once_share_no_new_gtid(make_region):
     for each, absent in (others, others[::-1]):
         absent.kill_region()
         each.revive_region()
-        fail_over(each)
+        each.fail_over_here()
         each.run(f"insert into regions values ('{each.region}')")
         added += each.query(f"select gtid_subtract(@@gtid_executed, '{common}')")
     assert len(set(added)) == 2
@@ -113,5 +107,5 @@ def test_two_regions_that_promote_at_once_share_no_new_gtid(make_region):
     until(lambda: len({each.global_state().record.primary for each in others}) == 1, "one primary")
     loser, winner = sorted(others, key=lambda each: each.entry().state.membership.primary)
     reader_of(loser)
-    assert_equal(winner, loser)
+    assert_equal(winner, loser, across_restarts=True)
     assert loser.read("select name from regions") == [(winner.region,)]

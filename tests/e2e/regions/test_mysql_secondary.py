@@ -1,7 +1,7 @@
 """Goal: a MySQL reader on a secondary shows the primary's commits, and can take over.
 
-Method: one global cluster for the module. CHECKSUM TABLE and `gtid_executed` compare the regions,
-and an unchanged incarnation shows that a reader did not get there by starting over.
+Method: one encrypted global cluster for the module. CHECKSUM TABLE and `gtid_executed` compare the
+regions, and an unchanged incarnation shows that a reader did not get there by starting over.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import NODES
 from tests.e2e.mysql.cluster import rows
 from tests.e2e.mysql.test_readers import READ_ONLY, binlogs, fill, incarnation, paused
-from tests.e2e.regions.mysql import assert_equal, next_id, reader_of, server_uuid, switch_over
+from tests.e2e.regions.mysql import assert_equal, next_id, reader_of, server_uuid
+from tests.e2e.regions.test_global_endpoint import global_sessions_move
+from tests.e2e.regions.test_instances import await_topology, check_that_the_rpo_blocks_commits
 from tests.e2e.roles import await_new_life
 from tests.support import mysql_workload
-from tests.support.regions import global_cluster
+from tests.support.regions import global_cluster, partitioned, settled
 from tests.support.waiting import TIMEOUT_S, until
-
-pytestmark = pytest.mark.regions
 
 MIB = 1024 * 1024
 LONG_MIB = 48
@@ -33,7 +33,7 @@ LONG_MIB = 48
 
 @pytest.fixture(scope="module")
 def shared_pair(east, west):
-    with global_cluster(east, west, "mysql") as pair:
+    with global_cluster(east, west, "mysql", encrypt=True) as pair:
         yield pair
 
 
@@ -71,7 +71,19 @@ def test_a_reader_applies_the_primarys_commits_and_refuses_its_own(pair):
         until(lambda: secondary.instance_status(reader).replay_lag_us == 0, "no lag")
 
 
-def test_a_switchover_and_back_keeps_commits_counters_and_accounts(pair):
+def test_the_secondary_of_an_encrypted_primary_is_encrypted(pair):
+    secret = "in-no-file-of-the-secondary"
+    pair.primary.run("create table words (word text)", f"insert into words values ('{secret}')")
+    assert_equal(pair.primary, pair.secondary)
+    assert pair.secondary.entry().spec.encrypted
+    assert not pair.secondary.stores_in_the_clear(pair.name, secret)
+
+
+def test_the_rpo_blocks_commits_while_the_secondary_is_away(pair, west):
+    check_that_the_rpo_blocks_commits(pair, west)
+
+
+def test_a_switchover_and_back_keeps_commits_counters_and_accounts(pair, authorities):
     first, second = pair.primary, pair.secondary
     first.run("create table counted (id serial)", "create user jane identified by 'hers'")
     ids, password, uuid = [next_id(first)], first.config.password, server_uuid(first)
@@ -79,10 +91,12 @@ def test_a_switchover_and_back_keeps_commits_counters_and_accounts(pair):
         for former, target in ((first, second), (second, first)):
             clients.progress(5)
             reader_of(target)
-            switch_over(pair.name, target)
+            with global_sessions_move(former, target, authorities):
+                target.switch_over_here(pair.name)
             clients.progress(5)
             ids.append(next_id(target))
-            reader_of(former)
+            settled(former, target)
+            await_topology(former, (former.region, False), (target.region, True))
             for dsn in (target.dsn, former.reader_dsn):
                 target.connect(dsn, password=password).close()
                 target.connect(dsn, user="jane", password="hers", database=None).close()
@@ -194,3 +208,23 @@ def test_readers_equal_the_primary_after_a_wide_workload_amid_which_one_is_added
         assert_equal(primary, secondary)
         assert incarnation(secondary, second) == joined
         secondary.boreal("remove-reader", second)
+
+
+def test_after_a_failover_the_former_primary_rejoins_without_its_lost_commit(pair, east, west):
+    first, second = pair.primary, pair.secondary
+    first.run("create table kept (n int primary key)", "insert into kept values (1)")
+    assert_equal(first, second)
+    former_uuid = server_uuid(first)
+    with partitioned(east, west):
+        second.fail_over_here(pair.name)
+        first.run("insert into kept values (2)")
+        second.run("insert into kept values (3)")
+    assert settled(first, second) == (second, first)
+    reader_of(first)
+    assert_equal(second, first, across_restarts=True)
+    assert first.read("select n from kept") == [(1,), (3,)]
+    (snapshot,) = east.tails()
+    east.drop(snapshot)
+    first.switch_over_here(pair.name)
+    assert settled(first, second) == (first, second)
+    assert server_uuid(first) != former_uuid, "the lost commit's GTID must not be used again"

@@ -1,6 +1,6 @@
 """Goal: OpenTofu creates a global cluster over two regions, plans no changes, and destroys it.
 
-Method: as in tests/e2e/test_opentofu.py, with one provider for each of two linked fleets. The plan
+Method: as in clusters/test_opentofu.py, with one provider for each of two linked fleets. The plan
 is also empty after a switchover that OpenTofu did not make.
 """
 
@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.e2e.rds import described, names
 from tests.e2e.regions.test_aws import arn, await_connected, await_primary, await_rows, sql
-from tests.e2e.test_aws import described, names
 from tests.support.aws_account import Account
 from tests.support.opentofu import opentofu
 from tests.support.regions import EAST, WEST
 
-pytestmark = [pytest.mark.regions, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.expects("restart")]
 
 
 @pytest.fixture

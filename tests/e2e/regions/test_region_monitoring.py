@@ -5,12 +5,10 @@ Method: a real Prometheus scrapes each of the two fleets.
 
 import json
 
-import pytest
-
 from tests.support.prometheus import DEPLOY, REGION_METRIC, needed, prometheus
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.regions, needed]
+pytestmark = needed
 
 
 def test_the_panels_have_data_and_the_alerts_their_metrics(east, west, tmp_path):

@@ -11,11 +11,12 @@ import urllib.request
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.e2e.test_wal_retention import go_on, starts
+from tests.e2e.clones import created
+from tests.e2e.wal import go_on, starts
 from tests.support.regions import EAST, WEST
 from tests.support.waiting import TIMEOUT_S, until
 
-pytestmark = pytest.mark.regions
+SECRET = "only-in-the-copied-snapshot"
 
 
 def metric(fleet, name):
@@ -42,8 +43,7 @@ def test_the_reader_gets_every_commit_through_crashes_of_both_replicators(east, 
         fleet.boreal("kill", name)
         east.query("insert into through_crashes select generate_series(1, 20000)")
         fleet.boreal("up")
-        rows = [(20000 * round_,)]
-        until(lambda rows=rows: west.read("select count(*) from through_crashes") == rows)
+        west.await_rows("select count(*) from through_crashes", [(20000 * round_,)])
     assert west.postmaster() == postmaster
     for fleet in (east, west):
         until(lambda f=fleet: metric(f, "connected") == 1 and metric(f, "lag_bytes") == 0)
@@ -51,33 +51,51 @@ def test_the_reader_gets_every_commit_through_crashes_of_both_replicators(east, 
     assert metric(west, "transferred_bytes_total") < metric(west, "wal_bytes_total")
 
 
-def test_an_encrypted_snapshot_is_copied_and_restored_in_another_region(east, west):
-    secret = "only-in-the-copied-snapshot"
+@pytest.fixture(scope="module")
+def archive(west, tmp_path_factory):
+    """The directory into which the secondary's region is backed up."""
+    directory = tmp_path_factory.mktemp("archive")
+    west.boreal("up", f"--archive={directory}", "--retention=1")
+    yield directory
+    west.boreal("up", "--archive=none", "--retention=0")
+
+
+@pytest.fixture(scope="module")
+def copy(east, west, archive):
+    """The name of an encrypted snapshot that was copied to `west`. Its original is gone."""
     try:
         east.boreal("create", "to-copy", "--encrypt", "--pause-after=never")
         source = east.sibling("to-copy")
-        source.query(f"create table kept as select '{secret}'::text as word")
+        source.query(f"create table kept as select '{SECRET}'::text as word")
         east.boreal("snapshot", "monday", "--from=to-copy")
         source.query("delete from kept")
         west.boreal("snapshot", "monday", f"--from-region={EAST}")
-        volume = west.catalog(lambda catalog: catalog.get("monday")).state.volume_id
-        files = [path for path in west.directory.glob(f"sn-1/**/{volume}/**/*") if path.is_file()]
-        assert files
-        assert not any(secret.encode() in path.read_bytes() for path in files)
-        west.boreal("restore", "from-copy", "--snapshot=monday")
-        assert west.sibling("from-copy").query("select word from kept") == [(secret,)]
     finally:
-        for fleet, name in (
-            (west, "from-copy"),
-            (west, "monday"),
-            (east, "monday"),
-            (east, "to-copy"),
-        ):
-            fleet.boreal("drop", name, "--yes", check=False)
+        east.drop("monday", "to-copy")
+    yield "monday"
+    west.drop("monday")
+
+
+def test_an_encrypted_snapshot_is_copied_and_restored_in_another_region(west, copy):
+    assert not west.stores_in_the_clear(copy, SECRET)
+    with created(west, "from-copy", f"--snapshot={copy}", verb="restore") as restored:
+        assert restored.query("select word from kept") == [(SECRET,)]
+
+
+def test_the_copy_of_a_snapshot_is_archived_in_its_region(west, copy, archive):
+    until(lambda: west.catalog(lambda catalog: catalog.get(copy)).state.backup.windows, "a window")
+    options = (f"--archive={archive}", f"--snapshot={copy}", "--retention=0")
+    with created(west, "from-archive", *options, verb="restore") as restored:
+        assert restored.entry().spec.origin.HasField("archive")
+        assert restored.query("select word from kept") == [(SECRET,)]
+
+
+@pytest.mark.usefixtures("archive")
+def test_a_secondary_is_backed_up_in_its_region(west):
+    until(lambda: west.entry().state.backup.windows, "the secondary's backup")
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_a_headless_secondary_collects_garbage_and_is_seeded_again_when_too_old(make_region):
     short = ("--retain-log-mib=16", "--history-size=0")
     primary = make_region(EAST, *short, "--backup-wal-limit=64MB")
@@ -105,14 +123,4 @@ def test_a_headless_secondary_collects_garbage_and_is_seeded_again_when_too_old(
     secondary.await_following()
     secondary.boreal("add-reader")
     rows = primary.query("select count(*) from filled")
-    until(lambda: secondary.read("select count(*) from filled") == rows)
-
-
-@pytest.mark.long
-def test_the_copy_of_a_snapshot_is_archived_in_its_region(make_region, tmp_path):
-    source = make_region(EAST)
-    target = make_region(WEST, f"--archive={tmp_path}", secondary_of=source)
-    source.query("create table archived as select 7 as id")
-    source.boreal("snapshot", "monday")
-    target.boreal("snapshot", "monday", f"--from-region={EAST}")
-    until(lambda: target.catalog(lambda catalog: catalog.get("monday")).state.backup.windows)
+    secondary.await_rows("select count(*) from filled", rows)

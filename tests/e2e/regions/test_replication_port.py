@@ -26,7 +26,7 @@ from tests.support.ports import free_ports
 from tests.support.region_processes import GLOBAL_UID, STARTUP, Region
 from tests.support.waiting import TIMEOUT_S, until_async
 
-pytestmark = [pytest.mark.regions, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 MIB = 2**20
 

@@ -8,7 +8,7 @@ import pytest
 
 from boreal.testing import Cluster
 
-pytestmark = [pytest.mark.regions, pytest.mark.long]
+pytestmark = pytest.mark.long
 
 
 def execute(dsn, statement):

@@ -16,8 +16,6 @@ from tests.e2e.mysql.cluster import rows
 from tests.support.opentofu import opentofu
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.serverless
-
 DIMENSION = "rds:cluster:ReadReplicaCount"
 QUICK = {"boreal:scale-out-seconds": "10", "boreal:scale-in-seconds": "10"}
 
@@ -51,7 +49,7 @@ def instance_of(session):
     return session.execute("select aurora_db_instance_identifier()").fetchone()[0]
 
 
-def test_sessions_add_a_reader_which_is_drained_and_removed(fleet, account, create):
+def test_sessions_add_a_reader_which_is_drained_and_removed(fleet, account, create, prepare):
     shop = create("scaled", verb="clone")
     shop.boreal("add-reader")
     api = account.client("application-autoscaling")
@@ -66,8 +64,9 @@ def test_sessions_add_a_reader_which_is_drained_and_removed(fleet, account, crea
             return instance_of(session)
 
     with ExitStack() as load:
+        # Two readers are then at the target, so none is removed while the load lasts.
         (first,) = {
-            instance_of(load.enter_context(shop.connect(shop.reader_dsn))) for _ in range(6)
+            instance_of(load.enter_context(shop.connect(shop.reader_dsn))) for _ in range(8)
         }
         api.register_scalable_target(**key, MinCapacity=1, MaxCapacity=2, Tags=QUICK)
         api.put_scaling_policy(
@@ -76,6 +75,7 @@ def test_sessions_add_a_reader_which_is_drained_and_removed(fleet, account, crea
             PolicyType="TargetTrackingScaling",
             TargetTrackingScalingPolicyConfiguration=tracking("DatabaseConnections", 4),
         )
+        prepare("mysql")
         await_activities(account, "scaled", "Successful")
         added = added_reader(shop)
         assert added.serverless
@@ -83,6 +83,7 @@ def test_sessions_add_a_reader_which_is_drained_and_removed(fleet, account, crea
         last = shop.connect(shop.dsn_of(added.name))
 
     with last:
+        prepare("postgres")
         await_activities(account, "scaled", "Successful", "InProgress")
         fleet.boreal("kill", "aws")
         fleet.boreal("aws-env")
@@ -94,7 +95,6 @@ def test_sessions_add_a_reader_which_is_drained_and_removed(fleet, account, crea
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_the_cli_scales_mysql_by_cpu_and_the_drain_has_a_bound(account, create):
     shop = create("busy", "--engine=mysql", "--capacity=0.5:1")
     shop.boreal("add-reader")

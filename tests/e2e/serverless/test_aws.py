@@ -1,7 +1,7 @@
 """Goal: AWS's calls set a real capacity, and CloudWatch shows it second by second; the
 maintenance calls drive the control plane's upgrades.
 
-Method: boto3 on clones. The range has no width, so the capacity does not depend on load. The newer
+Method: boto3 on a clone. The range has no width, so the capacity does not depend on load. The newer
 build is one that does not start; test_upgrades.py has a real one.
 """
 
@@ -12,20 +12,25 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from tests.e2e.clones import created
 from tests.e2e.monitoring.test_cloudwatch import Metrics
 from tests.support.engine_builds import fake_build
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.serverless
 SCALING = "ServerlessV2ScalingConfiguration"
 
 
-def test_a_new_range_shows_in_cloudwatch_for_each_second(account, create):
+@pytest.fixture(scope="module")
+def ranged(fleet):
+    with created(fleet, "ranged", "--capacity=1:1", verb="clone") as cluster:
+        yield cluster
+
+
+def test_a_new_range_shows_in_cloudwatch_for_each_second(account, ranged):
     def capacity():
         return metrics.points("ServerlessDatabaseCapacity", since, period=1)
 
     rds, metrics, since = account.client("rds"), Metrics(account, "ranged"), time.time()
-    create("ranged", "--capacity=1:1", verb="clone")
     (found,) = rds.describe_db_clusters(DBClusterIdentifier="ranged")["DBClusters"]
     assert (found[SCALING]["MinCapacity"], found[SCALING]["MaxCapacity"]) == (1, 1)
     fixed = {"MinCapacity": 2.5, "MaxCapacity": 2.5}
@@ -44,7 +49,9 @@ def newer_build(fleet):
     fleet.boreal("engines", "remove", home)
 
 
-def test_an_upgrade_is_scheduled_withdrawn_and_rolled_back(account, newer_build, create):
+@pytest.mark.expects("restart", "failover")
+@pytest.mark.long
+def test_an_upgrade_is_scheduled_withdrawn_and_rolled_back(account, newer_build, ranged):
     def opt_in(how):
         answer = rds.apply_pending_maintenance_action(
             **named, ApplyAction="db-upgrade", OptInType=how
@@ -52,11 +59,10 @@ def test_an_upgrade_is_scheduled_withdrawn_and_rolled_back(account, newer_build,
         return answer["ResourcePendingMaintenanceActions"]["PendingMaintenanceActionDetails"][0]
 
     def maintenance_events():
-        asked = {"SourceType": "db-cluster", "SourceIdentifier": "patched"}
+        asked = {"SourceType": "db-cluster", "SourceIdentifier": "ranged"}
         return rds.describe_events(**asked, EventCategories=["maintenance"])["Events"]
 
-    rds, patched = account.client("rds"), {"DBClusterIdentifier": "patched"}
-    create("patched", verb="clone")
+    rds, patched = account.client("rds"), {"DBClusterIdentifier": "ranged"}
     later = (datetime.now(UTC) + timedelta(days=3)).replace(
         hour=1, minute=0, second=0, microsecond=0
     )
@@ -66,10 +72,11 @@ def test_an_upgrade_is_scheduled_withdrawn_and_rolled_back(account, newer_build,
     scheduled = opt_in("next-maintenance")
     assert (scheduled["CurrentApplyDate"], newer_build in scheduled["Description"]) == (later, True)
     assert "OptInStatus" not in opt_in("undo-opt-in")
-    until(maintenance_events, "the upgrade to be announced")
+    until(lambda: newer_build in str(maintenance_events()), "the upgrade to be announced")
+    announced = len(maintenance_events())
 
     assert opt_in("immediate")["OptInStatus"] == "immediate"
-    until(lambda: len(maintenance_events()) == 3, "its start and its failure")
+    until(lambda: len(maintenance_events()) == announced + 2, "its start and its failure")
     (after,) = rds.describe_db_clusters(**patched)["DBClusters"]
     assert after["StatusInfos"] == before["StatusInfos"]
     assert not rds.describe_pending_maintenance_actions(**named)["PendingMaintenanceActions"]

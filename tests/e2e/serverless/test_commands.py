@@ -14,10 +14,9 @@ from boreal.capacity import size_of
 from boreal.client.capacity import range_of
 from boreal.instance_size import read_size
 from boreal.rpc.generated.catalog_pb2 import ClusterState
+from tests.e2e.clones import created
 from tests.e2e.local import LocalCluster, local_cluster
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.serverless
 
 
 def test_up_gives_the_first_cluster_its_range(fleet):
@@ -28,13 +27,29 @@ def test_up_gives_the_first_cluster_its_range(fleet):
     assert not fleet.config.pending_capacity
 
 
+def test_a_clone_with_a_minimum_above_0_does_not_pause(postgres):
+    assert postgres.entry().spec.pause_after_s == 0
+
+
 def reported(cluster):
     return {row["name"]: row["capacity_acu"] for row in cluster.status()["compute"]}
 
 
-def test_a_running_cluster_changes_its_range_and_mixes_instances(create):
-    shop = create("mixed", "--capacity=1:1", verb="clone")
-    assert shop.entry().spec.pause_after_s == 0
+@pytest.fixture(scope="module")
+def shop(fleet):
+    fleet.boreal("snapshot", "kept")
+    with created(fleet, "mixed", "--snapshot=kept", verb="restore") as cluster:
+        yield cluster
+    fleet.boreal("drop", "kept", "--yes")
+
+
+def test_a_snapshot_passes_the_range_on(shop):
+    spec = shop.entry().spec
+    assert (str(range_of(spec)), spec.instances[0].serverless) == ("0.5:4", True)
+
+
+@pytest.mark.expects("restart", matching="lower than on the writer")  # the reader is smaller
+def test_a_running_cluster_changes_its_range_and_mixes_instances(shop):
     shop.boreal("add-reader", "--capacity=2")
     assert read_size(shop.directory / "db-2") == size_of(2)
     with shop.connect() as session:
@@ -54,15 +69,6 @@ def test_a_running_cluster_changes_its_range_and_mixes_instances(create):
     assert "ACUs" not in shop.boreal("status")
     refusal = shop.boreal("capacity", "--instance=db-2", "serverless", check=False)
     assert "only while mixed has a capacity range" in refusal
-
-
-def test_a_snapshot_passes_the_range_on(fleet, create):
-    fleet.boreal("snapshot", "kept")
-    try:
-        spec = create("restored", "--snapshot=kept", verb="restore").entry().spec
-    finally:
-        fleet.boreal("drop", "kept", "--yes")
-    assert (str(range_of(spec)), spec.instances[0].serverless) == ("0.5:4", True)
 
 
 @pytest.mark.long

@@ -5,12 +5,10 @@ Method: a real Prometheus scrapes the shared fleet, and evaluates their queries.
 
 import json
 
-import pytest
-
 from tests.support.prometheus import DEPLOY, SERVERLESS_METRIC, needed, prometheus
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.serverless, needed]
+pytestmark = needed
 
 
 def test_the_panels_have_data(fleet, tmp_path):

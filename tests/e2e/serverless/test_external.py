@@ -5,8 +5,6 @@ Method: a real control plane without a runtime is started several times; its ins
 
 import signal
 
-import pytest
-
 from boreal.capacity import CapacityRange
 from boreal.client.capacity import set_range
 from boreal.client.catalog import CatalogClient
@@ -15,8 +13,6 @@ from boreal.rpc.generated.control_pb2_grpc import ControlStub
 from tests.integration.control_plane.test_control_process import control_process
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S
-
-pytestmark = pytest.mark.serverless
 
 
 async def test_the_variable_applies_whenever_it_changes(tmp_path, monkeypatch):

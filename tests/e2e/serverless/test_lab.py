@@ -8,12 +8,8 @@ from __future__ import annotations
 import json
 import subprocess
 
-import pytest
-
 from tests.e2e.local import BOREAL
 from tests.support.waiting import TIMEOUT_S
-
-pytestmark = pytest.mark.serverless
 
 _EXPERIMENT = """\
 duration: 6s
@@ -30,11 +26,10 @@ expectations:
 """
 
 
-def test_a_burst_on_a_serverless_instance(create, tmp_path):
-    cluster = create("burst", "--capacity=0.5:4", verb="clone")
+def test_a_burst_on_a_serverless_instance(postgres, tmp_path):
     file, report = tmp_path / "burst.yaml", tmp_path / "burst.html"
     file.write_text(_EXPERIMENT)
-    places = (f"--data-dir={cluster.directory}", f"--report={report}")
+    places = (f"--data-dir={postgres.directory}", f"--report={report}")
     command = [BOREAL, "experiment", "run", file, *places]
     done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -44,4 +39,5 @@ def test_a_burst_on_a_serverless_instance(create, tmp_path):
     assert 0.5 <= min(acus) <= max(acus) <= 4
     assert "Capacity in ACUs" in report.read_text()
     history = map(json.loads, report.with_suffix(".history.jsonl").read_text().splitlines())
-    assert sum(each["asked_s"] < 2 for each in history) <= 4  # each client's first
+    clients = 4 * len(postgres.instances)
+    assert sum(each["asked_s"] < 2 for each in history) <= clients  # each client's first

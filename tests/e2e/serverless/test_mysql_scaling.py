@@ -10,10 +10,7 @@ import psutil
 import pytest
 
 from tests.e2e.mysql.cluster import rows
-from tests.e2e.serverless.clusters import created
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.serverless
 
 _DIGITS = "(select 0 n union select 1 union select 2 union select 3 union select 4)"
 _ROWS = f"select repeat('x', 7000) from {_DIGITS} a, {_DIGITS} b, {_DIGITS} c, {_DIGITS} d"
@@ -22,11 +19,9 @@ _COLUMNS = "(id int primary key auto_increment, n int default 0, filler varchar(
 
 
 @pytest.fixture(scope="module")
-def shop(fleet):
-    with created(fleet, "mysql-shop", "--engine=mysql", "--capacity=0.5:8") as shop:
-        shop.boreal("settings", "boreal.scale_down_delay=2")
-        shop.run(f"create table kept {_COLUMNS}", f"insert into kept (filler) {_ROWS}")
-        yield shop
+def shop(mysql):
+    mysql.run(f"create table kept {_COLUMNS}", f"insert into kept (filler) {_ROWS}")
+    return mysql
 
 
 def pool_mib(session):
@@ -92,6 +87,7 @@ def test_no_shrink_begins_while_row_locks_pin_pages(shop):
         until(lambda: pool_mib(session) == 32, "the pool to shrink")
 
 
+@pytest.mark.long
 def test_a_reader_scales_by_itself_and_is_promoted(shop):
     shop.boreal("add-reader", "--tier=15")
     (reader,) = shop.reader_names()

@@ -13,11 +13,12 @@ from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import local_cluster
 from tests.e2e.mysql.cluster import MysqlCluster
 
-pytestmark = [pytest.mark.serverless, pytest.mark.long]
+pytestmark = pytest.mark.long
 
 _OLD = "8.4.0"
 
 
+@pytest.mark.expects("restart", "failover")
 def test_there_and_back():
     options = ("--engine=mysql", "--readers=1", f"--mysql={obtain(_OLD).home}")
     with local_cluster(*options, kind=MysqlCluster) as shop:

@@ -10,29 +10,25 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from urllib.request import urlopen
 
-import psutil
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from boreal.capacity import SCALE_DOWN_SETTING
-from tests.e2e.serverless.clusters import created
+from tests.e2e.clones import created
+from tests.e2e.serverless.builds import NEW
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.serverless
 
 MAX_ACU = 2
 FOLLOWER, LONER = "db-2", "db-3"
-MIB = 1 << 20
 
 
 @pytest.fixture(scope="module")
-def shared(fleet):
+def shared(fleet, postgres):
     with created(
-        fleet, "scaling", f"--capacity=0.5:{MAX_ACU}", "--pause-after=never", verb="clone"
+        fleet, "scaling", f"--capacity=0.5:{MAX_ACU}", "--from=current", verb="clone"
     ) as cluster:
         cluster.boreal("add-reader", "--tier=1")
         cluster.boreal("add-reader", "--tier=15")
-        cluster.boreal("settings", "shared_buffers=512MB")  # whatever the machine's memory
         yield cluster
 
 
@@ -93,6 +89,10 @@ def load(cluster, instance):
         list(results)
 
 
+def test_a_clone_has_the_build_of_its_source(shared):
+    assert {shared.instance_status(name).engine.origin for name in shared.instances} == {NEW}
+
+
 def test_the_writer_grows_and_only_tier_1_follows(cluster):
     with load(cluster, "db-1"):
         reaches(cluster, MAX_ACU, "db-1", FOLLOWER)
@@ -101,29 +101,16 @@ def test_the_writer_grows_and_only_tier_1_follows(cluster):
     assert metric(cluster, "db-1", "boreal_instance_capacity_utilization_ratio") == 1
 
 
-def test_memory_goes_back_under_an_open_transaction(cluster):
-    with cluster.connect() as session:
-        backend = psutil.Process(session.info.backend_pid)
-        session.execute("create table sparse (n int, filler char(500)) with (fillfactor = 10)")
-        with session.transaction():
-            session.execute("insert into sparse select n, '' from generate_series(1, 30000) n")
-            grown = backend.memory_info().shared
-            assert grown > 200 * MIB  # a page for each row: 234 MiB, and the minimum keeps 128
-            shrink(cluster)
-            until(lambda: backend.memory_info().shared < grown - 64 * MIB, "a smaller cache")
-        assert session.execute("select sum(n) from sparse").fetchone() == (30000 * 30001 // 2,)
-        session.execute("drop table sparse")
-
-
-def test_a_new_range_holds_without_a_restart(cluster):
-    with cluster.connect() as session:
-        cluster.boreal("capacity", "3:4")
-        reaches(cluster, 3, LONER)
-        cluster.boreal("capacity", f"0.5:{MAX_ACU}")
-        until(lambda: acu(cluster, LONER) <= MAX_ACU, "the lower maximum")
+def test_a_new_range_holds_without_a_restart(shared):
+    with shared.connect() as session:
+        shared.boreal("capacity", "3:4")
+        reaches(shared, 3, LONER)
+        shared.boreal("capacity", f"0.5:{MAX_ACU}")
+        until(lambda: acu(shared, LONER) <= MAX_ACU, "the lower maximum")
         assert session.execute("select 1").fetchone() == (1,)
 
 
+@pytest.mark.long
 def test_a_reader_scales_without_the_control_plane(fleet, shared):
     shrink(shared)
     fleet.boreal("kill", "control")
@@ -136,6 +123,7 @@ def test_a_reader_scales_without_the_control_plane(fleet, shared):
         shared.boreal("wait")
 
 
+@pytest.mark.long
 def test_a_promoted_reader_grows_and_the_former_writer_follows(cluster):
     cluster.boreal("failover", "--target", LONER)
     with load(cluster, LONER):

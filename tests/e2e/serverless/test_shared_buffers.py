@@ -22,10 +22,7 @@ import pytest
 
 from compute_node.config import ADMIN
 from tests.e2e.roles import ask_control
-from tests.e2e.serverless.clusters import created
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.serverless
 
 _MIB = 1 << 20
 _ACCOUNTS = 20_000
@@ -34,11 +31,9 @@ _CONFLICTS = (psycopg.errors.SerializationFailure, psycopg.errors.DeadlockDetect
 
 
 @pytest.fixture(scope="module")
-def cluster(fleet):
-    with created(fleet, "buffers", "--capacity=0.5:4") as running:
-        running.boreal("add-reader")
-        running.boreal("settings", "boreal.scale_down_delay=1")
-        yield running
+def cluster(postgres):
+    postgres.boreal("settings", "boreal.scale_down_delay=1")
+    return postgres
 
 
 def _admin(cluster, name):
@@ -66,7 +61,7 @@ def _fill(session, name, mib):
     )
 
 
-def test_cold_and_dropped_buffers_are_returned(cluster):
+def test_cold_and_dropped_buffers_are_returned_even_in_a_transaction(cluster):
     writer = cluster.writer_name()
     before = _shared_mib(cluster, writer)
     with cluster.connect() as session:  # it stays, for Pss counts only mapped pages
@@ -76,10 +71,11 @@ def test_cold_and_dropped_buffers_are_returned(cluster):
 
         cluster.boreal("settings", "boreal.scale_down_delay=3600")
         until(lambda: cluster.query("show boreal.scale_down_delay") == [("3600",)])
-        _fill(session, "wide", 256)
-        assert not has_at_most(230)
-        cluster.boreal("settings", "boreal.scale_down_delay=1")
-        until(partial(has_at_most, 128 + 32), "the release of cold buffers")
+        with session.transaction():
+            _fill(session, "wide", 256)
+            assert not has_at_most(230)
+            cluster.boreal("settings", "boreal.scale_down_delay=1")
+            until(partial(has_at_most, 128 + 32), "the release of cold buffers")
         assert session.execute("select count(*), max(id) from wide").fetchone() == (32768, 32768)
         session.execute("drop table wide")
         until(partial(has_at_most, 48), "the release of the dropped table's buffers")
@@ -178,7 +174,8 @@ def test_a_higher_maximum_awaits_a_restart_and_a_provisioned_reader_follows(clus
     first, (second,) = cluster.writer_name(), cluster.reader_names()
 
     def connections(name):
-        return int(cluster.query("show max_connections", cluster.dsn_of(name))[0][0])
+        dsn = cluster.dsn_of(name)
+        return int(cluster.query("show max_connections", dsn, across_restarts=True)[0][0])
 
     def pending():
         return set(ask_control(cluster, lambda control: control.pending_restart()))

@@ -1,13 +1,15 @@
-"""One fleet for all modules here. Tests make clusters and integrations of their own in it."""
+"""One fleet for all modules here, with a source cluster of each engine."""
 
 from __future__ import annotations
 
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
+from tests.e2e.clones import created
 from tests.e2e.local import local_cluster
-from tests.e2e.serverless.clusters import created
+from tests.e2e.zero_etl.replicated import emptied
 from tests.support.aws_account import Account
 
 
@@ -28,3 +30,36 @@ def create(fleet):
     """Takes the arguments of `created` after the fleet."""
     with ExitStack() as stack:
         yield lambda *arguments, **named: stack.enter_context(created(fleet, *arguments, **named))
+
+
+@pytest.fixture(scope="package")
+def postgres_cluster(fleet):
+    with created(fleet, "flow", "--pause-after=never", verb="clone") as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="package")
+def mysql_cluster(fleet):
+    with created(fleet, "binlog-source", "--engine=mysql", "--pause-after=never") as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def postgres(postgres_cluster):
+    """The shared PostgreSQL cluster, without tables or integrations."""
+    return emptied(postgres_cluster)
+
+
+@pytest.fixture
+def mysql(mysql_cluster):
+    """The shared MySQL cluster, without tables or integrations."""
+    return emptied(mysql_cluster)
+
+
+def pytest_collection_modifyitems(items):
+    """The manual's commands run first: they need a fleet that has had no warehouse."""
+    first = Path(__file__).with_name("test_local_warehouse.py")
+    places = [at for at, item in enumerate(items) if item.path.parent == first.parent]
+    ordered = sorted((items[at] for at in places), key=lambda item: item.path != first)
+    for at, item in zip(places, ordered, strict=True):
+        items[at] = item

@@ -88,8 +88,7 @@ class Model:
     async def catch_up(self):
         """Copy what is missing, and apply all that is committed by then."""
         async with asyncio.timeout(TIMEOUT_S):
-            while not await until_async(self._step, "the source"):
-                pass
+            await until_async(self._step, "the source")
 
     async def _step(self):
         """None after an error that may pass; else whether every table is there or has failed."""
@@ -113,7 +112,7 @@ class Model:
                 raise
             await self.disconnect()
             return None
-        return int(self.known.keys() <= self.rows.keys() | self.failed.keys())
+        return self.known.keys() <= self.rows.keys() | self.failed.keys()
 
     def _commit(self, transaction):
         *events, commit = transaction

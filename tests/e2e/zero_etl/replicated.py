@@ -7,6 +7,7 @@ from itertools import count
 
 from botocore.exceptions import ClientError
 
+from tests.e2e.roles import await_new_life, settled
 from tests.support.waiting import until
 
 WORKGROUP = "tests"
@@ -107,3 +108,24 @@ def replicated(account, source, name, **options):
         yield Replicated(account, source, arn, name.replace("-", "_"))
     finally:
         rds.delete_integration(IntegrationIdentifier=arn)
+
+
+def emptied(source):
+    """Return `source` once its integrations are gone, and its default database is empty."""
+    until(lambda: not source.entry().spec.integrations, "the deletion of its integrations")
+    if source.config.engine == "mysql":
+        source.run("drop database boreal", "create database boreal")
+    else:
+        tables = "select format('%I', tablename) from pg_tables where schemaname = 'public'"
+        if names := ", ".join(name for (name,) in source.query(tables)):
+            source.query(f"drop table {names}")
+    return source
+
+
+def kill_writer(source):
+    """Return once the killed instance is back, in either role."""
+    name = source.writer_name()
+    former = source.instance_status(name).incarnation
+    source.boreal("kill", name)
+    await_new_life(source, name, former)
+    settled(source)

@@ -15,8 +15,6 @@ from tests.e2e.zero_etl.replicated import replicated
 from tests.support.aws_api.notifying import refused
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.zero_etl
-
 
 def described(rds, arn):
     return rds.describe_integrations(IntegrationIdentifier=arn)["Integrations"][0]
@@ -66,7 +64,7 @@ def test_a_paused_source_resumes_cannot_be_deleted_and_passes_nothing_on(fleet, 
 
 
 @pytest.mark.long
-def test_status_events_and_alarms_while_the_warehouse_is_down(fleet, account, create):
+def test_status_events_and_alarms_while_the_warehouse_is_down(fleet, account, postgres):
     def messages():
         found = rds.describe_events(SourceType="zero-etl", SourceIdentifier=copy.id)["Events"]
         return " ".join(each["Message"] for each in found)
@@ -81,10 +79,10 @@ def test_status_events_and_alarms_while_the_warehouse_is_down(fleet, account, cr
         found = cloudwatch.get_metric_statistics(
             **metric, **period, MetricName="IntegrationLag", Statistics=["Average"]
         )
-        return found["Datapoints"] or None
+        return found["Datapoints"]
 
     rds, cloudwatch = account.client("rds"), account.client("cloudwatch")
-    with replicated(account, create("watched", verb="clone"), "watched") as copy:
+    with replicated(account, postgres, "watched") as copy:
         dimensions = [{"Name": "IntegrationId", "Value": copy.id}]
         metric = {"Namespace": "AWS/Redshift", "Dimensions": dimensions}
         cloudwatch.put_metric_alarm(
@@ -110,6 +108,7 @@ def test_status_events_and_alarms_while_the_warehouse_is_down(fleet, account, cr
     cloudwatch.delete_alarms(AlarmNames=["stopped"])
 
 
+@pytest.mark.expects("restart", "failover")
 @pytest.mark.long
 def test_a_source_runs_again_after_a_stop_and_after_a_restart_of_the_fleet(fleet, account, create):
     rds, source = account.client("rds"), create("stopped", verb="clone")

@@ -11,11 +11,10 @@ import subprocess
 import pytest
 
 from tests.e2e.local import BOREAL
-from tests.e2e.serverless.clusters import created
 from tests.e2e.zero_etl.command import rows, run, status, words
+from tests.e2e.zero_etl.replicated import emptied
 from tests.support.waiting import TIMEOUT_S, until
 
-pytestmark = pytest.mark.zero_etl
 NAME = "commands"
 THERE = (f"--workgroup={NAME}",)
 TABLES = r"""
@@ -29,19 +28,16 @@ ODD = '"It\'s ""odd"".x"'
 
 
 @pytest.fixture(scope="module")
-def source(fleet):
-    with created(fleet, NAME, verb="clone") as clone:
-        clone.query(TABLES)
-        try:
-            yield clone
-        finally:
-            run(fleet, "integration drop", NAME, "--yes", exit_code=None)
+def source(fleet, postgres_cluster):
+    emptied(postgres_cluster).query(TABLES)
+    yield postgres_cluster
+    run(fleet, "integration drop", NAME, "--yes", exit_code=None)
 
 
 @pytest.fixture(scope="module")
 def printed(fleet, source):
     """By `create`."""
-    options = (f"--cluster={NAME}", f"--target={NAME}", "--database=postgres")
+    options = (NAME, f"--cluster={source.config.name}", f"--target={NAME}", "--database=postgres")
     return run(fleet, "integration create", *options).stdout
 
 
@@ -94,7 +90,6 @@ def test_ctrl_c_cancels_the_statement(fleet, account):
     assert listed("ABORTED")
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("printed")
 def test_refresh_and_modify(fleet, source):
     run(fleet, "integration refresh", NAME, "--table=nowhere", exit_code=2)

@@ -16,7 +16,6 @@ from tests.e2e.zero_etl.replicated import WORKGROUP, replicated
 from tests.support.services import require
 from tests.support.waiting import TIMEOUT_S
 
-pytestmark = pytest.mark.zero_etl
 expect.set_options(timeout=TIMEOUT_S * 1000)
 
 HTML = "<img src=x>"
@@ -24,14 +23,13 @@ ENDLESS = "with recursive t(n) as (select 1 union all select -n from t) select c
 
 
 @pytest.fixture
-def integration(account, create):
+def integration(account, postgres):
     require("chromium")
-    source = create("shown", verb="clone")
-    source.query(
+    postgres.query(
         f'create table "{HTML}" (n int); create table notes (id int primary key, body text);'
         f"insert into notes select n, '{HTML}' from generate_series(1, 1500) n"
     )
-    with replicated(account, source, "shown") as made:
+    with replicated(account, postgres, "shown") as made:
         yield made
 
 

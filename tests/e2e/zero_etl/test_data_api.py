@@ -16,7 +16,6 @@ from botocore.exceptions import ClientError
 
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.zero_etl
 WORKGROUP = "data-api"
 WHERE = {"WorkgroupName": WORKGROUP, "Database": "reports"}
 ENDLESS = "select max(n % 7) from generate_series(1, 1000000000000000) g(n)"
@@ -175,6 +174,7 @@ def test_a_statement_belongs_to_its_caller(data, account):
     assert other.list_statements(Status="ALL")["Statements"] == []
 
 
+@pytest.mark.expects("restart")
 @pytest.mark.parametrize(
     "how", [signal.SIGKILL, pytest.param(signal.SIGTERM, marks=pytest.mark.long)]
 )

@@ -8,13 +8,10 @@ from __future__ import annotations
 import random
 from contextlib import suppress
 
-import pytest
 from pyiceberg.table import StaticTable
 
 from tests.e2e.zero_etl.replicated import replicated
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.zero_etl
 
 
 def opened(directory):
@@ -32,9 +29,8 @@ def wait_for(directory, rows):
     until(lambda: (found := opened(directory)) and rows_of(found) == rows, f"{rows[:3]} in Iceberg")
 
 
-def test_changes_ddl_and_a_kill(fleet, account, create, tmp_path):
-    source = create("lake", verb="clone")
-    source.query(
+def test_changes_ddl_and_a_kill(fleet, account, postgres, tmp_path):
+    postgres.query(
         "create table accounts (id int primary key, balance int);"
         "insert into accounts select n, 100 from generate_series(1, 50) n;"
         "create table terms (id int primary key, ends date, length interval);"
@@ -42,25 +38,25 @@ def test_changes_ddl_and_a_kill(fleet, account, create, tmp_path):
     )
     tables, chance = tmp_path / "postgres" / "public", random.Random(1)
     url = f"iceberg://{tmp_path}?interval=1"
-    with replicated(account, source, "lake", TargetArn=url) as integration:
+    with replicated(account, postgres, "lake", TargetArn=url) as integration:
         wait_for(tables / "accounts", [(n, 100) for n in range(1, 51)])
         until(lambda: "infinity" in integration.tables()["terms"][1], "the failure of terms")
         assert integration.tables()["terms"][0] == "Failed"
         for step in range(20):
             change = "update accounts set balance = balance + {} where id = {};"
-            source.query("".join(change.format(x, chance.randint(1, 50)) for x in (step, -step)))
+            postgres.query("".join(change.format(x, chance.randint(1, 50)) for x in (step, -step)))
             if step == 10:
                 fleet.boreal("kill", "warehouse")
                 fleet.boreal("restart", "warehouse")
-        source.query("alter table accounts add note text default 'new'")
-        source.query("update terms set ends = null")
-        wait_for(tables / "accounts", source.query("select * from accounts order by id"))
+        postgres.query("alter table accounts add note text default 'new'")
+        postgres.query("update terms set ends = null")
+        wait_for(tables / "accounts", postgres.query("select * from accounts order by id"))
         wait_for(tables / "terms", [(1, None, "1 mon 25:00:00")])
         accounts = opened(tables / "accounts")
         for snapshot in accounts.snapshots():
             assert sum(x[1] for x in rows_of(accounts, snapshot_id=snapshot.snapshot_id)) == 5000
 
-        source.query("alter table terms rename to contracts")
+        postgres.query("alter table terms rename to contracts")
         wait_for(tables / "contracts", [(1, None, "1 mon 25:00:00")])
         until(lambda: not (tables / "terms").exists(), "the removal of the former name")
     assert opened(tables / "accounts")

@@ -14,11 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.local import local_cluster
 from tests.e2e.zero_etl.command import rows, run, status
+from tests.e2e.zero_etl.replicated import emptied
 from tests.support.waiting import TIMEOUT_S, until
 
-pytestmark = pytest.mark.zero_etl
 MANUAL = (Path(__file__).parents[3] / "docs" / "zero-etl.md").read_text()
 COUNT = "select count(*) from orders"
 
@@ -44,16 +43,17 @@ def shell(fleet, script):
 
 
 @pytest.fixture(scope="module")
-def own():
-    """A fleet after the manual's first five commands."""
+def started(fleet):
+    """The fleet after the manual's first five commands."""
     commands = blocks("sh")[0].splitlines()
     assert (len(commands), commands[:2]) == (6, ["make up", "source .venv/bin/activate"])
-    with local_cluster("--readers=0") as fleet:
-        assert "there is no integration" in run(fleet, "integration status").stdout
-        assert fleet.status()["warehouse"] is None
-        assert "warehouse" not in (fleet.directory / "cluster.json").read_text()
-        shell(fleet, "\n".join(commands[2:5]))
-        yield fleet
+    assert "there is no integration" in run(fleet, "integration status").stdout
+    assert fleet.status()["warehouse"] is None
+    assert "warehouse" not in (fleet.directory / "cluster.json").read_text()
+    shell(fleet, "\n".join(commands[2:5]))
+    yield fleet
+    run(fleet, "integration drop", "main", "--yes")
+    emptied(fleet)
 
 
 def arrives(fleet):
@@ -62,54 +62,61 @@ def arrives(fleet):
     until(lambda: rows(fleet, COUNT, "--database=main") == expected, "the new row")
 
 
-def test_the_sixth_command_shows_the_aggregate(own):
+def test_the_sixth_command_shows_the_aggregate(started):
     query = blocks("sh")[0].splitlines()[5]
-    until(lambda: shell(own, query) == blocks("text")[0], "the rows to arrive")
+    until(lambda: shell(started, query) == blocks("text")[0], "the rows to arrive")
 
 
-def test_status_and_prometheus_know_it(own):
-    found = own.status()["warehouse"]
-    assert (found["process"], found["pid"]) == ("running", own.pid("warehouse"))
-    targets = json.loads((own.directory / "prometheus-targets.json").read_text())
+def test_status_and_prometheus_know_it(started):
+    found = started.status()["warehouse"]
+    assert (found["process"], found["pid"]) == ("running", started.pid("warehouse"))
+    targets = json.loads((started.directory / "prometheus-targets.json").read_text())
     by_name = {each["labels"]["instance"]: each["targets"] for each in targets}
     assert by_name["warehouse"] == [found["metrics"]]
 
 
-def test_it_comes_back_after_a_kill(own):
-    assert "comes back by itself" in own.boreal("kill", "warehouse")
-    arrives(own)
+@pytest.mark.long
+def test_it_comes_back_after_a_kill(started):
+    assert "comes back by itself" in started.boreal("kill", "warehouse")
+    arrives(started)
 
 
 @pytest.mark.long
-def test_the_aws_cli_does_the_same(own):
+def test_the_aws_cli_does_the_same(started):
     setup, query = blocks("sh")[1].split("\n\n")
     # The AWS CLI 1 ignores the variable for some services.
     pinned = 'aws() { command aws --endpoint-url "$AWS_ENDPOINT_URL" "$@"; }\n'
-    shell(own, pinned + setup)
-    until(lambda: status(own, "shop")["status"] == "active", "the first copy")
+    shell(started, pinned + setup)
+    until(lambda: status(started, "shop")["status"] == "active", "the first copy")
     start, describe, result = query.replace("\\\n", "").splitlines()
     script = [setup.splitlines()[0], start, f"until {describe.split('#')[0]} | grep -q FINISHED"]
-    printed = shell(own, pinned + "\n".join([*script, "do :; done", result]))
-    assert json.loads(printed)["Records"] == [[{"longValue": own.query(COUNT)[0][0]}]]
-    run(own, "integration drop", "shop", "--yes")
+    printed = shell(started, pinned + "\n".join([*script, "do :; done", result]))
+    assert json.loads(printed)["Records"] == [[{"longValue": started.query(COUNT)[0][0]}]]
+    run(started, "integration drop", "shop", "--yes")
 
 
 @pytest.mark.long
-def test_status_answers_while_it_is_paused(own):
-    own.boreal("pause", "warehouse")
+def test_status_answers_while_it_is_paused(started):
+    started.boreal("pause", "warehouse")
     try:
-        found = status(own, "main")
+        found = status(started, "main")
     finally:
-        own.boreal("resume", "warehouse")
+        started.boreal("resume", "warehouse")
     assert (found["cluster"], found["lag_ms"], bool(found["unavailable"])) == ("main", None, True)
-    arrives(own)
+    arrives(started)
+
+
+def test_a_new_limit_restarts_it(started):
+    run(started, "warehouse limits", "memory_mib=1", exit_code=2)
+    run(started, "warehouse limits", "statement_timeout_s=88")
+    assert "--statement-timeout-s=88" in (started.directory / "run" / "warehouse.json").read_text()
+    arrives(started)
 
 
 @pytest.mark.long
-def test_its_limits_outlast_down_and_up(own):
-    run(own, "warehouse limits", "memory_mib=1", exit_code=2)
-    run(own, "warehouse limits", "statement_timeout_s=77")
-    assert "stopped warehouse" in own.boreal("down")
-    own.up()
-    assert "--statement-timeout-s=77" in (own.directory / "run" / "warehouse.json").read_text()
-    arrives(own)
+def test_its_limits_outlast_down_and_up(started):
+    run(started, "warehouse limits", "statement_timeout_s=77")
+    assert "stopped warehouse" in started.boreal("down")
+    started.up()
+    assert "--statement-timeout-s=77" in (started.directory / "run" / "warehouse.json").read_text()
+    arrives(started)

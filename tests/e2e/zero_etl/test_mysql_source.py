@@ -9,23 +9,22 @@ from __future__ import annotations
 import asyncio
 import random
 import struct
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pymysql
 import pytest
 
 from boreal.errors import NotNow
+from compute_node.engines.mysql.server.session import Session
 from tests.e2e.mysql.cluster import rows
-from tests.e2e.serverless.clusters import created
 from tests.e2e.zero_etl.mysql_model import Model, modelled
 from tests.e2e.zero_etl.mysql_values import TYPES
+from tests.e2e.zero_etl.replicated import kill_writer
 from tests.support.waiting import until, until_async
 from warehouse.errors import PositionLost
 from warehouse.sources.mysql.binlog import PREPARED_BYTES
 from warehouse.sources.mysql.charsets import CODECS
 from warehouse.sources.mysql.positions import binlog_of
-
-pytestmark = pytest.mark.zero_etl
 
 TWO_TABLES = (
     "create table a (id int primary key, v int)",
@@ -36,9 +35,8 @@ TWO_TABLES = (
 
 
 @pytest.fixture(scope="module")
-def cluster(fleet):
-    with created(fleet, "binlog-source", "--engine=mysql") as running:
-        yield running
+def cluster(mysql_cluster):
+    return mysql_cluster
 
 
 @pytest.fixture
@@ -97,7 +95,6 @@ async def test_random_numbers_and_times_have_one_text(model):
     assert await model.check() == set()
 
 
-@pytest.mark.long
 async def test_multibyte_character_sets_are_decoded_as_mysql_does(model):
     for charset, codec in CODECS.items():
         if not charset.startswith(("utf", "ucs")):
@@ -337,6 +334,11 @@ async def test_large_values_and_transactions(model):
     model.run(*(f"insert t values ({n}, repeat('x', {size}))" for n, size in enumerate(sizes)))
     model.run(f"insert t select n + 9, random_bytes(99) from {numbers(50_000)}")
     assert await model.check() == set()
+
+
+async def test_a_prepared_transaction_too_large_to_hold_has_its_table_copied(model):
+    model.run("create table t (id int primary key, b longblob)")
+    await model.check()
     model.run(
         *prepared("x", f"replace t values (0, repeat('y', {PREPARED_BYTES}))"), "xa commit 'x'"
     )
@@ -360,7 +362,6 @@ def settings(cluster, **values):
     until(lambda: not is_set(), "the defaults")
 
 
-@pytest.mark.long
 async def test_the_clusters_settings_change_nothing(model):
     with settings(
         model.cluster,
@@ -379,7 +380,13 @@ async def test_the_clusters_settings_change_nothing(model):
         assert model.table("keyless") == [("2", "a", "2019-12-31 19:00:00+00")]
 
 
-@pytest.mark.long
+async def test_the_agent_leaves_no_transaction_open_if_autocommit_is_off(cluster):
+    """It would not see new holds on binlogs, or would keep their rows locked."""
+    socket = cluster.directory / await asyncio.to_thread(cluster.writer_name) / "run" / "mysql"
+    with settings(cluster, autocommit="0"), closing(Session(socket)) as session:
+        assert await session.execute("select @@autocommit") == [(1,)]
+
+
 async def test_minimal_metadata_is_refused(two):
     with settings(two.cluster, binlog_row_metadata="MINIMAL"):
         two.run("delete from a")
@@ -404,7 +411,7 @@ async def test_binlogs_are_held_through_a_failover_but_not_in_a_clone(two):
     held, stopped_at = binlog_of(two.position.offset), two.position
     two.run("update a set v = 7", "flush binary logs")
     cluster.boreal("add-reader")
-    cluster.boreal("kill", await asyncio.to_thread(cluster.writer_name))
+    await asyncio.to_thread(kill_writer, cluster)
     cluster.query("update app.b set v = 8")
     await asyncio.to_thread(cluster.await_replay)
     with cluster.another("clone", "binlog-clone") as clone:

@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.opentofu import opentofu
 
-pytestmark = [pytest.mark.long, pytest.mark.zero_etl, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
 FILTER = "include: orders.*.*, exclude: orders.public./^tmp_/"
 

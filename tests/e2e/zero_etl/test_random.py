@@ -22,23 +22,23 @@ import psycopg
 import pymysql
 import pytest
 
-from tests.e2e.mysql.cluster import CONNECTION_ERRORS
+from tests.e2e.roles import settled
 from tests.e2e.zero_etl.random_sql import RandomSql, source_tables
 from tests.e2e.zero_etl.replicated import replicated
+from tests.support.sql import MYSQL_CONNECTION_ERRORS
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.zero_etl
 
 MORE_SEEDS = [int(each) for each in os.environ.get("BOREAL_ETL_SEEDS", "2,3,4").split(",")]
 ACCOUNTS, BALANCE = 200, 100
 TRANSACTIONS_A_STEP = 30
+ALL_FAULTS = "warehouse+writer+switch+warehouse_briefly"
 _DEADLOCK, _READ_ONLY = 1213, (1290, 1836)
 
 
 def was_interrupted(error):
     """Whether a fault or another client ended the transaction."""
     if isinstance(error, pymysql.Error):
-        return error.args[0] in {*CONNECTION_ERRORS, _DEADLOCK, *_READ_ONLY}
+        return error.args[0] in {*MYSQL_CONNECTION_ERRORS, _DEADLOCK, *_READ_ONLY}
     return error.sqlstate is None or error.sqlstate.startswith(("08", "57P", "40P01"))
 
 
@@ -144,12 +144,12 @@ def faults(fleet, source):
     def switch(meanwhile):
         source.boreal("failover")
 
-    return [
-        lambda meanwhile: kill(fleet, "warehouse", meanwhile),
-        lambda meanwhile: kill(fleet, "warehouse", lambda: None),
-        lambda meanwhile: kill(source, source.writer_name(), meanwhile),
-        switch,
-    ]
+    return {
+        "warehouse": lambda meanwhile: kill(fleet, "warehouse", meanwhile),
+        "writer": lambda meanwhile: kill(source, source.writer_name(), meanwhile),
+        "switch": switch,
+        "warehouse_briefly": lambda meanwhile: kill(fleet, "warehouse", lambda: None),
+    }
 
 
 def like(wanted, found):
@@ -191,17 +191,33 @@ def assert_all_equal(source, warehouse):
         assert_equal(source, warehouse, table, ["balance"])
 
 
+@pytest.fixture
+def source(request):
+    cluster = request.getfixturevalue(request.param)
+    if not cluster.reader_names():
+        cluster.boreal("add-reader")
+    yield cluster
+    cluster.boreal("remove-reader", *cluster.reader_names())
+
+
 @pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(n, marks=pytest.mark.long) for n in MORE_SEEDS)]
+    ("source", "seed", "chosen"),
+    [
+        ("postgres", 1, "warehouse+writer"),
+        *(
+            pytest.param(engine, seed, ALL_FAULTS, marks=pytest.mark.long)
+            for engine in ("postgres", "mysql")
+            for seed in MORE_SEEDS
+        ),
+    ],
+    indirect=["source"],
 )
-@pytest.mark.parametrize("engine", ["postgres", "mysql"])
-def test_both_sides_end_equal_and_every_sum_is_conserved(fleet, account, create, engine, seed):
+def test_both_sides_end_equal_and_every_sum_is_conserved(fleet, account, source, seed, chosen):
+    engine = source.config.engine
     name = f"random-{engine}-{seed}"
-    source = create(name, f"--engine={engine}")
-    source.boreal("add-reader")
     open_bank(source)
     random_sql, bank_chance = RandomSql(engine, Random(seed)), Random(-seed)
-    steps = faults(fleet, source)
+    steps = [faults(fleet, source)[each] for each in chosen.split("+")]
     Random(seed).shuffle(steps)
 
     with replicated(account, source, name) as warehouse:
@@ -220,5 +236,6 @@ def test_both_sides_end_equal_and_every_sum_is_conserved(fleet, account, create,
                     writer.advance(TRANSACTIONS_A_STEP)
                     bank.advance(TRANSACTIONS_A_STEP)
                     auditor.advance(3)
+                settled(source)
                 # After each fault, since a later copy of a table would hide what it had lost.
                 assert_all_equal(source, warehouse)

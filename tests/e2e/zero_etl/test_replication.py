@@ -11,31 +11,22 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e.serverless.clusters import created
 from tests.e2e.zero_etl.replicated import replicated
 from tests.support.prometheus import DEPLOY, WAREHOUSE_METRIC, needed, prometheus
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.zero_etl
 IDS = "select id from orders order by id"
 SLOTS = "select database from pg_replication_slots where slot_type = 'logical' order by 1"
 
 
-@pytest.fixture(scope="module")
-def cluster(fleet):
-    with created(fleet, "flow", verb="clone") as running:
-        yield running
-
-
 @pytest.fixture
-def source(cluster):
-    cluster.query(
-        "drop table if exists orders, notes, marks;"
+def source(postgres):
+    postgres.query(
         "create table orders (id int primary key); insert into orders values (1);"
         "create table notes (id int primary key); insert into notes values (1)"
     )
-    yield cluster
-    until(lambda: cluster.query(SLOTS) == [], "the slots to be dropped")
+    yield postgres
+    until(lambda: postgres.query(SLOTS) == [], "the slots to be dropped")
 
 
 def streams(copy):
@@ -64,6 +55,7 @@ def frozen(fleet, name):
         fleet.boreal("resume", name)
 
 
+@pytest.mark.expects("restart")
 def test_a_backtrack_and_a_lost_slot_lead_to_a_new_copy(fleet, account, source):
     with replicated(account, source, "flow-resync") as copy:
         copy.catch_up()
@@ -114,6 +106,7 @@ def test_a_filter_adds_and_removes_tables_and_databases(account, source):
         assert copied_at(copy, "orders") == before
 
 
+@pytest.mark.long
 def test_a_stopped_warehouse_catches_up_and_drops_what_was_deleted(fleet, account, source):
     with replicated(account, source, "flow-kept") as kept:
         with replicated(account, source, "flow-deleted") as deleted:
@@ -132,6 +125,7 @@ def test_a_stopped_warehouse_catches_up_and_drops_what_was_deleted(fleet, accoun
         assert deleted.sql(IDS) == [(1,)]
 
 
+@pytest.mark.long
 def test_a_stopped_source_needs_attention_and_stays_stopped(account, source):
     rds = account.client("rds")
 

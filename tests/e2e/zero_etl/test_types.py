@@ -15,8 +15,6 @@ import pytest
 
 from tests.e2e.zero_etl.replicated import StatementFailed, replicated
 
-pytestmark = pytest.mark.zero_etl
-
 POSTGRES = {
     "boolean": ["t", "f"],
     "smallint": ["-32768", "32767"],
@@ -139,9 +137,8 @@ def replicate(account, source, name, cursor, types, unfit):
     ]
 
 
-def test_postgres(account, create):
-    source = create("types", verb="clone")
-    with source.connect() as connection, connection.cursor() as cursor:
+def test_postgres(account, postgres):
+    with postgres.connect() as connection, connection.cursor() as cursor:
         cursor.execute(
             "create type mood as enum ('good', 'so so'); create type pair as (a int, b text);"
             "create domain positive as numeric(5,2) check (value > 0)"
@@ -158,13 +155,12 @@ def test_postgres(account, create):
             cursor.execute(f"select {same} from every where id = {row_id}", [value])
             return cursor.fetchone()[0]
 
-        found = replicate(account, source, "postgres-types", cursor, POSTGRES, POSTGRES_UNFIT)
+        found = replicate(account, postgres, "postgres-types", cursor, POSTGRES, POSTGRES_UNFIT)
         assert [each for each in found if not is_equal(*each)] == []
 
 
-def test_mysql(account, create):
-    source = create("mysql-types", "--engine=mysql")
-    with source.connect() as connection, connection.cursor() as cursor:
+def test_mysql(account, mysql):
+    with mysql.connect() as connection, connection.cursor() as cursor:
         cursor.execute("set sql_mode = '', time_zone = '+00:00'")
 
         def is_equal(type_name, column, row_id, value):
@@ -184,5 +180,5 @@ def test_mysql(account, create):
             cursor.execute(f"select {same} from every where id = {row_id}", [value])
             return cursor.fetchone()[0]
 
-        found = replicate(account, source, "mysql-types", cursor, MYSQL, MYSQL_UNFIT)
+        found = replicate(account, mysql, "mysql-types", cursor, MYSQL, MYSQL_UNFIT)
         assert [each for each in found if not is_equal(*each)] == []

@@ -20,7 +20,6 @@ def test_latencies() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_it_measures(tmp_path: Path) -> None:
     with TemporaryDirectory(dir="/var/tmp", prefix="boreal-test-") as disk:
         Path(disk).chmod(0o711)

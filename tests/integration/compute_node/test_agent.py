@@ -44,7 +44,7 @@ async def two_instances(made: Cluster) -> tuple[AgentProcess, AgentProcess]:
     return writer, reader
 
 
-@pytest.mark.long  # in short: tests/e2e/test_failover.py
+@pytest.mark.long  # in short: tests/e2e/availability/test_failover.py
 async def test_the_roles_change_without_help_and_without_loss() -> None:
     async with cluster() as made:
         first, second = await two_instances(made)
@@ -105,8 +105,6 @@ async def one_that_was_superseded_before_it_wrote_starts_over(
     await made.incarnation_started(reader.name, incarnations + 2)  # it had not begun to restore
 
 
-@pytest.mark.long
-@pytest.mark.safety
 async def test_a_deposed_or_frozen_instance_serves_no_client() -> None:
     async with cluster() as made:
         first, second = await two_instances(made)

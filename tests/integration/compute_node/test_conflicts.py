@@ -1,7 +1,7 @@
 """Recovery conflicts are resolved at once, and other sessions are left alone.
 
 Uses a stock primary and a hot standby whose queries may block replay forever, so finished replay
-proves the cancellation. tests/e2e/test_failover.py has whole promotions.
+proves the cancellation. tests/e2e/availability/test_failover.py has whole promotions.
 """
 
 from __future__ import annotations

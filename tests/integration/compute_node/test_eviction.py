@@ -2,7 +2,7 @@
 
 Goal: only pages that storage can restore are evicted, and concurrent reads and writes stay correct.
 Method: selection and hole punching on plain files; waiting for transactions on stock PostgreSQL; a
-reader under the shim with concurrent scans. tests/e2e/test_cache_size.py covers a writer.
+reader under the shim with concurrent scans. tests/e2e/postgres/test_cache_size.py covers a writer.
 """
 
 from __future__ import annotations

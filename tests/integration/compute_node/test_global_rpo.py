@@ -19,8 +19,6 @@ from compute_node.replicator.writer_stream import WriterStream
 from tests.support.compute_node.agent_kit import VOLUME, cluster, global_view
 from tests.support.waiting import TIMEOUT_S, until_async
 
-pytestmark = pytest.mark.regions
-
 WAITING = "select count(*) from pg_stat_activity where usename = user and wait_event = 'Extension'"
 
 

@@ -1,7 +1,7 @@
 """Members of rds_iam log in with a valid token or not at all.
 
 The agent's side is tested through its socket, PostgreSQL's side with an instance's pg_hba.conf.
-tests/e2e/test_iam.py has both together.
+tests/e2e/postgres/test_iam.py has both together.
 """
 
 from __future__ import annotations

@@ -43,9 +43,7 @@ def contents(server):
 @pytest.mark.parametrize(
     "names",
     [
-        pytest.param(
-            {"partitions_and_ddl", "xa"}, id="ddl", marks=[pytest.mark.long, pytest.mark.safety]
-        ),
+        pytest.param({"partitions_and_ddl", "xa"}, id="ddl"),
         pytest.param(
             {phase.name for phase in mysql_workload.PHASES}, id="all", marks=pytest.mark.long
         ),
@@ -172,7 +170,7 @@ def check_prefix(volume, rows):
 @pytest.mark.parametrize(
     ("seed", "cuts"),
     [
-        pytest.param(1, 8, marks=[pytest.mark.long, pytest.mark.safety]),
+        (1, 8),
         pytest.param(2, 40, marks=pytest.mark.long),
     ],
 )

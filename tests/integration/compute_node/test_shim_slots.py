@@ -7,15 +7,18 @@ shim, and a `pg_recvlogical` that reports its position only on request.
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import subprocess
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import psycopg
 import pytest
 
-from boreal.types import parse_lsn
-from compute_node.engines.postgres.bundles.slot_persistence import slots_behind
+from boreal.types import WAL_SEGMENT_BYTES, parse_lsn
+from compute_node.engines.postgres.bundles import slot_persistence
+from compute_node.engines.postgres.bundles.slot_persistence import SlotSaver, slots_behind
 from compute_node.engines.postgres.server import slots
 from tests.support.handed_over import shim_library
 from tests.support.stock_postgres import StockPostgres, stock_postgres
@@ -83,6 +86,33 @@ async def test_slots_of_every_kind_stop_holding_wal(server: StockPostgres) -> No
             assert await slots_behind(session, 3) == []
     server.run("checkpoint")
     assert not (server.data / "pg_wal" / "000000010000000000000001").exists()
+
+
+async def test_the_writer_invalidates_only_slots_beyond_the_limit(
+    server: StockPostgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The slot `s` needs segment 1, and `recent` needs segment 2, the oldest that is kept."""
+    monkeypatch.setattr(slot_persistence, "_POLL_S", 0.01)
+    server.run("select pg_switch_wal()", "insert into t values (1)", "checkpoint")
+    server.run("select pg_create_physical_replication_slot('recent', true)")
+    durable = (slots.KEPT_FOR_SLOTS_MIB << 20) + 3 * WAL_SEGMENT_BYTES - 1
+    lost = "select slot_name::text from pg_replication_slots where wal_status = 'lost'"
+    with server.connect() as user:
+        dsn = user.info.dsn
+    async with await psycopg.AsyncConnection.connect(dsn, autocommit=True) as connection:
+
+        async def session():
+            return connection
+
+        async def load_shim(*settings):
+            load(server, *settings)
+            saving.cancel()
+
+        context = SimpleNamespace(postgres=SimpleNamespace(session=session, load_shim=load_shim))
+        saver = SlotSaver(context, None, slots.Slots(), durable=lambda: durable, pgmrpl=lambda: 0)
+        async with asyncio.timeout(TIMEOUT_S), asyncio.TaskGroup() as tasks:
+            saving = tasks.create_task(saver.run())
+    assert server.run(lost) == [("s",)]
 
 
 def test_subscribers_confirm_all_changes_before_they_are_disconnected(

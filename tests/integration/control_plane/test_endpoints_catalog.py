@@ -1,7 +1,7 @@
 """The endpoints follow the catalog: other clusters, custom endpoints, and resuming.
 
 Method: the real endpoints process. The catalog and the routing come from a gRPC server in the test,
-and the instance is a TCP server that answers with its name. tests/e2e/test_pause.py pauses real
+and the instance is a TCP server that answers with its name. e2e/clusters/test_pause.py pauses real
 clusters.
 """
 

@@ -304,3 +304,18 @@ def test_a_bit_beyond_the_bitmap_is_refused() -> None:
     hash_page.free_bit(page, 63)
     with pytest.raises(RedoMismatch):
         hash_page.free_bit(page, 64)
+
+
+def test_an_overflow_page_may_come_with_another_bitmap() -> None:
+    meta, bitmap = bytearray(PAGE_BYTES), bytearray(PAGE_BYTES)
+    hash_meta.build(meta, 0, 449, 10)
+    hash_meta.add_first_bitmap(meta)
+    of_bitmap, of_meta = _block(3), _block(4, bytes(4))
+    record = _record(0x30, struct.pack("<H?", 4, False), of_bitmap, of_meta)  # ADD_OVFL_PAGE
+    apply(bitmap, record, of_bitmap)
+    apply(meta, record, of_meta)
+    hash_page.expect(bitmap, hash_page.BITMAP)
+    assert bitmap[24:29] == b"\xff\xff\xff\xff\0"
+    assert struct.unpack_from("<I", meta, 68) == (2,)  # hashm_nmaps
+    assert struct.unpack_from("<II", meta, 76) == (0, 3)  # hashm_spares
+    assert struct.unpack_from("<II", meta, 468) == (3, of_bitmap.page.block)  # hashm_mapp

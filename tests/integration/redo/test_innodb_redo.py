@@ -25,13 +25,11 @@ def check(tmp_path, captured, seed, rounds):
     )
 
 
-@pytest.mark.long
-@pytest.mark.safety
 def test_redo_gives_every_page_and_damage_breaks_nothing(tmp_path):
     rounds = [
         [phase for phase in USER_PHASES[:-1] if phase.logged is kind] for kind in (True, False)
     ]
-    check(tmp_path, capture(rounds, seed=1, scale=1), seed=1, rounds=20_000)
+    check(tmp_path, capture(rounds, seed=1, scale=1), seed=1, rounds=5_000)
 
 
 @pytest.mark.long

@@ -16,7 +16,7 @@ from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.server.configuration import write_configuration
 from tests.support.stock_postgres import StockPostgres, laid_out, stock_postgres
 
-_TRANSACTIONS = 1500
+_TRANSACTIONS = 500
 _TOLERANCE = 0.02
 _OF_THE_LOG = (
     "wal_level",

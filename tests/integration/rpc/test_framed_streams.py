@@ -6,7 +6,6 @@ Method: real listeners and connections, and a process of another user that knows
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 import ssl
 import subprocess
@@ -21,6 +20,7 @@ from boreal.certificates import issue
 from boreal.rpc import framed_streams
 from boreal.rpc.edge import use_identity
 from boreal.rpc.identity import Identity
+from tests.support.services import needs_root
 
 HOST = "127.0.0.1"
 
@@ -118,7 +118,7 @@ with socket.socket(socket.AF_UNIX) as peer:
 """
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
+@needs_root
 @pytest.mark.parametrize(("user", "answer"), [(0, b"hello"), (65534, b"")])
 async def test_only_the_same_user_is_spoken_with(user: int, answer: bytes) -> None:
     listener = await framed_streams.listen(Echo, HOST, 0)

@@ -6,6 +6,7 @@ thing, of half an hour.
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -188,7 +189,8 @@ def simulate(folder: Path, cases: dict[str, tuple[dict[str, str], set[str]]]) ->
         for name, (series, firing) in cases.items()
     ]
     path = folder / "tests.yml"
-    path.write_text(yaml.safe_dump({"rule_files": [str(ALERTS)], "tests": tests}))
+    # JSON is YAML, and PyYAML takes seconds to write this much.
+    path.write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": tests}))
     promtool("test", "rules", path)
 
 

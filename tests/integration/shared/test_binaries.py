@@ -19,8 +19,7 @@ from boreal.engines.postgres import binaries
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.installation import locate
 from boreal.errors import BadUsage, ProcessFailed
-
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can run it as another account")
+from tests.support.services import needs_root
 
 
 @pytest.fixture

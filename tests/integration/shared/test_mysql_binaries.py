@@ -5,7 +5,6 @@ Method: the bundled installation, and scripts that print other servers' version 
 
 from __future__ import annotations
 
-import os
 import shutil
 import tempfile
 from pathlib import Path
@@ -17,6 +16,7 @@ from boreal.engines.mysql.binaries import find_binaries
 from boreal.engines.mysql.installation import BUNDLED, client_program, resolve
 from boreal.errors import BadUsage
 from tests.support.mysql_server import mysql_binaries, stock_mysql
+from tests.support.services import needs_root
 
 
 def _installation(home: Path, script: str, server: str = "bin/mysqld", *files: str) -> str:
@@ -68,7 +68,7 @@ def test_the_layout_of_a_debian_package_is_accepted(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root runs MySQL as another account")
+@needs_root
 def test_an_installation_out_of_reach_is_copied(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
     closed = shutil.copytree(mysql_binaries().home, tmp_path / "mysql", symlinks=True)

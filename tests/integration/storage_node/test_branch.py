@@ -11,6 +11,7 @@ import asyncio
 import hashlib
 import shutil
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,14 +19,17 @@ import pytest
 
 from boreal.encryption import Keys
 from boreal.engines.postgres.pages import digest_pages
-from boreal.errors import BelowLogStart, MalformedRequest, NotMaterializable
-from boreal.rpc.generated import storage_pb2
+from boreal.errors import BelowLogStart, MalformedRequest, NotMaterializable, UnknownVolume
+from boreal.rpc.edge import make_server, volume_ref
+from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import Epoch, Lsn, VolumeId, record_end_before
 from storage_node.config import StorageConfig
-from storage_node.log.detach_parent import detachable_branches
+from storage_node.log.detach_parent import ParentDetacher, detachable_branches
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 from storage_node.pages.copying import copy_parent_pages, take_import
+from storage_node.pages.direct import Tickets
+from storage_node.pages.service import PageService
 from storage_node.pages.volume import PageVolume
 from tests.support.storage_node.page_volume_kit import (
     EPOCH,
@@ -39,12 +43,14 @@ from tests.support.storage_node.page_volume_kit import (
 )
 from tests.support.storage_node.recorded_run import RecordedRun
 from tests.support.storage_node.segment_kit import new_keys
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 BRANCH, TWIG = VolumeId("branch-1"), VolumeId("twig-1")
 
 
-@pytest.fixture(params=["plain", "encrypted", "encrypted since"])
+@pytest.fixture(
+    params=[pytest.param("plain", marks=pytest.mark.long), "encrypted", "encrypted since"]
+)
 def encryption(request: pytest.FixtureRequest) -> str:
     """Of all volumes, or of those that are made after the first."""
     return str(request.param)
@@ -191,6 +197,42 @@ async def test_the_parent_keeps_what_a_branch_depends_on_while_it_is_there(
     parent.close()
 
 
+@pytest.mark.parametrize("encryption", ["plain"])
+async def test_a_request_and_a_wake_up_both_find_a_volume_dropped(
+    config: StorageConfig, parent: Segment, recorded_run: RecordedRun
+) -> None:
+    """The request comes while the wake-up waits for the parent to unpin the branch point."""
+    async with serving(config) as volumes:
+        point = recorded_run.snapshots[1].lsn
+        branch = await make_branch(config, volumes, VOLUME, parent, BRANCH, point)
+        await volumes.current(BRANCH)
+        branch.close(dropped=True)
+        shutil.rmtree(config.volume(BRANCH).root)
+        woken, refusal = await asyncio.gather(
+            volumes.wake(), volumes.current(BRANCH), return_exceptions=True
+        )
+        assert (woken, type(refusal)) == (None, UnknownVolume)
+        assert [volume.volume for volume in volumes] == [VOLUME]
+    parent.close()
+
+
+@pytest.mark.parametrize("encryption", ["plain"])
+async def test_a_branch_that_is_dropped_while_its_index_is_made_stops_no_other_volume(
+    config: StorageConfig, parent: Segment, recorded_run: RecordedRun
+) -> None:
+    """The error depends on the step that the drop meets. A file in the index's place causes one."""
+    async with serving(config) as volumes:
+        point = recorded_run.snapshots[1].lsn
+        branch = await make_branch(config, volumes, VOLUME, parent, BRANCH, point)
+        pages = await volumes.current(BRANCH)
+        config.volume(BRANCH).pages.mkdir(exist_ok=True)
+        (config.volume(BRANCH).pages / "index").touch()
+        branch.close(dropped=True)
+        assert "was dropped" in await until_async(lambda: pages.damage, "the branch to give up")
+        assert await content(await volumes.current(VOLUME), point)
+    parent.close()
+
+
 async def test_a_branch_detaches_from_its_parent(
     config: StorageConfig, parent: Segment, recorded_run: RecordedRun
 ) -> None:
@@ -219,6 +261,27 @@ async def test_a_branch_detaches_from_its_parent(
     branch.close()
 
 
+@pytest.mark.parametrize("encryption", ["plain"])
+async def test_a_branch_that_is_dropped_while_it_detaches_is_unknown(
+    config: StorageConfig, parent: Segment, recorded_run: RecordedRun
+) -> None:
+    middle = recorded_run.snapshots[1].lsn
+    async with serving(config) as volumes:
+        branch = await make_branch(config, volumes, VOLUME, parent, BRANCH, middle)
+        pages = await volumes.get(BRANCH, Epoch(2))
+        await content(pages, branch.state.scl)
+        request = storage_pb2.TakeOverPagesRequest(volume=volume_ref(BRANCH, 2), held_bytes=1 << 40)
+        call = asyncio.create_task(PageService(volumes, Tickets()).TakeOverPages(request, None))
+        while not pages.store.page_count and not call.done():
+            await asyncio.sleep(0)  # any longer, and the copy might be complete
+        root = config.volume(BRANCH).root
+        root.rename(root.with_name(".dropped"))
+        with pytest.raises(UnknownVolume, match="was dropped on this node"):
+            await call
+    branch.close(dropped=True)
+    parent.close()
+
+
 async def test_the_last_branch_of_an_abandoned_volume_is_detached(
     config: StorageConfig, parent: Segment, recorded_run: RecordedRun
 ) -> None:
@@ -238,6 +301,55 @@ async def test_the_last_branch_of_an_abandoned_volume_is_detached(
     assert detachable_branches(volumes, {BRANCH, VOLUME}) == {TWIG: (BRANCH, VOLUME)}
     assert detachable_branches(volumes, {TWIG, BRANCH, VOLUME}) == {}
     volumes.close()
+
+
+class AbandonedParent:
+    """Stands in for `Membership`, which the detacher reads once in each round."""
+
+    def __init__(self) -> None:
+        self.changed = asyncio.Event()
+        self.rounds = asyncio.Semaphore(0)
+
+    @property
+    def abandoned(self) -> set[VolumeId]:
+        self.rounds.release()
+        return {VOLUME}
+
+
+@pytest.mark.parametrize("encryption", ["plain"])
+@pytest.mark.parametrize("worthwhile", [False, True])
+async def test_the_parent_is_released_only_if_its_pages_were_copied(
+    config: StorageConfig, parent: Segment, recorded_run: RecordedRun, *, worthwhile: bool
+) -> None:
+    class Service(PageService):
+        async def TakeOverPages(self, request, context):  # noqa: N802
+            assert request.held_bytes > 0
+            request.held_bytes = 1 << 40 if worthwhile else 1
+            return await super().TakeOverPages(request, context)
+
+    async with serving(config) as pages:
+        middle = recorded_run.snapshots[1].lsn
+        branch = await make_branch(config, pages, VOLUME, parent, BRANCH, middle)
+        end = branch.state.scl
+    branch.close()
+    parent.close()
+    async with AsyncExitStack() as stack:
+        volumes, membership, server = Volumes(config), AbandonedParent(), make_server()
+        stack.callback(volumes.close)
+        pages = await stack.enter_async_context(serving(config))
+        copy = await pages.get(BRANCH, Epoch(2))
+        await copy.wait_for(end, Epoch(2), TIMEOUT_S)
+        storage_pb2_grpc.add_StoragePagesServicer_to_server(Service(pages, Tickets()), server)
+        config = replace(config, pages_port=server.add_insecure_port("127.0.0.1:0"))
+        await server.start()
+        stack.push_async_callback(server.stop, None)
+        async with asyncio.timeout(TIMEOUT_S), asyncio.TaskGroup() as tasks:
+            detacher = tasks.create_task(ParentDetacher(config, volumes, membership, 0.01).run())
+            for _ in range(2):  # the second round begins once the first has ended
+                await membership.rounds.acquire()
+            detacher.cancel()
+        assert (copy.store.imported is not None) == worthwhile
+        assert (not volumes.branches_of(VOLUME)) == membership.changed.is_set() == worthwhile
 
 
 async def test_a_branch_takes_no_import(

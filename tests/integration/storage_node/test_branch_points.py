@@ -50,7 +50,9 @@ def check(parts: Indexed, history: History, kept: list[State]) -> None:
             assert differences(parts, state) == [], f"at {state.lsn:X}"
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize(
+    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 6))]
+)
 async def test_kept_states_stay_while_all_else_is_collected(tmp_path: Path, seed: int) -> None:
     history = make_history(100 + seed, 900 * 1024, states=30)
     middle = history.states[len(history.states) // 2].lsn

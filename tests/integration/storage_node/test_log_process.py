@@ -39,6 +39,7 @@ from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.health import check
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, VolumeId
 from tests.support.ports import free_ports
+from tests.support.services import unavailable
 from tests.support.storage_node.node_process import (
     VOLUME,
     FakeControl,
@@ -276,7 +277,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     disk.mkdir()
     mount = ["mount", "-t", "tmpfs", "-o", "size=20m", "tmpfs", str(disk)]
     if os.geteuid() != 0 or subprocess.run(mount, check=False, capture_output=True).returncode:
-        pytest.skip("mounting a small file system takes root, and the right to mount")
+        unavailable("mounting a small file system takes root, and the right to mount")
     try:
         yield disk
     finally:

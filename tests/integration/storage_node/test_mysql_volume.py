@@ -105,7 +105,6 @@ async def check(volume, snapshot, lsn=None):
     assert set(volume.relations(lsn)) <= {fork_of(file.number, file.space) for file in files}
 
 
-@pytest.mark.fleet
 async def test_a_copy_has_the_point_that_a_reader_pinned(tmp_path):
     history = MysqlHistory(1, 300)
     first, pinned, horizon, last = (history.snapshots[n] for n in (0, 1, -2, -1))

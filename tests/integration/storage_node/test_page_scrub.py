@@ -148,7 +148,6 @@ async def test_sound_copies_raise_no_alarm(tmp_path: Path, seed: int) -> None:
             assert found.checked_bytes > PAGE_BYTES * sum(group.history.sizes.values())
 
 
-@pytest.mark.fleet
 @pytest.mark.parametrize("seed", seeds(4))
 async def test_a_rebuilt_copy_raises_no_alarm_and_is_repaired(tmp_path: Path, seed: int) -> None:
     async with grouped(tmp_path, seed, horizons=(0, 8, 11)) as group:
@@ -180,7 +179,6 @@ async def test_flipped_bits_are_repaired(tmp_path: Path, seed: int, *, encrypted
         await group.assert_whole()
 
 
-@pytest.mark.fleet
 async def test_lost_files_are_replaced(tmp_path: Path) -> None:
     async with grouped(tmp_path, 20) as group:
         pages = group.node.segment.layout.pages
@@ -192,7 +190,6 @@ async def test_lost_files_are_replaced(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(8))
-@pytest.mark.fleet
 async def test_what_reads_and_garbage_collection_find_is_repaired(
     tmp_path: Path, seed: int
 ) -> None:
@@ -208,7 +205,6 @@ async def test_what_reads_and_garbage_collection_find_is_repaired(
         assert group.faults() == ([], [])
 
 
-@pytest.mark.fleet
 async def test_refusals_are_found_again_after_a_restart(tmp_path: Path) -> None:
     async with grouped(tmp_path, 21, horizons=(6, 6, 6)) as group:
         group.damage_records(0.5)
@@ -219,7 +215,6 @@ async def test_refusals_are_found_again_after_a_restart(tmp_path: Path) -> None:
         await group.assert_whole()
 
 
-@pytest.mark.fleet
 async def test_without_peers_it_waits_and_makes_nothing_worse(tmp_path: Path) -> None:
     async with grouped(tmp_path, 22) as group:
         group.damage_records(0.1)
@@ -234,7 +229,6 @@ async def test_without_peers_it_waits_and_makes_nothing_worse(tmp_path: Path) ->
         await group.assert_whole()
 
 
-@pytest.mark.fleet
 async def test_a_point_that_no_peer_keeps_stays_refused(tmp_path: Path) -> None:
     async with grouped(tmp_path, 23, peers_pin=False) as group:
         group.damage_records(1)
@@ -248,7 +242,6 @@ async def test_a_point_that_no_peer_keeps_stays_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("peers_detached", [False, True])
-@pytest.mark.fleet
 async def test_a_branch_reads_a_damaged_page_from_its_base(
     tmp_path: Path, *, peers_detached: bool
 ) -> None:
@@ -273,7 +266,6 @@ async def test_a_branch_reads_a_damaged_page_from_its_base(
         assert await node.offline_check() == []
 
 
-@pytest.mark.fleet
 async def test_a_branch_whose_pin_is_lost_needs_a_rebuild(tmp_path: Path) -> None:
     async with grouped(tmp_path, 27, horizons=(0, 0, 0)) as group:
         node = group.node
@@ -290,7 +282,6 @@ async def test_a_branch_whose_pin_is_lost_needs_a_rebuild(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize("durable", [False, True])
 @pytest.mark.parametrize("write", [1, pytest.param(2, marks=pytest.mark.long)])
-@pytest.mark.fleet
 async def test_a_crash_in_a_repair_loses_nothing(
     tmp_path: Path, write: int, *, durable: bool
 ) -> None:
@@ -384,14 +375,12 @@ def _flip_in_value(name: str, at: int) -> Callable[..., None]:
         pytest.param(_flip_in_value("branch_points", 6), marks=pytest.mark.long),
     ],
 )
-@pytest.mark.fleet
 async def test_damage_to_lmdb_needs_a_rebuild(tmp_path: Path, damage: Callable[..., None]) -> None:
     async with grouped(tmp_path, 25) as group:
         await group.node.volume.materialization.index.change(damage)
         assert (await group.scrub()).needs_rebuild
 
 
-@pytest.mark.fleet
 async def test_a_damaged_marker_needs_a_rebuild(tmp_path: Path) -> None:
     async with grouped(tmp_path, 26, horizons=(0, 0, 0)) as group:
         flip(group.node.segment.layout.pages / "imports.seal", group.chance)

@@ -223,9 +223,9 @@ async def test_a_copy_goes_on_as_its_source_does(
         made = Segment.create_joining(copy.config.volume(VOLUME), segment.metadata, segment.state)
         append(made, recorded_run, segment.state.scl)
         asked = {"volume": volume_ref(VOLUME, EPOCH), "sources": [node.address]}
-        for _ in range(2):  # the second time changes nothing
+        # One source and no PlanCopy, as earlier releases call it. The second time changes nothing.
+        for _ in range(2):
             with calling("sn-2", "CopyPages"):
-                await copy.stub.PlanCopy(storage_pb2.PlanCopyRequest(**asked), timeout=TIMEOUT_S)
                 request = storage_pb2.CopyPagesRequest(**asked)
                 copied = await copy.stub.CopyPages(request, timeout=TIMEOUT_S)
         append(segment, recorded_run, end)

@@ -54,7 +54,7 @@ COLLECTED_BYTES = RETAIN_BYTES + 64 * 1024
 """So much WAL below the GC horizon starts a garbage collection."""
 BATCH_PAGES = 8
 
-fleet, long = pytest.mark.fleet, pytest.mark.long
+long = pytest.mark.long
 
 
 @pytest.fixture
@@ -131,7 +131,6 @@ async def assert_serves(node, states):
             assert await node.wrong(volume, state) == [], (volume, state.lsn)
 
 
-@fleet
 @pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=long) for n in range(2, 8))])
 @pytest.mark.parametrize("parent_gone", [False, True])
 async def test_a_family_survives_one_replacement_after_another(new_node, seed, parent_gone):
@@ -164,7 +163,6 @@ async def test_a_family_survives_one_replacement_after_another(new_node, seed, p
         await assert_serves(copy, states)
 
 
-@fleet
 async def test_a_branch_on_a_sibling_stores_what_differs_and_can_be_detached(new_node):
     """The base is ahead of the branch, as when the branch alone is rebuilt."""
     source, copy, history = await new_node(), await new_node(), History(3)
@@ -249,7 +247,6 @@ async def test_a_copy_resumes_after_restarts_and_with_another_source(new_node):
     await assert_serves(copy, {PARENT: states})
 
 
-@fleet
 async def test_the_peers_keep_the_copied_points_and_take_over(new_node):
     (first, second), history, states = await with_reader(new_node, 2)
     copy = await new_node()
@@ -327,7 +324,6 @@ async def test_only_the_pages_that_changed_are_compared(new_node):
     assert source.asked < 1.5 * sum(states[0].sizes.values())
 
 
-@fleet
 async def test_a_copy_resumes_after_kill_9_of_either_side(tmp_path):
     """Real page processes; 64 MiB of numbered pages."""
     fork, history = RelationFork(1663, 5, 7, Fork.MAIN), History(1)
@@ -379,7 +375,6 @@ async def expire_copy_pins(node):
         await pages.pin_for_copy(holder, [])
 
 
-@fleet
 @pytest.mark.parametrize("lost", ["a reader's", "the last"])
 async def test_a_point_that_the_peers_lost(new_node, lost):
     (source,), history, states = await with_reader(new_node, 1)

@@ -112,8 +112,11 @@ class Fleet:
             await stub.PutSlots(storage_pb2.PutSlotsRequest(volume=ref, slots=slots))
 
     def reports(self, name):
+        """The last reports of the node's running process, not of one before it."""
         request = self.control.reports.get(name)
-        return {report.volume_id: report for report in request.segments} if request else {}
+        if request is None or request.pid != self.nodes[name].pid:
+            return {}
+        return {report.volume_id: report for report in request.segments}
 
     async def until_reported(self, name, volumes, condition):
         def holds():
@@ -166,7 +169,8 @@ async def test_a_node_enforces_its_epoch_and_exits_when_refused(tmp_path, contro
         await log.create(1, START)
         members = [GroupMember(name="sn-1"), GroupMember(name="sn-9", since_epoch=2)]
         fake.groups = [ProtectionGroup(volume_ids=[VOLUME], members=members, enforced_epoch=2)]
-        await Fleet(fake, {}).until_reported("sn-1", [VOLUME], lambda r: r.membership_epoch == 2)
+        fleet = Fleet(fake, {"sn-1": node})
+        await fleet.until_reported("sn-1", [VOLUME], lambda report: report.membership_epoch == 2)
         first = fake.reports.pop("sn-1")
         assert 0 < first.disk.free_bytes <= first.disk.total_bytes
 
@@ -207,7 +211,6 @@ async def test_a_node_enforces_its_epoch_and_exits_when_refused(tmp_path, contro
         assert "Traceback" not in node.output
 
 
-@pytest.mark.fleet
 async def test_a_learner_replaces_a_member_and_leaves_again(fleet):
     volumes = [VOLUME, *(f"vol-{n}" for n in range(2, 5))]
     await asyncio.gather(*(fleet.load(name, volume) for name in RUNNING for volume in volumes))
@@ -222,7 +225,6 @@ async def test_a_learner_replaces_a_member_and_leaves_again(fleet):
 
     new = fleet.nodes["sn-7"]
     new.stop(signal.SIGKILL)
-    del fleet.control.reports["sn-7"]
     fleet.write(2)
     for name in RUNNING:
         await fleet.append(name)
@@ -270,7 +272,6 @@ async def test_a_learner_replaces_a_member_and_leaves_again(fleet):
     await until_async(lambda: not fleet.reports("sn-7"))
 
 
-@pytest.mark.fleet
 async def test_an_evicted_node_rebuilds_once_three_others_are_sound(fleet, monkeypatch):
     monkeypatch.setitem(engines.MODULES, "toy", toy_engine.__name__)
     volumes, evicted = [VOLUME, "clone"], fleet.nodes["sn-7"]

@@ -97,7 +97,7 @@ def _read(data: bytes, start: Lsn, *, chunk: int) -> tuple[Collected, list[WalRe
     return collected, parsed
 
 
-@pytest.mark.parametrize("chunk", [1000, 32_768, 1 << 30])
+@pytest.mark.parametrize("chunk", [1000, pytest.param(32_768, marks=pytest.mark.long), 1 << 30])
 def test_both_ways_agree(log: ExercisedLog, chunk: int) -> None:
     collected, parsed = _read(log.data[: log.end - log.start], log.start, chunk=chunk)
     expected = Collected()

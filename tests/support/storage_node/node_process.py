@@ -48,6 +48,7 @@ class NodeProcess:
         self._control = control
         self._security = ("--tls-dir", str(tls_dir)) if tls_dir else ("--insecure",)
         self._output = home / f"{name}.log"
+        self._output_start = 0
         self._process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -69,6 +70,7 @@ class NodeProcess:
     def start(self) -> None:
         """Start it and wait until both streams are open."""
         with self._output.open("ab") as output:
+            self._output_start = output.tell()
             self._process = subprocess.Popen(self.command(), stdout=output, stderr=output)
         for port in (self.log_port, self.frames_port):
             wait_until(
@@ -86,8 +88,8 @@ class NodeProcess:
 
     @property
     def output(self) -> str:
-        """What it logged."""
-        return self._output.read_text()[-4000:]
+        """The end of what it logged since its last start."""
+        return self._output.read_bytes()[self._output_start :].decode()[-4000:]
 
     def stop(self, how: signal.Signals = signal.SIGKILL) -> int | None:
         """End it; its exit status."""

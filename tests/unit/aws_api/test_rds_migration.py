@@ -1,7 +1,7 @@
 """Goal: records of earlier formats move into the catalog, wherever the migration is interrupted.
 
 Method: documents as those releases wrote them, and an in-memory catalog that fails after each
-number of writes. tests/e2e/test_released_fleet.py migrates a real release.
+number of writes. tests/released/test_released_fleet.py migrates a real release.
 """
 
 from __future__ import annotations

@@ -6,6 +6,7 @@ Refused addresses, delivery policies and the bounds of queues are checked withou
 
 import json
 import socket
+from types import SimpleNamespace
 from urllib.error import HTTPError
 
 import pytest
@@ -202,9 +203,13 @@ def test_link_local_and_multicast_urls_are_refused(host):
         endpoints.check("http", f"http://{host}/hook")
 
 
-def test_no_socket_is_made_for_a_name_that_resolves_to_a_refused_address():
+def test_no_socket_is_made_for_a_name_that_resolves_to_a_refused_address(monkeypatch):
+    fake = SimpleNamespace(inet_aton=socket.inet_aton, socket=lambda *_: "a fake socket")
+    monkeypatch.setattr(endpoints, "socket", fake)
+    tcp = (socket.AF_INET, socket.SOCK_STREAM, 0, "")
+    assert endpoints.open_socket((*tcp, ("127.0.0.1", 80))) == "a fake socket"
     with pytest.raises(PermissionError, match="link-local"):
-        endpoints.open_socket((socket.AF_INET, socket.SOCK_STREAM, 0, "", ("169.254.0.1", 80)))
+        endpoints.open_socket((*tcp, ("169.254.0.1", 80)))
 
 
 def test_what_cannot_be_honoured_is_refused():

@@ -1,6 +1,6 @@
 """Goal: a soak's samples are evaluated correctly: flat, growing or failed.
 
-Method: hand-written samples, pgbench output, real files and processes. tests/e2e/test_soak.py
+Method: hand-written samples, pgbench output, real files and processes. The suite `availability`
 soaks a real cluster.
 """
 

@@ -142,6 +142,20 @@ def test_a_build_that_does_not_start_never_reaches_the_writer(instances):
     assert choice.newest(model.spec, [OLD, NEW]) is None
 
 
+def test_a_stopped_cluster_rolls_back_at_its_start_and_can_be_upgraded_again():
+    model = Model(1, "starts")
+    model.spec = cluster(1)
+    for flaw, end, build in (("starts", Upgrade.FAILED, OLD), (None, Upgrade.COMPLETED, NEW)):
+        model.flaw, model.spec.power = flaw, ClusterSpec.STOPPED
+        model.reconcile()
+        model.spec = transitions.request(model.spec, NEW, 0, at_once=True).spec
+        model.control()  # checks the build
+        model.control()
+        assert (model.spec.upgrade.stage, model.running) == (Upgrade.AT_NEXT_START, {})
+        assert model.run() == end
+        assert (model.spec.build, model.running["db-1"][0]) == (build, build.source)
+
+
 def test_every_disturbed_upgrade_ends_with_all_instances_on_one_build():
     ends = set()
     for seed in range(150):

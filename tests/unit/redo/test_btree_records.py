@@ -176,6 +176,13 @@ def test_the_new_tuple_may_be_the_last_on_the_left() -> None:
     assert stored_items(page) == [_HIGH_KEY, _tuple(1), _tuple(9)]
 
 
+def test_of_a_split_list_the_tuple_pushed_out_may_stay_left() -> None:
+    page = _page([_HIGH_KEY, _tuple(1), _posting(2, 4, 6), _tuple(7)])
+    main_data = _SPLIT.pack(0, 4, 4, 1)
+    _apply(page, btree.SPLIT_L, main_data, _block(0, _tuple(3) + _HIGH_KEY), _block(1))
+    assert stored_items(page) == [_HIGH_KEY, _tuple(1), _posting(2, 3, 4), _tuple(6)]
+
+
 def test_of_a_split_list_the_tuple_pushed_out_may_go_right() -> None:
     page = _page([_HIGH_KEY, _tuple(1), _posting(2, 4, 6), _tuple(7)])
     main_data = _SPLIT.pack(0, 4, 4, 1)

@@ -1,7 +1,7 @@
 """The key that PostgreSQL's account can read lets no attacker call or impersonate a process.
 
 Method: real gRPC and framed stream connections, in which one end shows the client-facing
-certificate. tests/e2e/test_tls.py checks every service of a real cluster.
+certificate. tests/e2e/postgres/test_tls.py checks every service of a real cluster.
 """
 
 from __future__ import annotations

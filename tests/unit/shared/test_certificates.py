@@ -1,7 +1,7 @@
 """The cluster's authority and its certificates: what is made, what is kept, what is made anew.
 
 Method: the real library into a temporary directory, at moments the test chooses. (That processes
-accept these and no others: tests/e2e/test_tls.py.)
+accept these and no others: tests/e2e/postgres/test_tls.py.)
 """
 
 from __future__ import annotations

@@ -20,8 +20,7 @@ import pytest
 from boreal.errors import BadUsage
 from boreal.local import allocation, cluster, ports, prometheus
 from boreal.names import HOST, ZONES
-
-as_root = pytest.mark.skipif(os.geteuid() != 0, reason="about what root may not do")
+from tests.support.services import needs_root
 
 
 @pytest.fixture
@@ -199,7 +198,7 @@ def test_the_default_place(monkeypatch: pytest.MonkeyPatch) -> None:
     assert cluster.default_data_dir() == Path("/somewhere/boreal")
 
 
-@as_root
+@needs_root
 def test_a_closed_directory_is_refused_to_root() -> None:
     with tempfile.TemporaryDirectory(dir="/var/tmp") as closed:
         with pytest.raises(BadUsage, match=f"chmod o.x {closed}"):

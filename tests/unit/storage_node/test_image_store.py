@@ -127,8 +127,6 @@ async def test_a_record_under_another_key_is_damage(tmp_path, pages, cipher):
             assert list(view.images(fork_key(FORK), range(2), START).present) == [1, 0]
 
 
-@pytest.mark.long
-@pytest.mark.safety
 async def test_random_updates_take_bounded_space_and_writes(tmp_path):
     rng, blocks, rounds = random.Random(1), range(128), 40
     with open_index(tmp_path) as index:
@@ -174,6 +172,7 @@ async def test_compaction_loses_nothing_to_a_damaged_record(tmp_path, at):
 
 
 async def test_the_labs_bit_flips_hit_pages(tmp_path):
+    (tmp_path / "sn-1/volumes/a").mkdir(parents=True)
     with open_index(tmp_path / "sn-1/volumes/a/pages/index") as index:
         await half_dead(index)
         bits.flip(tmp_path, "sn-1", seed=1)
@@ -308,8 +307,6 @@ def killed_while_reclaiming(path, number):
         os._exit(status)
 
 
-@pytest.mark.long
-@pytest.mark.safety
 def test_a_kill_at_any_step_loses_nothing_and_leaves_nothing(tmp_path):
     """In a new process: other tests leave threads in this one, so it must not fork."""
     command = [sys.executable, "-m", "tests.unit.storage_node.test_image_store", tmp_path]

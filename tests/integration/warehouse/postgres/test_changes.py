@@ -14,7 +14,6 @@ from warehouse.model import Kind
 
 # ruff: noqa: ISC004 - a transaction may take several lines
 
-pytestmark = pytest.mark.zero_etl
 
 BIG = "(select string_agg(md5(n::text), '') from generate_series(1, 300) n)"
 """Too large for a page, also when compressed."""

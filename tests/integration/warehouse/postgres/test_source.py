@@ -21,8 +21,6 @@ from tests.support.waiting import TIMEOUT_S, until_async
 from warehouse.errors import DatabaseMissing, PositionLost
 from warehouse.sources.postgres import source as source_module
 
-pytestmark = pytest.mark.zero_etl
-
 TABLE = "create table t (id int primary key, v text); insert into t values (1)"
 FILL = "insert into t select n, repeat('x', 1000) from generate_series(2, 30000) n"
 

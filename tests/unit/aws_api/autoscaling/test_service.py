@@ -253,6 +253,21 @@ def test_a_drain_is_cancelled(shop, event):
     assert shop.having("draining") == shop.having("deleting") == []
 
 
+def test_a_cpu_policy_watches_the_cpu_metric(shop):
+    shop.register(1, 2)
+    metric = {"PredefinedMetricType": "RDSReaderAverageCPUUtilization"}
+    shop.put_policy("cpu", PredefinedMetricSpecification=metric)
+    assert [each["MetricName"] for each in shop.alarms().values()] == ["CPUUtilization"] * 2
+
+
+def test_added_readers_do_not_prevent_the_deletion_of_their_cluster(shop):
+    shop.scale_to_two()
+    del shop.entry.spec.instances[:2]
+    assert shop.having() == ["db-3"]
+    deleted = shop.service.rds.delete_db_cluster(DBClusterIdentifier="shop", SkipFinalSnapshot=True)
+    assert deleted["DBCluster"]["Status"] == "deleting"
+
+
 def test_a_secondary_is_not_scaled_and_the_reason_is_recorded_once(shop):
     shop.entry.state.membership.global_cluster = "world"
     shop.register(2, 2)

@@ -57,13 +57,18 @@ async def test_disk(tmp_path, monkeypatch):
         await warehouse.run("drop table if exists t")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "sql",
     [
-        "select max(len(repeat(n::varchar, 300000))) from generate_series(1, 2048) g(n)",
+        pytest.param(
+            "select max(len(repeat(n::varchar, 300000))) from generate_series(1, 2048) g(n)",
+            marks=pytest.mark.long,
+        ),
         "select len(generate_series(1, 300000000))",
-        "select count(distinct md5(n::varchar)) from generate_series(1, 100000000) g(n)",
+        pytest.param(
+            "select count(distinct md5(n::varchar)) from generate_series(1, 100000000) g(n)",
+            marks=pytest.mark.long,
+        ),
     ],
 )
 async def test_memory(tmp_path, sql):
@@ -85,7 +90,6 @@ def files_of_at_most(size_bytes):
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
 
 
-@pytest.mark.long
 async def test_a_database_whose_checkpoint_failed_is_attached_again(warehouse):
     await warehouse.run("create table t (s varchar)")
     insert = "insert into t select repeat(md5(random()::varchar), 5) from generate_series(1, 55000)"
@@ -97,7 +101,6 @@ async def test_a_database_whose_checkpoint_failed_is_attached_again(warehouse):
     assert int(count) in (committed, committed + 55000)
 
 
-@pytest.mark.long
 async def test_a_replica_whose_checkpoint_failed_is_attached_again(warehouse):
     namespace = warehouse.namespaces.get(NAMESPACE)
     with (

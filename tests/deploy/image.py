@@ -1,0 +1,73 @@
+"""Boreal's image, built once for all tests by `make wheels image`.
+
+BOREAL_TEST_IMAGE names an image to test instead, such as that of an earlier `make image`.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from boreal.engines.mysql import installation as mysql
+from boreal.engines.postgres import installation as postgres
+from tests.deploy.docker_engine import docker, need_base_image, run
+
+REPOSITORY = Path(__file__).parents[2]
+_WHEELS = REPOSITORY / "deploy" / "wheels"
+_BUILD_S = 900.0
+
+
+def make(*arguments: str, timeout_s: float, environment: dict[str, str] | None = None) -> str:
+    """Run the Makefile with the tests' own virtual environment, and install nothing into that."""
+    venv = Path(sys.executable).parents[1]
+    installed = (f"VENV={venv}", "--old-file=setup", f"--old-file={venv}/.installed")
+    # The ARGS of the `make` that runs the tests would be inherited.
+    command = ["make", "-C", str(REPOSITORY), *installed, "ARGS=", *arguments]
+    return run(command, timeout_s=timeout_s, environment=environment)
+
+
+@contextmanager
+def built_image() -> Iterator[str]:
+    """The image's name. An image that was built here is removed with its layers afterwards."""
+    if given := os.environ.get("BOREAL_TEST_IMAGE"):
+        yield given
+        return
+    need_base_image()
+    name, before = f"boreal:test-{os.getpid()}", _build_stages()
+    try:
+        with _downloads():
+            print(make("image", f"IMAGE={name}", timeout_s=_BUILD_S))
+        yield name
+    finally:
+        docker("rmi", name, check=False)
+        for stage in _build_stages() - before:
+            docker("rmi", stage, check=False)
+
+
+@contextmanager
+def _downloads() -> Iterator[None]:
+    """Fill deploy/wheels, so that the build needs no network. What it lacked is removed again."""
+    engines = {"postgresql": postgres.bundled(), "mysql": mysql.obtain(mysql.BUNDLED)}
+    with ExitStack() as added:
+        for name, cached in engines.items():
+            if not (_WHEELS / name).exists():
+                added.callback(shutil.rmtree, _WHEELS / name)
+                shutil.copytree(cached.home, _WHEELS / name, symlinks=True)
+        if not any(_WHEELS.glob("*.whl")):
+            added.callback(_remove_wheels)
+        if sys.version_info[:2] == (3, 11):  # the image's; otherwise the build asks PyPI
+            make("wheels", timeout_s=_BUILD_S)
+        yield
+
+
+def _remove_wheels() -> None:
+    for wheel in _WHEELS.glob("*.whl"):
+        wheel.unlink()
+
+
+def _build_stages() -> set[str]:
+    return set(docker("images", "--quiet", "--filter=dangling=true").split())

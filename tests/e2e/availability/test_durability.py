@@ -1,0 +1,161 @@
+"""Goal: an acknowledged commit survives any crash.
+
+Method: the lab's ledger on a real cluster whose processes get SIGKILL in mid-write. Afterwards each
+acknowledged row must be present once, and no row that was never sent.
+"""
+
+from __future__ import annotations
+
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+
+import google_crc32c
+import pytest
+
+from boreal.local.processes import LocalProcesses
+from boreal.rpc.generated import storage_pb2
+from boreal.types import parse_lsn
+from lab.workloads.ledger_run import LedgerRun
+from tests.e2e.local import LocalCluster
+from tests.support.waiting import TIMEOUT_S, until
+
+_CLIENTS = 4
+
+
+def all_caught_up(cluster: LocalCluster) -> bool:
+    nodes = cluster.status()["storage"]
+    return all(node["alive"] and node["lag_bytes"] == 0 for node in nodes)
+
+
+def test_a_lost_zone_goes_unnoticed_and_a_third_node_only_delays(cluster: LocalCluster) -> None:
+    with LedgerRun(cluster.dsn, clients=_CLIENTS, rate=15) as clients:
+        clients.progress(5)
+        cluster.boreal("kill", "sn-1")
+        cluster.boreal("kill", "sn-2")
+        clients.progress(10)
+
+        cluster.boreal("kill", "sn-3")
+        acknowledged = len(clients.commits)
+        waiting = "select count(*) from pg_stat_activity where wait_event = 'SyncRep'"
+        until(lambda: cluster.query(waiting)[0][0] >= _CLIENTS, "every client's commit to wait")
+        assert cluster.query("select count(*) from lab_ledger")[0][0] >= acknowledged
+        # Only a commit in flight when the third node died can still have reached four.
+        assert len(clients.commits) <= acknowledged + _CLIENTS
+        cluster.boreal("restart", "sn-3")
+        clients.progress(10)
+    assert clients.errors == []
+    cluster.up()
+    until(lambda: all_caught_up(cluster), "the nodes that were away to catch up")
+    assert clients.violations() == []
+
+
+@pytest.mark.parametrize(
+    "nodes_down",
+    [pytest.param((), marks=pytest.mark.long), ("sn-2", "sn-5")],
+    ids=["whole", "two-nodes-down"],
+)
+def test_the_compute_node_holds_nothing_that_matters(
+    cluster: LocalCluster, nodes_down: tuple[str, ...]
+) -> None:
+    epoch = cluster.status()["volume"]["epoch"]
+    with LedgerRun(cluster.dsn) as client:
+        client.progress(30)
+        for node in nodes_down:
+            cluster.boreal("kill", node)
+        cluster.boreal("kill", "control")  # or it would restart db-1 during the deletion
+        cluster.kill_cold()  # the agent and its PostgreSQL
+        shutil.rmtree(cluster.pgdata())
+        cluster.boreal("restart", "control")
+        client.progress(30)
+    assert client.errors, "the client never noticed; was anything killed?"
+    assert client.violations() == []
+    assert cluster.status()["volume"]["epoch"] > epoch
+    cluster.up()
+    until(lambda: all_caught_up(cluster), "the nodes that were away to catch up")
+
+
+def test_postgres_alone_dies(cluster: LocalCluster) -> None:
+    with LedgerRun(cluster.dsn) as client:
+        client.progress(20)
+        pid_file = cluster.directory / "db-1" / "pgdata" / "postmaster.pid"
+        postmaster = int(pid_file.read_text().split()[0])
+        cluster.kill_pid(postmaster, "postgres")
+        client.progress(20)
+    assert client.violations() == []
+
+
+@pytest.mark.expects("restart", "failover")
+def test_everything_dies_at_once(cluster: LocalCluster) -> None:
+    with LedgerRun(cluster.dsn) as client:
+        client.progress(30)
+        cluster.boreal("kill", "--all")
+        client.stop()
+    cluster.up()
+    assert client.violations() == []
+    until(lambda: all_caught_up(cluster), "the nodes to agree")
+
+
+def test_commits_wait_for_a_quorum_and_reads_go_on(cluster: LocalCluster) -> None:
+    with (
+        ThreadPoolExecutor() as threads,
+        cluster.connect() as reader,
+        cluster.connect() as writer,
+    ):
+        before = reader.execute("select count(*) from ledger").fetchone()
+        for node in ("sn-4", "sn-5", "sn-6"):
+            LocalProcesses(cluster.directory).pause(node)
+        commit = threads.submit(writer.execute, "insert into ledger values ('waiting', 1)")
+        with pytest.raises(TimeoutError):
+            commit.result(timeout=2)
+        assert reader.execute("select count(*) from ledger").fetchone() == before
+        LocalProcesses(cluster.directory).resume("sn-4")
+        commit.result(timeout=TIMEOUT_S)
+        for node in ("sn-5", "sn-6"):
+            LocalProcesses(cluster.directory).resume(node)
+        until(lambda: all_caught_up(cluster), "the paused nodes to catch up")
+
+
+def test_a_bundle_waits_for_its_wal_to_be_durable(cluster: LocalCluster) -> None:
+    """Regression: a bundle was stored before its WAL had a quorum, and could not be restored."""
+    before = cluster.status()
+    with ThreadPoolExecutor() as threads, cluster.connect() as writer:
+        for node in ("sn-1", "sn-3", "sn-5"):
+            LocalProcesses(cluster.directory).pause(node)
+        commit = threads.submit(writer.execute, "insert into ledger values ('bundle', 1)")
+        with pytest.raises(TimeoutError):
+            commit.result(timeout=1)
+        bundle = threads.submit(cluster.take_bundle)
+        with pytest.raises(TimeoutError):
+            bundle.result(timeout=2)
+        for node in ("sn-1", "sn-3", "sn-5"):
+            LocalProcesses(cluster.directory).resume(node)
+        commit.result(timeout=TIMEOUT_S)
+        end = bundle.result(timeout=TIMEOUT_S)
+    assert parse_lsn(before["volume"]["vdl"]) < end <= parse_lsn(cluster.status()["volume"]["vdl"])
+
+
+def break_newest_bundle(cluster: LocalCluster) -> None:
+    """Remove its control file on every node: the checksum holds, but PostgreSQL cannot start."""
+    for directory in cluster.directory.glob("sn-*/volumes/vol-*/bundles/manifests"):
+        newest = max(directory.iterdir(), default=None)
+        if newest is None:
+            continue  # of a volume whose creation was tried again
+        bundle = storage_pb2.BundleManifest.FromString(newest.read_bytes()[4:])
+        files = [file for file in bundle.files if file.path != "global/pg_control"]
+        assert len(files) == len(bundle.files) - 1
+        del bundle.files[:]
+        bundle.files.extend(files)
+        body = bundle.SerializeToString(deterministic=True)
+        newest.write_bytes(google_crc32c.value(body).to_bytes(4, "big") + body)
+
+
+def test_an_unusable_bundle_falls_back_to_an_older_one(cluster: LocalCluster) -> None:
+    cluster.query("create table kept (n int)")
+    for number in range(3):
+        cluster.query(f"insert into kept values ({number})")
+        cluster.take_bundle()
+    cluster.query("insert into kept values (3)")
+    break_newest_bundle(cluster)
+    cluster.kill_cold()
+    assert cluster.query("select sum(n) from kept") == [(6,)]
+    cluster.take_bundle()  # or a later test's clone would start from the damaged one

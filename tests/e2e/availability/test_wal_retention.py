@@ -1,0 +1,50 @@
+"""Goal: garbage collection keeps exactly the WAL that may still be needed, through crashes.
+
+Method: a cluster with short retention, bulk WAL and frequent bundles; `boreal status` shows where
+each node's WAL starts.
+"""
+
+from __future__ import annotations
+
+from boreal.types import WAL_SEGMENT_BYTES
+from lab.workloads.ledger_run import LedgerRun
+from tests.e2e.local import LocalCluster
+from tests.e2e.wal import go_on, moved_past, scl, starts
+from tests.support.waiting import until
+
+
+def test_wal_is_collected_once_it_is_unneeded_and_not_before(cluster: LocalCluster) -> None:
+    cluster.query("create table filled (n int)")
+    with LedgerRun(cluster.dsn) as client:
+        began = max(starts(cluster).values())
+        go_on(cluster, 5)
+        dropped = moved_past(cluster, began)
+
+        # An instance starts from what is left, and a killed storage node returns.
+        cluster.kill_cold()
+        cluster.boreal("kill", "sn-2")
+        cluster.boreal("restart", "sn-2")
+        client.progress(20)
+        assert all(start >= dropped[name] for name, start in starts(cluster).items())
+
+        # An absent node holds back garbage collection on the others, and catches up from them.
+        cluster.boreal("kill", "sn-4")
+        held = scl(cluster, "sn-4")
+        go_on(cluster, 6)
+        client.progress(20)
+        assert max(starts(cluster).values()) <= held
+        kept = [node["log_kept_bytes"] for node in cluster.status()["storage"]]
+        assert max(kept) >= 6 * WAL_SEGMENT_BYTES
+        cluster.boreal("restart", "sn-4")
+        until(
+            lambda: scl(cluster, "sn-4") > held + 6 * WAL_SEGMENT_BYTES,
+            "sn-4 to return",
+        )
+        go_on(cluster, 3)
+        moved_past(cluster, held)
+
+        cluster.kill_cold()
+        client.progress(20)
+    assert client.violations() == []
+    for node in cluster.status()["storage"]:
+        assert node["failure"] is None

@@ -1,0 +1,168 @@
+"""Goal: the bench measures real systems and leaves nothing behind. Method: run the command."""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import psutil
+import pytest
+
+from bench.plan import BULK_SYSTEMS, BulkTask
+from boreal.errors import ProcessFailed
+from boreal.waiting import wait_until
+from compute_node.engines.postgres.server.configuration import shared_buffers_mib
+from tests.support.waiting import TIMEOUT_S
+
+BENCH = [sys.executable, "-m", "bench", "--scale=1", "--rounds=1", "--seconds=1"]
+BENCH += ["--scripts=simple-update", "--rows=1000"]
+
+
+@pytest.fixture
+def disk() -> Iterator[Path]:
+    """A directory on a real disk, as the bench demands; tmp_path may be in memory."""
+    with TemporaryDirectory(dir="/var/tmp", prefix="boreal-test-") as directory:
+        path = Path(directory)
+        path.chmod(0o711)
+        yield path
+
+
+def processes_in(directory: Path) -> list[psutil.Process]:
+    return [
+        process
+        for process in psutil.process_iter(["cmdline"])
+        if any(str(directory) in word for word in process.info["cmdline"] or ())
+    ]
+
+
+def run(disk: Path, results: Path, *arguments: str) -> dict[str, Any]:
+    """Run the bench, which must leave nothing; what it wrote."""
+    with subprocess.Popen(
+        [*BENCH, *arguments, f"--dir={disk}", f"--results={results}"],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    ) as bench:
+        try:
+            output, _ = bench.communicate(timeout=3 * TIMEOUT_S)
+        finally:
+            bench.terminate()  # it then removes what it started; nothing if it has ended
+    assert bench.returncode == 0, output
+    (path,) = results.glob("*.json")
+    assert processes_in(disk) == []
+    assert list(disk.iterdir()) == []
+    written: dict[str, Any] = json.loads(path.read_text())
+    return written
+
+
+def measure(disk: Path, results: Path, *arguments: str) -> list[dict[str, Any]]:
+    """Run pgbench's loads; what must hold for every system is checked here."""
+    written = run(disk, results, "--only=pgbench", *arguments)
+    buffers_mib = shared_buffers_mib(psutil.virtual_memory().total)
+    for system in written["systems"].values():  # all on the same terms
+        assert system["settings"]["client_tls"] == "on"
+        assert system["settings"]["shared_buffers"] in (
+            f"{buffers_mib}MB",
+            f"{buffers_mib / 1024:g}GB",
+        )
+    outcomes: list[dict[str, Any]] = written["outcomes"]
+    for outcome in outcomes:
+        assert outcome["tps"] > 0
+        assert 0 < outcome["p50_ms"] <= outcome["p95_ms"] <= outcome["p99_ms"]
+        assert outcome["wal_bytes_per_transaction"] > 100
+        assert outcome["cpu_ms_per_transaction"]["backends"] > 0
+    return outcomes
+
+
+def copies(outcome: dict[str, Any]) -> float:
+    return float(outcome["shipped_bytes_per_transaction"] / outcome["wal_bytes_per_transaction"])
+
+
+def test_it_measures_a_lone_server(disk: Path, tmp_path: Path) -> None:
+    (alone,) = measure(disk, tmp_path, "--clients=2", "--systems=stock-alone")
+    assert alone["system"] == "stock-alone"
+    assert alone["shipped_bytes_per_transaction"] is None
+
+
+@pytest.mark.long
+def test_it_measures_a_quorum(disk: Path, tmp_path: Path) -> None:
+    (quorum,) = measure(disk, tmp_path, "--clients=2", "--systems=stock-quorum")
+    assert copies(quorum) == pytest.approx(6, rel=0.05)
+    assert quorum["cpu_ms_per_transaction"]["standby receive"] > 0
+
+
+@pytest.mark.long
+def test_it_measures_boreal_whole_and_in_part(disk: Path, tmp_path: Path) -> None:
+    """Also without its page processes, and past its endpoint, which is no cluster of its own."""
+    systems = "--systems=boreal,boreal-pages-stopped,boreal-direct"
+    whole, stopped, direct = measure(disk, tmp_path, "--clients=2", systems)
+    assert (whole["system"], stopped["system"]) == ("boreal", "boreal-pages-stopped")
+    assert direct["system"] == "boreal-direct"
+    for outcome in (whole, stopped, direct):
+        assert outcome["drain_s"] is not None  # what was stopped was let go on
+        assert copies(outcome) == pytest.approx(6, rel=0.05)
+        for kind in ("walsender", "agent", "storage log"):
+            assert outcome["cpu_ms_per_transaction"][kind] > 0
+    assert whole["storage"]["backlog_bytes"] >= 0
+    assert whole["cpu_ms_per_transaction"]["storage pages"] > 0
+    assert stopped["storage"]["backlog_bytes"] > 0
+
+
+@pytest.mark.long
+def test_it_does_bulk_work(disk: Path, tmp_path: Path) -> None:
+    written = run(disk, tmp_path, "--only=bulk", "--systems=stock-alone")
+    assert written["outcomes"] == []
+    assert [done["chore"] for done in written["bulk"]] == list(BulkTask)
+    for done in written["bulk"]:
+        assert done["took_s"] > 0
+        assert done["cost"]["wal_bytes"] > 0
+
+
+@pytest.mark.long
+def test_it_compares_bulk_work(disk: Path, tmp_path: Path) -> None:
+    """In a second round, too, which finds what the first left."""
+    bulk = run(disk, tmp_path, "--only=bulk", "--rounds=2")["bulk"]
+    assert len(bulk) == 2 * len(BulkTask) * len(BULK_SYSTEMS)
+    for done in bulk:
+        assert done["speed_to_stock-quorum"] > 0
+        assert done["speed_to_stock-alone"] > 0
+
+
+def test_an_interrupted_run_leaves_nothing(disk: Path) -> None:
+    with subprocess.Popen(
+        [*BENCH, "--systems=stock-alone", f"--dir={disk}"],
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as bench:
+        wait_until(
+            lambda: any(
+                "checkpoint_timeout=1d" in each.info["cmdline"] for each in processes_in(disk)
+            ),
+            timeout_s=TIMEOUT_S,
+            otherwise=lambda: ProcessFailed("no server was started"),
+        )
+        bench.send_signal(signal.SIGTERM)
+        _, stderr = bench.communicate(timeout=TIMEOUT_S)
+    assert bench.returncode == 1
+    assert "interrupted" in stderr
+    assert processes_in(disk) == []
+    assert list(disk.iterdir()) == []
+
+
+def test_a_directory_in_memory_is_refused(tmp_path: Path) -> None:
+    done = subprocess.run(
+        [*BENCH, "--dir=/dev/shm", f"--results={tmp_path}"],
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=False,
+    )
+    assert done.returncode == 1
+    assert "tmpfs" in done.stderr

@@ -1,0 +1,196 @@
+"""Goal: of what SQL wrote nothing can be read on the disks of an encrypted cluster's storage nodes,
+and they do all that others do: start again, clone, make a lost copy, open what was there before.
+
+Method: a word is written to a table, an index and a prepared transaction's name, and looked for in
+every file of the storage nodes. In those of a plain cluster it is found: in the log, in pages, and
+in bundles, which bring what PostgreSQL keeps of such transactions.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from storage_node.log.state_file import read_state
+from tests.e2e.clones import clone
+from tests.e2e.disks import failures, lose_disk, whole
+from tests.e2e.local import NODES, LocalCluster, fleet_directory, local_cluster
+from tests.released.archive import unpack
+from tests.released.opening import RELEASED, answers, with_ports
+from tests.support.ports import free_ports
+from tests.support.waiting import until
+
+WORD = "zebrafinch"
+_STORED_BYTES = 192 * 1024
+
+
+@pytest.fixture(scope="module")
+def encrypted() -> Iterator[LocalCluster]:
+    with local_cluster("--encrypt", "--postgres=bundled") as cluster:
+        write_words(cluster)
+        yield cluster
+
+
+def write_words(cluster: LocalCluster) -> None:
+    """In more log than is left to be indexed again, so that storage makes pages of it."""
+    cluster.query(
+        f"create table words as select n, '{WORD}' || n word, repeat('-', 200) from "
+        "generate_series(1, 20000) n"
+    )
+    cluster.query("create index on words (word)")
+    with cluster.connect() as connection:
+        for statement in ("begin", "create table prepared ()", f"prepare transaction '{WORD}'"):
+            connection.execute(statement.encode())
+    cluster.query("checkpoint")
+    cluster.take_bundle()
+
+
+def pages_are_stored(cluster: LocalCluster) -> bool:
+    """Whether each node has made versions of them, and not only keeps their log."""
+    pattern = f"volumes/{cluster.entry().state.volume_id}/**/index/*.images"
+    files = [(cluster.config.fleet / node).glob(pattern) for node in NODES]
+    try:
+        return all(sum(path.stat().st_size for path in each) > _STORED_BYTES for each in files)
+    except FileNotFoundError:  # a running node deletes files
+        return False
+
+
+def readable(cluster: LocalCluster, *nodes: str) -> set[str]:
+    """In which directories of a volume the word is found."""
+    found = set()
+    for node in nodes or NODES:
+        volumes = cluster.directory / node / "volumes"
+        for path in filter(Path.is_file, volumes.rglob("*")):
+            with suppress(FileNotFoundError):
+                if WORD.encode() in path.read_bytes():
+                    found.add("/".join(path.relative_to(volumes).parts[1:3]))
+    return {place if place.startswith("pages") else place.split("/")[0] for place in found}
+
+
+def test_a_plain_cluster_can_be_read_on_its_disks() -> None:
+    """Else the next test could not fail. Its fleet is as new as the encrypted one."""
+    with local_cluster("--postgres=bundled") as cluster:
+        write_words(cluster)
+        until(lambda: pages_are_stored(cluster), "pages to be stored")
+        assert not cluster.config.encrypted
+        assert readable(cluster) == {"log", "pages/index", "bundles"}
+        refused = cluster.boreal("up", "--encrypt", check=False)
+        assert "that stays so" in refused
+
+
+def test_nothing_can_be_read_of_an_encrypted_one(encrypted: LocalCluster) -> None:
+    until(lambda: pages_are_stored(encrypted), "pages to be stored")
+    assert encrypted.config.encrypted
+    assert readable(encrypted) == set()
+
+
+def test_it_starts_again_with_the_key_kept_elsewhere(
+    encrypted: LocalCluster, tmp_path: Path
+) -> None:
+    encrypted.boreal("down")
+    assert "0 damages" in encrypted.boreal("verify", "--offline=sn-1")
+    here, elsewhere = encrypted.config.master_key_file, tmp_path / "a key"
+    refused = encrypted.boreal("up", f"--master-key={elsewhere}", check=False)
+    assert "openssl rand -hex 32" in refused
+    shutil.move(here, elsewhere)
+    encrypted.up(f"--master-key={elsewhere}")
+    assert encrypted.config.master_key_file == elsewhere
+    assert not here.exists()
+    assert encrypted.query("select count(*), min(word) from words") == [(20000, f"{WORD}1")]
+    encrypted.query(f"update words set word = '{WORD}' || -n")
+
+
+@pytest.mark.long  # in short: test_volume_options.py
+def test_a_clone_has_keys_of_its_own(encrypted: LocalCluster) -> None:
+    with clone(encrypted, "dev") as dev:
+        assert dev.query("select count(*) from words") == [(20000,)]
+        dev.query(f"update words set word = '{WORD}' || n / 2")
+        assert dev.query("select count(distinct word) from words") == [(10001,)]
+        dev.kill_cold()
+        assert dev.query("select count(distinct word) from words") == [(10001,)]
+        assert readable(encrypted) == set()
+        keys = {path.read_text() for path in encrypted.directory.glob("sn-*/volumes/*/key")}
+        assert len(keys) == 2 * len(NODES)
+
+
+@pytest.mark.long  # in short: test_volume_options.py
+def test_a_lost_disk_is_filled_again(encrypted: LocalCluster) -> None:
+    lose_disk(encrypted, "sn-3")
+    until(lambda: "lost" in str(failures(encrypted)), "the loss to be noticed")
+    whole(encrypted)
+    assert "0  pages differ" in encrypted.boreal("verify")
+    assert any((encrypted.directory / "sn-3" / "volumes").glob("*/key"))
+    assert readable(encrypted, "sn-3") == set()
+
+
+@pytest.mark.expects("traceback", matching="VolumeLocked")
+def test_a_node_without_the_right_key_says_so_and_touches_nothing(encrypted: LocalCluster) -> None:
+    """The others have a quorum. With the key it is whole again at once."""
+    key = encrypted.config.master_key_file
+    right = key.read_text()
+    encrypted.boreal("kill", "sn-5")
+    try:
+        key.write_text("00" * 32)
+        encrypted.boreal("restart", "sn-5")
+        until(lambda: "encrypted under" in failures(encrypted).get("sn-5", ""), "why")
+        encrypted.query("create table meanwhile (n int)")
+        key.unlink()
+        encrypted.boreal("kill", "sn-5")
+        assert "cannot read the master key" in encrypted.boreal("restart", "sn-5", check=False)
+    finally:
+        key.write_text(right)
+    encrypted.boreal("restart", "sn-5")
+    whole(encrypted)
+
+
+def test_the_pages_are_right_and_unreadable_after_all_that(encrypted: LocalCluster) -> None:
+    assert "0  pages differ" in encrypted.boreal("verify")
+    assert readable(encrypted) == set()
+
+
+@pytest.fixture
+def released() -> Iterator[tuple[str, LocalCluster]]:
+    """The stopped fleet of the release before encryption."""
+    with fleet_directory() as directory:
+        unpack(RELEASED / "format-1.tar.xz", directory)
+        stored = directory / "cluster.json"
+        config = with_ports(json.loads(stored.read_text()), iter(free_ports(100)))
+        stored.write_text(json.dumps(config))
+        yield "format-1", LocalCluster(directory)
+
+
+@pytest.mark.long
+def test_a_released_volume_stays_as_it_is_beside_an_encrypted_one(
+    released: tuple[str, LocalCluster],
+) -> None:
+    """Its nodes are given a master key one day. What they make from then on is encrypted, be it a
+    lost copy."""
+    name, cluster = released
+    expected = (RELEASED / f"{name}.txt").read_text()
+    stored = cluster.directory / "cluster.json"
+    (cluster.directory / "master-key").write_text("5a" * 32)
+    stored.write_text(json.dumps(json.loads(stored.read_text()) | {"master_key": "master-key"}))
+
+    def sealed(node: str) -> list[bool]:
+        states = (cluster.directory / node / "volumes").glob("*/state")
+        return sorted(read_state(path).encrypted for path in states)
+
+    try:
+        cluster.boreal("up")
+        assert answers(cluster, name) == expected
+        with clone(cluster, "dev") as dev:
+            assert sealed("sn-1") == [False, True]
+            assert answers(dev, name) == expected
+        assert "0  pages differ" in cluster.boreal("verify")
+        lose_disk(cluster, "sn-2")
+        until(lambda: "lost" in str(failures(cluster)), "the loss to be noticed")
+        whole(cluster)
+        assert (sealed("sn-1"), sealed("sn-2")) == ([False], [True])
+        assert answers(cluster, name) == expected
+    finally:
+        cluster.boreal("down")

@@ -1,0 +1,33 @@
+"""Runs `boreal verify` on a cluster of either engine."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+from tests.e2e.local import BOREAL, LocalCluster
+from tests.support.waiting import TIMEOUT_S
+
+NODE = "sn-2"
+
+
+def verify(cluster: LocalCluster, *arguments: str) -> tuple[int, str]:
+    done = subprocess.run(
+        [BOREAL, "verify", f"--data-dir={cluster.directory}", *arguments],
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=False,
+    )
+    return done.returncode, done.stdout + done.stderr
+
+
+def volume(cluster: LocalCluster) -> Path:
+    (path,) = (cluster.directory / NODE / "volumes").glob(cluster.status()["volume"]["id"])
+    return path
+
+
+def caught_up(cluster: LocalCluster) -> bool:
+    status = cluster.status()
+    (node,) = (node for node in status["storage"] if node["name"] == NODE)
+    return bool(node["scl"] == status["volume"]["vdl"] and node["indexed_lag_bytes"] == 0)

@@ -1,0 +1,97 @@
+"""Goal: a MySQL reader that cannot apply the binlog ends what blocks it, or starts over.
+
+Method: the reader's replication loop controls a real server, which follows a stock one. The test
+gives the marks that the writer's agent would. An error of the loop makes an instance start over.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pymysql
+import pytest
+
+from boreal.errors import ProcessFailed
+from compute_node.engines.mysql.reader import MAX_LAG_S, Reader
+from compute_node.engines.mysql.replication.follower import Source
+from compute_node.storage.volume_client import VolumeClient
+from compute_node.tasks import task_group
+from tests.integration.compute_node.mysql_replication.servers import as_admin, purge_binlogs
+from tests.support.prepared_mysql import run
+from tests.support.waiting import TIMEOUT_S, until_async
+
+LSN = 100
+
+
+@pytest.fixture
+async def reader(server):
+    """It knows of no writer that can commit."""
+    context = SimpleNamespace(
+        config=replace(server.config, tls_dir=None),
+        storage=VolumeClient("vol-1", 0),
+        view=SimpleNamespace(is_secondary=False),
+        report_now=lambda: None,
+    )
+    return Reader(context)
+
+
+def announce(reader, source):
+    """Tell the reader that all of the source's commits are durable at `LSN`."""
+    reader.following(Source(host="127.0.0.1", port=source.port, password="secret"))
+    reader.marked(LSN, source.run("select @@gtid_executed")[0][0])
+
+
+async def replicate(reader, server):
+    with server.own_session() as session:
+        async with asyncio.timeout(TIMEOUT_S):
+            await reader._replicate(session)
+
+
+async def test_it_starts_over_if_its_binlog_is_gone(reader, server, source):
+    source.run("insert into d.t values (1)")
+    purge_binlogs(source)
+    announce(reader, source)
+    with pytest.raises(ProcessFailed, match="replication stopped"):
+        await replicate(reader, server)
+    assert reader.replayed < LSN
+
+
+async def test_it_starts_over_if_a_change_cannot_be_applied(reader, server, source):
+    as_admin(server, "insert into d.t values (1)")
+    source.run("insert into d.t values (1)")
+    announce(reader, source)
+    with pytest.raises(ProcessFailed, match="replication stopped"):
+        await replicate(reader, server)
+    assert reader.replayed < LSN
+
+
+async def test_far_behind_it_starts_over_and_without_a_writer_it_serves(reader, server):
+    long_ago = time.monotonic() - 2 * MAX_LAG_S
+    reader._progress.learn(LSN, long_ago)
+    reader._writer = 1, long_ago
+    with pytest.raises(ProcessFailed, match="behind"):
+        await replicate(reader, server)
+    assert not reader.takes_clients
+
+    reader._writer = None
+    async with task_group() as tasks:
+        tasks.spawn(replicate(reader, server), "replication")
+        await until_async(lambda: reader.takes_clients, "the reader to admit clients")
+        await tasks.end()
+
+
+async def test_a_transaction_that_blocks_ddl_is_ended(reader, server, source):
+    with server.connect() as blocking, server.connect() as bystander:
+        run(blocking, "begin", "select * from d.t")
+        source.run("alter table d.t add m int")
+        announce(reader, source)
+        async with task_group() as tasks:
+            tasks.spawn(replicate(reader, server), "replication")
+            await until_async(lambda: reader.replayed == LSN, "the DDL to be applied")
+            await tasks.end()
+        with pytest.raises(pymysql.OperationalError):
+            run(blocking, "select 1")
+        assert run(bystander, "select m from d.t") == []

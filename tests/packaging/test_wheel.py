@@ -1,0 +1,118 @@
+"""`pip install` gives the whole product: from a wheel or a git URL, Boreal starts with contrib.
+
+Each case installs into a fresh venv outside the checkout and runs as an ordinary user, with an
+empty cache and no compiler on PATH. The git URL is therefore built with ziglang, as the image of
+tests/deploy is. Needs PyPI and conda-forge.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from boreal.accounts import Account
+from tests.support.ports import free_ports
+
+pytestmark = pytest.mark.timeout(1800)
+
+ROOT = Path(__file__).parent
+while not (ROOT / "pyproject.toml").exists():
+    ROOT = ROOT.parent
+TOOLS = ("sh", "env", "git", "uname")
+INHERITED = ("PIP_", "SSL_CERT_", "BOREAL_PORTS", "BOREAL_CONDA_CHANNEL", "AWS_EC2_METADATA_")
+
+
+def run(*command, **options):
+    done = subprocess.run(
+        command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False, **options
+    )
+    assert done.returncode == 0, done.stdout
+    return done.stdout
+
+
+@pytest.fixture
+def home():
+    """A home directory that is outside the checkout and reachable for any account."""
+    with tempfile.TemporaryDirectory(prefix="boreal-wheel-", dir="/var/tmp") as directory:
+        yield Path(directory)
+
+
+def copy_of_checkout(home):
+    """The working tree without ignored files, so that uncommitted changes are tested too."""
+    files = run("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", cwd=ROOT)
+    for name in files.split("\0"):
+        if (ROOT / name).is_file():
+            (home / "source" / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(ROOT / name, home / "source" / name)
+    return home / "source"
+
+
+def wheel(home):
+    run(sys.executable, "-m", "pip", "wheel", "--no-deps", "-w", home, copy_of_checkout(home))
+    shutil.rmtree(home / "source")
+    (built,) = home.glob("boreal-*.whl")
+    return built
+
+
+def git_url(home):
+    source = copy_of_checkout(home)
+    git = ("git", "-c", "user.name=test", "-c", "user.email=test@localhost")
+    for arguments in (("init",), ("add", "."), ("commit", "--message=test")):
+        run(*git, *arguments, cwd=source)
+    return f"git+{source.as_uri()}"
+
+
+def as_ordinary_user(home):
+    """Give `home` to an unprivileged account, and return the options to run programs as it."""
+    (home / "bin").mkdir()
+    for tool in TOOLS:
+        (home / "bin" / tool).symlink_to(shutil.which(tool))
+    account = Account.unprivileged()
+    for path in (home, *home.rglob("*")):
+        account.own(path)
+    environment = {name: value for name, value in os.environ.items() if name.startswith(INHERITED)}
+    environment |= {"HOME": str(home), "PATH": f"{home}/venv/bin:{home}/bin"}
+    return {"env": environment, "cwd": home, **account.popen_arguments()}
+
+
+def check_the_extra_warehouse(requirement, user):
+    create = ("boreal", "integration", "create")
+    refused = subprocess.run(create, capture_output=True, text=True, check=False, **user)
+    assert (refused.returncode, "pip install 'boreal[warehouse]'" in refused.stderr) == (2, True)
+    run("pip", "install", "--no-compile", f"{requirement}[warehouse]", **user)
+    run("boreal", "psql", "--", "-c", "create table t (id int primary key)", **user)
+    run(*create, **user)
+    assert (
+        run("boreal", "warehouse", "sql", "--csv", "select count(*) n from t", **user) == "n\n0\n"
+    )
+
+
+@pytest.mark.parametrize("source", [wheel, pytest.param(git_url, marks=pytest.mark.long)])
+def test_an_installed_boreal_has_contrib_and_pgvector(home, source):
+    requirement = source(home)
+    user = as_ordinary_user(home)
+    python = Path(sys.executable).resolve()
+    if python.is_relative_to("/root"):  # pyenv's, which the account cannot reach
+        python = "/usr/bin/python3"
+    run(python, "-m", "venv", "venv", **user)
+    run("pip", "install", requirement, **user)
+    shutil.rmtree(home / "source", ignore_errors=True)
+    writer, reader = free_ports(2)
+    up = ("up", "--postgres=bundled", f"--port={writer}", f"--reader-port={reader}")
+    try:
+        assert "downloading postgresql" in run("boreal", *up, **user)
+        query = (
+            "create extension pgcrypto; create extension vector; "
+            "select length(digest('x', 'sha256')), '[1,2]'::vector <-> '[1,4]', "
+            "current_setting('rds.force_ssl') is not null"  # defined by Boreal's extension
+        )
+        assert "32|2|t" in run("boreal", "psql", "--", "-At", "-c", query, **user)
+        if source is wheel:
+            check_the_extra_warehouse(requirement, user)
+    finally:
+        run("boreal", "down", **user)
+    assert list(home.glob(".cache/boreal/postgresql-16*/bin/postgres"))

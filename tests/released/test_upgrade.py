@@ -1,0 +1,173 @@
+"""Goal: a fleet that the last release stored gives the same answers to this checkout.
+
+Method: the release is built from git, since its encrypted MySQL volume is too large to commit. It
+stores both engines, a clone, a snapshot, an archive, a replaced node, an integration and AWS
+records. Then this checkout starts the same directory.
+"""
+
+import shutil
+import subprocess
+import sys
+import sysconfig
+import venv
+from dataclasses import dataclass
+
+import pytest
+
+from boreal.local.cluster import directory_of
+from tests.e2e.clones import created
+from tests.e2e.local import LocalCluster, fleet_directory
+from tests.e2e.mysql.cluster import MysqlCluster
+from tests.e2e.zero_etl.command import rows
+from tests.released.opening import RELEASED
+from tests.support.aws_account import Account
+from tests.support.incidents import expect
+from tests.support.services import only_if
+from tests.support.waiting import until
+
+RELEASE = "c57796ae"
+REPOSITORY = RELEASED.parents[1]
+POSTGRES_SUM = "select count(*), md5(string_agg(t::text, '' order by id)) from t"
+MYSQL_SUM = "select count(*), sum(crc32(concat(id, j))) from t"
+TOTALS = "select count(*), sum(id) from t"
+
+
+def git(*arguments):
+    return subprocess.run(["git", "-C", REPOSITORY, *arguments], capture_output=True, check=False)
+
+
+pytestmark = [
+    only_if((REPOSITORY / ".git").exists(), "needs the repository's history"),
+    pytest.mark.timeout(900),
+]
+
+
+def install_release(directory):
+    """Return the release's `boreal`. It shares this checkout's third-party packages."""
+    source = directory / "source.tar"
+    archived = git("archive", "--prefix=boreal/", f"--output={source}", RELEASE)
+    assert archived.returncode == 0, f"try `git fetch --unshallow`: {archived.stderr}"
+    venv.create(directory, symlinks=True)
+    pip = (sys.executable, "-m", "pip", f"--python={directory / 'bin' / 'python'}")
+    subprocess.run([*pip, "install", "--quiet", "--no-deps", source], check=True)
+    (packages,) = directory.glob("lib/python*/site-packages")
+    (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    return directory / "bin" / "boreal"
+
+
+def clone_and_mysql(main):
+    return (
+        LocalCluster(directory_of(main.directory, "dev")),
+        MysqlCluster(directory_of(main.directory, "shop")),
+    )
+
+
+def fill_databases(main):
+    """Return the checksum of the snapshot `early`."""
+    dev, shop = clone_and_mysql(main)
+    main.query(
+        "create table t (id int primary key, j jsonb); create index on t using gin (j);"
+        "insert into t select n, jsonb_build_array(md5(n::text)) from generate_series(1, 7000) n"
+    )
+    early = main.query(POSTGRES_SUM)
+    main.boreal("snapshot", "early")
+    main.boreal("failover")
+    main.query("delete from t where id % 7 = 0")
+    main.boreal("clone", "dev")
+    dev.query("delete from t where id > 700")
+    main.boreal("create", "shop", "--engine=mysql", "--encrypt", "--capacity=0.5:4")
+    shop.run(
+        "create table t (id int auto_increment primary key, j json)",
+        "insert into t (j) values " + ", ".join(f"('[{n}]')" for n in range(900)),
+    )
+    main.boreal("storage", "replace", "sn-2")
+    main.boreal("integration create")
+    return early
+
+
+def fill_aws(main):
+    client = Account(main.boreal("aws-env")).client
+    client("iam").create_user(UserName="app")
+    client("sns").create_topic(Name="alerts")
+    client("secretsmanager").create_secret(Name="token", SecretString="kept")
+    client("cloudwatch").put_metric_alarm(
+        AlarmName="busy",
+        Namespace="AWS/RDS",
+        MetricName="CPUUtilization",
+        Statistic="Average",
+        Period=60,
+        EvaluationPeriods=1,
+        Threshold=90,
+        ComparisonOperator="GreaterThanThreshold",
+    )
+
+
+def answers(main):
+    dev, shop = clone_and_mysql(main)
+    client = Account(main.boreal("aws-env")).client
+    (alarm,) = client("cloudwatch").describe_alarms()["MetricAlarms"]
+    fields = ("DBClusterArn", "DbClusterResourceId", "Engine", "Port", "StorageEncrypted")
+    clusters = client("rds").describe_db_clusters()["DBClusters"]
+    return {
+        "main": main.query(POSTGRES_SUM),
+        "dev": dev.query(POSTGRES_SUM),
+        "shop": shop.query(MYSQL_SUM),
+        "users": [each["Arn"] for each in client("iam").list_users()["Users"]],
+        "topics": client("sns").list_topics()["Topics"],
+        "secret": client("secretsmanager").get_secret_value(SecretId="token")["SecretString"],
+        "alarm": (alarm["AlarmArn"], alarm["Threshold"]),
+        "clusters": sorted([each[field] for field in fields] for each in clusters),
+    }
+
+
+@dataclass(frozen=True)
+class Upgraded:
+    main: LocalCluster
+    archive: str
+    """The URL of a copy of the archive, to which only the release has written."""
+    early: list
+    answers: dict
+
+
+@pytest.fixture(scope="module")
+def upgraded(tmp_path_factory):
+    scratch = tmp_path_factory.mktemp("release")
+    program = install_release(scratch)
+    with fleet_directory() as directory:
+        old = LocalCluster(directory, program)
+        expect("traceback", matching="_schedule_rpc_coro")  # the release may print it as it stops
+        old.up("--readers=1", f"--archive={(scratch / 'archive').as_uri()}", "--archive-timeout=1s")
+        early = fill_databases(old)
+        fill_aws(old)
+        before = answers(old)
+        old.boreal("down")
+        copy = shutil.copytree(scratch / "archive", scratch / "copy")
+        main = LocalCluster(directory)
+        main.boreal("up")
+        yield Upgraded(main, copy.as_uri(), early, before)
+
+
+def test_the_answers_are_the_same(upgraded):
+    found = answers(upgraded.main)
+    assert found == upgraded.answers
+    assert [found[name][0][0] for name in ("main", "dev", "shop")] == [6000, 600, 900]
+
+
+def test_the_snapshot_is_restored(upgraded):
+    with created(upgraded.main, "a", "--snapshot=early", verb="restore") as restored:
+        assert restored.query(POSTGRES_SUM) == upgraded.early
+
+
+def test_the_archive_is_restored(upgraded):
+    source = (f"--archive={upgraded.archive}", "--from=main")
+    with created(upgraded.main, "b", *source, verb="restore") as restored:
+        assert restored.query(POSTGRES_SUM) == upgraded.answers["main"]
+
+
+def test_both_engines_take_writes_and_the_warehouse_follows(upgraded):
+    main = upgraded.main
+    for cluster in (main, clone_and_mysql(main)[1]):
+        cluster.query("insert into t values (10000, '[]')")
+        cluster.boreal("verify")
+    expected = [list(row) for row in main.query(TOTALS)]
+    until(lambda: rows(main, TOTALS) == expected, "the new row in the warehouse")

@@ -1,0 +1,31 @@
+"""Goal: nothing that a release offered is removed or changes its type.
+
+Method: the lines in tests/released/interface must be among those derived from today's source.
+"""
+
+import pytest
+
+from tests.released import interface
+from tests.released.json_fields import differences, fields
+
+
+@pytest.mark.parametrize("part", interface.PARTS)
+def test_what_was_released_is_still_there(part):
+    released = interface.stored(part.__name__)
+    assert released
+    assert sorted(released - set(part())) == []
+
+
+@pytest.mark.parametrize(
+    ("today", "expected"),
+    [
+        ({"nodes": [{"lag": 0.5, "new": ""}]}, []),
+        ({"nodes": [{"lag": None}]}, []),
+        ({"nodes": [{"lag": "1"}]}, ["$.nodes[].lag was number and is string"]),
+        ({"nodes": [{}]}, ["$.nodes[].lag is missing"]),
+        ({}, ["$.nodes is missing"]),
+    ],
+)
+def test_json_may_only_gain_fields(today, expected):
+    released = set(fields("$", {"nodes": [{"lag": 1}]}))
+    assert list(differences(released, set(fields("$", today)))) == expected
