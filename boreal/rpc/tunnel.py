@@ -14,6 +14,7 @@ from typing import Final
 from grpc import aio
 
 from boreal.rpc.generated.region_port_pb2 import TunnelFrame
+from boreal.rpc.request_streams import keep_peer_status
 
 FRAME_BYTES: Final = 128 * 1024
 
@@ -25,7 +26,7 @@ async def exchange(
 ) -> AsyncGenerator[TunnelFrame, None]:
     """Send `outgoing` while yielding what comes back. Use it with `calling` and `aclosing`."""
     # Given an iterator, gRPC would go on waiting for it after the server has ended the call.
-    call = method()  # type: ignore[call-arg]
+    call = keep_peer_status(method())  # type: ignore[call-arg]
 
     async def send() -> None:
         # If the call has ended, its reader learns why.

@@ -13,6 +13,7 @@ from boreal.quorum import Lineage
 from boreal.rpc.edge import calling, lineage_from_wire, open_channel
 from boreal.rpc.generated import compute_pb2_grpc
 from boreal.rpc.generated.compute_pb2 import ReplicateReport, SecondaryProgress
+from boreal.rpc.request_streams import keep_peer_status
 from boreal.types import Lsn, VolumeId
 
 _SILENCE_S: Final = 3.0
@@ -60,7 +61,7 @@ class WriterStream:
         """
         async with open_channel(address) as channel:
             stub: compute_pb2_grpc.ComputeAsyncStub = compute_pb2_grpc.ComputeStub(channel)
-            call = stub.Replicate(self._reports(from_lsn))
+            call = keep_peer_status(stub.Replicate(self._reports(from_lsn)))
             received = aiter(call)
             lineage: Lineage | None = None
             try:

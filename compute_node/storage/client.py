@@ -33,6 +33,7 @@ from boreal.rpc.edge import (
     volume_ref,
 )
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
+from boreal.rpc.request_streams import keep_peer_status
 from boreal.types import (
     BlockNumber,
     Epoch,
@@ -330,7 +331,7 @@ class StorageClient:
             request_serializer=None,
             response_deserializer=storage_pb2.ImportPagesResponse.FromString,
         )
-        return method(None)
+        return keep_peer_status(method(None))
 
     async def export_pages(
         self, on: VolumeEpoch, lsn: Lsn, *, within_s: float
@@ -374,7 +375,8 @@ class StorageClient:
             for chunk in _chunks(content)
         )
         with self._calling("PutContent"):
-            await self._bundles.PutContent(requests, timeout=self._deadlines.content_s)
+            call = self._bundles.PutContent(requests, timeout=self._deadlines.content_s)
+            await keep_peer_status(call)
 
     async def put_manifest(self, on: VolumeEpoch, manifest: BundleManifest) -> None:
         """Publish a bundle on this node, which must already hold its contents."""

@@ -12,6 +12,7 @@ from boreal.errors import BorealError, Failed, UnknownOutcome
 from boreal.rpc.edge import expected
 from boreal.rpc.generated.warehouse_query_pb2 import ExecuteEvent, ExecuteRequest, QueryTarget
 from boreal.rpc.generated.warehouse_query_pb2_grpc import QueriesStub
+from boreal.rpc.request_streams import keep_peer_status
 
 _DEADLINE_S: Final = 24 * 3600
 """As on AWS. The warehouse has a shorter limit on the time that a statement runs."""
@@ -65,7 +66,7 @@ class Runner:
             return
         async with self._warehouse.channel("the statement") as channel:
             stub: Any = QueriesStub(channel)  # its types lack the call without an iterator
-            call = stub.Execute(timeout=_DEADLINE_S)
+            call = keep_peer_status(stub.Execute(timeout=_DEADLINE_S))
             sending = asyncio.create_task(_send(call, request, statement.cancel))
             try:
                 part = parts[0]

@@ -12,6 +12,7 @@ from boreal.errors import BorealError, CorruptWal, StaleEpoch, UnknownOutcome
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
+from boreal.rpc.request_streams import keep_peer_status
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
 from boreal.waiting import until_beat_s
 from compute_node.engines.live_wal import local_call
@@ -185,7 +186,7 @@ async def _grpc_call(
     reports: AsyncIterator[compute_pb2.FollowerReport],
 ) -> AsyncGenerator[compute_pb2.LogPiece]:
     with calling(address, "Follow"):
-        call = stub.Follow(reports)
+        call = keep_peer_status(stub.Follow(reports))
         try:
             async for piece in call:
                 yield piece

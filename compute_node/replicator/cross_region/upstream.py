@@ -18,6 +18,7 @@ from boreal.rpc.generated import region_data_pb2 as pb
 from boreal.rpc.generated import region_data_pb2_grpc
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
 from boreal.rpc.generated.storage_pb2 import ImportPagesRequest
+from boreal.rpc.request_streams import keep_peer_status
 from boreal.types import BlockNumber, Lsn, format_lsn
 from compute_node.replicator.context import Traffic
 from compute_node.replicator.cross_region.compression import Decompressor
@@ -109,7 +110,9 @@ class Upstream:
     ) -> AsyncGenerator[tuple[pb.WalFrame, bytes]]:
         """Each frame of one StreamWal call, with its WAL. It always ends with a BorealError."""
         zstd = Decompressor()
-        frames = self._stream(Lane.WAL, "StreamWal", lambda stub: stub.StreamWal(acks))
+        frames = self._stream(
+            Lane.WAL, "StreamWal", lambda stub: keep_peer_status(stub.StreamWal(acks))
+        )
         async with aclosing(frames):
             async for frame in frames:
                 data = self._unpack(zstd, frame.wal) if frame.HasField("wal") else b""

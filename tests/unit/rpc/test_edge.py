@@ -13,6 +13,7 @@ import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
+from itertools import repeat
 from typing import Any
 
 import grpc
@@ -50,6 +51,7 @@ from boreal.rpc.generated import (
     storage_pb2,
     storage_pb2_grpc,
 )
+from boreal.rpc.request_streams import keep_peer_status
 from boreal.types import Fork, RelationFork
 from tests.support.waiting import TIMEOUT_S
 
@@ -248,6 +250,22 @@ async def test_every_error_survives_as_a_status_of_every_kind_of_call() -> None:
                 got = await failure(caller, name)
                 assert type(got) is kind, name
                 assert (got.message, got.details) == (sent.message, sent.details)
+
+
+async def test_an_error_survives_a_request_that_is_being_written():
+    async with serving(Peer(raising(LogGap("no")))) as address, calls_to(address) as caller:
+
+        async def upload():
+            requests = repeat(storage_pb2.PutContentRequest(data=bytes(1 << 16)))
+            await keep_peer_status(caller.bundles.PutContent(requests))
+
+        async def exchange():
+            call = keep_peer_status(caller.log.Append(repeat(storage_pb2.AppendRequest())))
+            return [response async for response in call]
+
+        for refused in (upload, exchange) * 50:
+            with pytest.raises(LogGap), calling("sn-1", refused.__name__):
+                await refused()
 
 
 @every_kind

@@ -13,6 +13,7 @@ from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import compute_pb2_grpc
 from boreal.rpc.generated.compute_pb2 import FollowerReport
+from boreal.rpc.request_streams import keep_peer_status
 from boreal.types import Lsn
 from compute_node.engines.mysql.replication.publisher import KEEPALIVE_S
 from compute_node.tasks import task_group
@@ -94,7 +95,7 @@ class Follower:
         """Run one call to its end."""
         loop, host = asyncio.get_running_loop(), address.rpartition(":")[0].strip("[]")
         with calling(address, "Follow"):
-            call = stub.Follow(self._reports())
+            call = keep_peer_status(stub.Follow(self._reports()))
             try:
                 async with asyncio.timeout(_SILENCE_S) as timeout:
                     async for piece in call:
