@@ -199,7 +199,7 @@ def test_a_custom_endpoint_leads_to_its_members(rds, app, ask):
         rds.modify_db_cluster_endpoint(**name, StaticMembers=["main-db-1"])
     rds.delete_db_cluster_endpoint(**name)
     with pytest.raises(psycopg.OperationalError, match="no instance"):
-        ask("select", host=host)
+        until(lambda: not ask("select 1", host=host), "the endpoints to learn of the deletion")
 
 
 def test_the_data_api_and_strict_mode(cluster, account, rds, app, ask):

@@ -23,7 +23,8 @@ ACTIVE_SESSIONS = SLOW_SESSIONS + LOCKED_SESSIONS + COMMITTING_SESSIONS
 SLOW_MARK, LOCKED_MARK = "monthly_report", "load_stock"
 """Words that only that statement has, with or without its literals."""
 _SLOW_STATEMENT = {
-    "postgres": f"select pg_sleep({{}}) as {SLOW_MARK}",
+    # A query id ignores aliases, and keeps the text of its first statement: another test's sleep.
+    "postgres": f"select pg_sleep({{}}) is null as {SLOW_MARK}",
     "mysql": f"select sleep({{}}) as {SLOW_MARK}",
 }
 COMMIT_WAIT = {"postgres": "IO:XactSync", "mysql": "wait/io/redo_log_flush"}
