@@ -137,7 +137,8 @@ def test_a_bundle_waits_for_its_wal_to_be_durable(cluster: LocalCluster) -> None
 def break_newest_bundle(cluster: LocalCluster) -> None:
     """Remove its control file on every node: the checksum holds, but PostgreSQL cannot start."""
     for directory in cluster.directory.glob("sn-*/volumes/vol-*/bundles/manifests"):
-        newest = max(directory.iterdir(), default=None)
+        # A node outside the write quorum may still be writing its manifest, as *.new.
+        newest = max(directory.glob("*[0-9A-F]"), default=None)
         if newest is None:
             continue  # of a volume whose creation was tried again
         bundle = storage_pb2.BundleManifest.FromString(newest.read_bytes()[4:])

@@ -229,6 +229,8 @@ def stopped_half_way(cluster: LocalCluster, writer: str) -> Iterator[str]:
     """Kill the writer while storage has no write quorum; yields the instance being promoted."""
     expect("restart", "failover")
     processes = LocalProcesses(cluster.directory)
+    # The control plane assigns a writer only while it takes four nodes to be alive.
+    until(lambda: _just_heard(cluster), "a fresh heartbeat of a node that is to be frozen")
     for node in _NODES:
         processes.pause(node)
     try:
@@ -237,6 +239,13 @@ def stopped_half_way(cluster: LocalCluster, writer: str) -> Iterator[str]:
     finally:
         for node in _NODES:
             processes.resume(node)
+
+
+def _just_heard(cluster: LocalCluster) -> bool:
+    """Whether all nodes are alive, and one of `_NODES` has most of its 2 s timeout left."""
+    nodes = ask_control(cluster, lambda control: control.cluster_status()).storage
+    fresh = any(each.silent_ms < 300 for each in nodes if each.node.name in _NODES)
+    return fresh and all(each.alive for each in nodes)
 
 
 def _promoting(cluster: LocalCluster, *but: str) -> str | None:

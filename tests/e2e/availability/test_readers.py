@@ -273,9 +273,6 @@ def test_a_snapshot_on_a_reader_stays_what_it_is(cluster: LocalCluster, load_s: 
     cluster.query(f"insert into accounts select n, 100 from generate_series(1, {_ACCOUNTS}) n")
     await_replay(cluster)
     with contextlib.ExitStack() as stack:
-        movers = [Mover(cluster.dsn, seed, vacuums=seed == 0) for seed in range(3)]
-        for mover in movers:
-            stack.enter_context(mover)
         sessions = [
             stack.enter_context(cluster.connect(cluster.dsn_of(name)))
             for name in cluster.reader_names()
@@ -284,6 +281,10 @@ def test_a_snapshot_on_a_reader_stays_what_it_is(cluster: LocalCluster, load_s: 
             stack.enter_context(cluster.connect(cluster.dsn_of(name)))
             for name in cluster.reader_names()
         ]
+        until(lambda: _readers_with_xmin(cluster) == READERS, "every reader to hold back vacuum")
+        movers = [Mover(cluster.dsn, seed, vacuums=seed == 0) for seed in range(3)]
+        for mover in movers:
+            stack.enter_context(mover)
         for session in lasting:
             session.execute("begin transaction isolation level repeatable read")
         first = [session.execute(_DIGEST.encode()).fetchall() for session in lasting]
@@ -300,6 +301,11 @@ def test_a_snapshot_on_a_reader_stays_what_it_is(cluster: LocalCluster, load_s: 
     await_replay(cluster)
     everybody = [_by_every_way(cluster, cluster.dsn_of(name)) for name in cluster.instances]
     assert everybody[1:] == everybody[:-1]
+
+
+def _readers_with_xmin(cluster: LocalCluster) -> int:
+    followers = cluster.instance_status(cluster.writer_name()).followers
+    return sum(bool(each.oldest_xmin) for each in followers)
 
 
 def _look_at_one_moment(session: psycopg.Connection[Any]) -> int:

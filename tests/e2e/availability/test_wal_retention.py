@@ -14,6 +14,9 @@ from tests.support.waiting import until
 
 
 def test_wal_is_collected_once_it_is_unneeded_and_not_before(cluster: LocalCluster) -> None:
+    def most_kept_bytes() -> int:
+        return max(node["log_kept_bytes"] for node in cluster.status()["storage"])
+
     cluster.query("create table filled (n int)")
     with LedgerRun(cluster.dsn) as client:
         began = max(starts(cluster).values())
@@ -32,9 +35,8 @@ def test_wal_is_collected_once_it_is_unneeded_and_not_before(cluster: LocalClust
         held = scl(cluster, "sn-4")
         go_on(cluster, 6)
         client.progress(20)
+        until(lambda: most_kept_bytes() >= 6 * WAL_SEGMENT_BYTES, "a node to report all that WAL")
         assert max(starts(cluster).values()) <= held
-        kept = [node["log_kept_bytes"] for node in cluster.status()["storage"]]
-        assert max(kept) >= 6 * WAL_SEGMENT_BYTES
         cluster.boreal("restart", "sn-4")
         until(
             lambda: scl(cluster, "sn-4") > held + 6 * WAL_SEGMENT_BYTES,

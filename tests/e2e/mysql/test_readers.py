@@ -155,6 +155,7 @@ def test_a_reader_leaves_a_frozen_writer_for_its_successor(cluster):
     other, former = reader_of(cluster), cluster.writer_name()
     began = incarnation(cluster, other)
     with added_reader(cluster, "--tier=0") as first:
+        settled(cluster)
         with LedgerRun(cluster.dsn, "frozen", clients=2, timeout_s=5) as clients:
             clients.progress(5)
             with paused(cluster, former):

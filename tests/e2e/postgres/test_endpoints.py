@@ -151,6 +151,7 @@ def await_readers(cluster: LocalCluster, *names: str) -> None:
 
 def test_they_and_status_work_without_a_control_plane(cluster: LocalCluster) -> None:
     before = settled(cluster)
+    await_readers(cluster, *cluster.reader_names())  # the endpoints keep their last routing
     cluster.boreal("kill", "control")
     assert {who(cluster.dsn) for _ in range(2)} == {before.writer}
     assert {who(cluster.reader_dsn) for _ in range(4)} == set(cluster.reader_names())

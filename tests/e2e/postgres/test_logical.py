@@ -299,6 +299,7 @@ def test_wal_that_no_instance_has_comes_from_storage(cluster: LocalCluster) -> N
     settled(cluster)
     (reader,) = cluster.reader_names()
     await_new_life(cluster, reader, kill(cluster, reader))
+    settled(cluster)
     needed = "select pg_walfile_name(restart_lsn) from pg_replication_slots where slot_name = 'old'"
     ((segment,),) = cluster.query(needed)
     assert segment[8:] not in local_segments(cluster, reader)

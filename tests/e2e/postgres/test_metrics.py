@@ -218,16 +218,23 @@ def test_the_dashboards_numbers_are_those_of_the_cluster(
     cluster: LocalCluster, observed: Prometheus
 ) -> None:
     status = cluster.status()
-    assert observed.values("max(boreal_cluster_epoch)") == [status["volume"]["epoch"]]
-    (writer,) = observed.ask("query", query='boreal_cluster_instance_role{role="writer"} == 1')[
-        "result"
-    ]
-    assert writer["metric"]["name"] == status["writer"]
-    assert observed.values("sum(boreal_failover_seconds_count)")[0] >= 1
-    lags = observed.values(
-        "boreal_link_scl_bytes - on () group_left () max(boreal_cluster_vdl_bytes)"
-    )
-    assert max(map(abs, lags)) < 1024 * 1024
+
+    def writers() -> list[str]:
+        found = observed.ask("query", query='boreal_cluster_instance_role{role="writer"} == 1')
+        return [each["metric"]["name"] for each in found["result"]]
+
+    def links_keep_up() -> bool:
+        lags = observed.values(
+            "boreal_link_scl_bytes - on () group_left () max(boreal_cluster_vdl_bytes)"
+        )
+        return bool(lags) and max(map(abs, lags)) < 1024 * 1024
+
+    # A scrape that takes over a second fails, and its series are missing until the next one.
+    epoch = status["volume"]["epoch"]
+    until(lambda: observed.values("max(boreal_cluster_epoch)") == [epoch], "the epoch")
+    until(lambda: writers() == [status["writer"]], "the writer")
+    until(lambda: observed.values("sum(boreal_failover_seconds_count) >= 1"), "the failover")
+    until(links_keep_up, "every link to be near the VDL")
     commits = "sum(rate(boreal_segment_appends_total[1m])) > 0"
     assert observed.values(commits)
 
