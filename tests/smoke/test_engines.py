@@ -14,6 +14,7 @@ def test_no_commit_is_lost_with_a_zone_and_then_the_writer(postgres, cluster):
     if len(cluster.instances) == 1:
         cluster.boreal("add-reader")
     writer = settled(cluster).writer
+    whole(cluster)  # an earlier test has killed another zone
     with LedgerRun(cluster.dsn, clients=2) as clients:
         clients.progress(10)
         for node in ("sn-3", "sn-4"):

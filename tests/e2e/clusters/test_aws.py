@@ -33,6 +33,7 @@ from tests.e2e.rds import (
     names,
     snapshots,
 )
+from tests.support import sql
 from tests.support.aws_account import Account
 from tests.support.waiting import until
 
@@ -100,6 +101,11 @@ def ask(dsn):
     return run
 
 
+def await_endpoint(dsn):
+    """An instance's or a custom endpoint refuses clients until the endpoints' watch has it."""
+    sql.query(lambda: psycopg.connect(dsn), "select 1")
+
+
 def test_the_description_is_true(cluster, rds, app, ask):
     as_set = {
         "EngineVersion": "16.3",
@@ -113,7 +119,10 @@ def test_the_description_is_true(cluster, rds, app, ask):
     }
     assert {name: app[name] for name in as_set} == as_set  # or Terraform would set it again
     assert ask("select pg_is_in_recovery(), current_user") == [(False, "dbadmin")]
-    assert ask("select pg_is_in_recovery()", host=app["ReaderEndpoint"]) == [(True,)]
+    until(
+        lambda: ask("select pg_is_in_recovery()", host=app["ReaderEndpoint"]) == [(True,)],
+        "the reader endpoint to lead to the reader",
+    )
     assert ask("select pg_has_role('rds_superuser', 'member')") == [(True,)]
     ask("create extension if not exists pg_stat_statements")
     assert "prod-app" in cluster.boreal("clusters")
@@ -169,7 +178,7 @@ def test_max_capacity_bounds_processor_time_and_memory(cluster, rds, dsn, ask):
 
 
 @pytest.mark.expects("restart")
-def test_another_class_restarts_the_instance(rds, app, ask):
+def test_another_class_restarts_the_instance(rds, app, dsn, ask):
     reader = {"DBInstanceIdentifier": member(rds, writer=False)}
     started = ask("select pg_postmaster_start_time()", host=app["ReaderEndpoint"])
     with pytest.raises(ClientError, match="Invalid DB Instance class"):
@@ -177,10 +186,11 @@ def test_another_class_restarts_the_instance(rds, app, ask):
     rds.modify_db_instance(**reader, DBInstanceClass="db.t4g.medium")
     available(rds, "prod-app")
     host = rds.describe_db_instances(**reader)["DBInstances"][0]["Endpoint"]["Address"]
+    await_endpoint(dsn(host=host))
     assert ask("select pg_postmaster_start_time()", host=host) > started
 
 
-def test_a_custom_endpoint_leads_to_its_members(rds, app, ask):
+def test_a_custom_endpoint_leads_to_its_members(rds, app, dsn, ask):
     name = {"DBClusterEndpointIdentifier": "reports"}
 
     def reaches(expected, question="show cluster_name", **change):
@@ -189,6 +199,7 @@ def test_a_custom_endpoint_leads_to_its_members(rds, app, ask):
 
     rds.create_db_cluster_endpoint(**APP, **name, EndpointType="any")
     (host,) = described(rds, "prod-app")["CustomEndpoints"]
+    await_endpoint(dsn(host=host))
     reaches({"db-1", "db-2"})
     reaches({True}, "select pg_is_in_recovery()", EndpointType="READER")
     reaches({"db-1"}, EndpointType="ANY", StaticMembers=["prod-app-writer"])

@@ -39,6 +39,7 @@ def test_a_pause_cuts_no_session_and_keeps_what_a_restart_keeps(
     observed = cluster.directory / "clusters" / "dev.json"
     with dev.held():
         until(observed.exists, "Prometheus to be told")
+        dev.query("select 1")  # a pause that began before the hold refuses direct clients
         direct = dev.connect(dev.config.instance_dsn("db-1"))
     with direct:
         direct.execute("create table orders (id serial)")

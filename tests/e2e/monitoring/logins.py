@@ -8,7 +8,7 @@ import psycopg
 import pymysql
 
 from aws_api.names import ACCOUNT
-from tests.support.aws_api.policies import document
+from tests.support.aws_api.policies import allow, document
 from tests.support.waiting import until
 from tests.unit.shared.test_iam_token import made
 
@@ -67,6 +67,13 @@ def logs_in(database, key, role=JANE, *, at="Endpoint", signed_for=None):
             return False
         raise
     return True
+
+
+def await_logins(database, account):
+    """The AWS service learns of the option and of instances by a watch, and then dials them."""
+    user = User(account)
+    user.may(allow(CONNECT))
+    until(lambda: logs_in(database, user.key), "the AWS service to allow logins")
 
 
 def assert_refused(database, why, *login, **options):

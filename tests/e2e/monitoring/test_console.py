@@ -20,6 +20,7 @@ from playwright.async_api import async_playwright, expect
 from tests.e2e.monitoring import workload
 from tests.e2e.monitoring.console import button, group, perform, run_sql, running_console
 from tests.e2e.monitoring.database import MYSQL_IS_LONG
+from tests.e2e.monitoring.samples import await_samples
 from tests.support.services import require
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -180,6 +181,8 @@ async def test_markup_stays_text(page, database, account):
     await run_sql(page, f"select {quoted}")
     await expect(results.get_by_role("alert")).to_contain_text(MARKUP)
 
+    writer = await asyncio.to_thread(database.writer)
+    await asyncio.to_thread(await_samples, account.client("pi"), writer["DbiResourceId"])
     logged = ""
     if database.engine == "mysql":
         database.cluster.boreal("settings", "slow_query_log=ON")

@@ -93,7 +93,7 @@ def reader_of(database):
 def test_a_reader_checks_iam_policies(database, account):
     user = User(account)
     user.may(allow(CONNECT, dbuser(database)))
-    assert logs_in(database, user.key, at="ReaderEndpoint")
+    until(lambda: logs_in(database, user.key, at="ReaderEndpoint"), "the reader to be dialled")
     assert_refused(database, "is not authorized", user.key, JOHN, at="ReaderEndpoint")
 
 

@@ -18,6 +18,7 @@ from tests.e2e.monitoring.logins import (
     JOHN,
     User,
     assert_refused,
+    await_logins,
     dbuser,
     logs_in,
     with_iam_users,
@@ -32,8 +33,9 @@ def user(account):
 
 
 @pytest.fixture
-def ready(database):
-    return with_iam_users(database)
+def ready(database, account):
+    await_logins(with_iam_users(database), account)
+    return database
 
 
 def test_a_login_needs_connect_on_that_database_user(ready, user):
@@ -104,7 +106,7 @@ def test_only_root_logs_in_until_a_frozen_service_is_replaced(ready, user, accou
     finally:
         fleet.boreal("kill", "aws")
         fleet.boreal("aws-env")
-    assert logs_in(ready, user.key)
+    until(lambda: logs_in(ready, user.key), "the new service to dial the instance")
 
 
 class _Described:

@@ -61,14 +61,24 @@ def configure(database):
         database.cluster.boreal("settings", *changed)
 
 
+def fast_statement(database):
+    """Run one, and return its mark; None if a busy machine has made it slow."""
+    mark = f"a-fast-one-{time.time_ns()}"
+    with database.cluster.connect() as session, session.cursor() as cursor:
+        began = time.monotonic()
+        cursor.execute(f"select '{mark}'")
+        cursor.execute("select 1")  # MySQL times a statement after it has answered
+        return mark if time.monotonic() - began < 0.1 else None
+
+
 def test_a_slow_statement_is_one_event(database, configure, logs, account):
     configure(SLOW)
     await_logging(database, logs, "a-first-one")
-    database.cluster.query("select 'a-fast-one'")
+    fast = until(lambda: fast_statement(database), "a statement below the threshold")
     statement = slow_statement(database, "a-slow-one")
     (event,) = until(lambda: search(logs, group(database), '"a-slow-one"'), "its export")
     assert abs(event["timestamp"] / 1000 - time.time()) < 120
-    assert not search(logs, group(database), '"a-fast-one"')
+    assert not search(logs, group(database), f'"{fast}"')
     instance = database.writer()["DBInstanceIdentifier"]
     if database.engine == "postgres":
         assert event["logStreamName"] == f"{instance}.0"
@@ -86,7 +96,9 @@ def test_a_slow_statement_is_one_event(database, configure, logs, account):
         )
         assert portion["LogFileData"] == f"{statement};\n"
     names = f"--log-group-name {group(database)} --log-stream-name {event['logStreamName']}"
-    assert account.aws(f"logs get-log-events {names}")["events"][-1]["message"] == event["message"]
+    messages = [each["message"] for each in account.aws(f"logs get-log-events {names}")["events"]]
+    # The server may have logged something of its own since, such as a checkpoint.
+    assert [each for each in messages if "sleep(" in each][-1] == event["message"]
 
 
 @pytest.mark.expects("restart", "failover")

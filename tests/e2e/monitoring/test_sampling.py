@@ -54,11 +54,16 @@ def test_two_streams_show_commits_that_wait_for_the_quorum(database):
 
 
 def test_sampling_is_not_activity(database):
+    def idle():
+        """While the agent connects or a worker starts, one reading may be busy or miscount."""
+        now = activity(cluster)
+        return now if not now.busy and now == activity(cluster) else None
+
     cluster = database.cluster
-    before = until(lambda: None if (now := activity(cluster)).busy else now, "an idle server")
+    before = until(idle, "an idle server")
     with streamed(cluster, cluster.writer_name()) as samples:
         later(samples)
-        assert activity(cluster) == before
+        assert until(idle, "an idle server while it is sampled") == before
 
 
 @pytest.mark.expects("restart", "failover")

@@ -15,6 +15,7 @@ from pymysql.constants import CLIENT
 
 from lab.faults import disks
 from tests.e2e.local import NODES
+from tests.e2e.roles import ask_control
 from tests.support.waiting import until
 
 SLOW_SESSIONS, LOCKED_SESSIONS, COMMITTING_SESSIONS = 5, 3, 8
@@ -49,7 +50,7 @@ def slowed_disks(fleet):
     config = fleet.config
     for name in _SLOWED_NODES:
         if "LAB_DISK" not in psutil.Process(fleet.pid(name)).environ():
-            disks.restart_with_preload(config, name, "slow")
+            _await_report(fleet, disks.restart_with_preload(config, name, "slow"))
     until(lambda: all(node["alive"] for node in fleet.status()["storage"]), "the storage nodes")
     disks.enable_fault(config, _SLOWED_NODES)
     try:
@@ -97,6 +98,16 @@ def known_load(fleet, database):
         yield
     for each in running:
         each.result()
+
+
+def _await_report(fleet, pid):
+    """A restarted node counts as alive by its former process, and three away are no quorum."""
+
+    def reports():
+        status = ask_control(fleet, lambda control: control.cluster_status())
+        return any(each.pid == pid for each in status.storage)
+
+    until(reports, "the restarted storage node to report")
 
 
 def _commits(engine, table):

@@ -63,6 +63,10 @@ def test_sessions_add_a_reader_which_is_drained_and_removed(fleet, account, crea
         with shop.connect(shop.reader_dsn) as session:
             return instance_of(session)
 
+    until(
+        lambda: shop.query("select pg_is_in_recovery()", shop.reader_dsn) == [(True,)],
+        "the reader endpoint to lead to the reader",
+    )
     with ExitStack() as load:
         # Two readers are then at the target, so none is removed while the load lasts.
         (first,) = {

@@ -68,7 +68,8 @@ def test_memory_is_returned_after_load(shop):
         enough_mib = loaded_mib - 0.7 * (loaded_mib - idle_mib)
         until(lambda: private_mib(server) < enough_mib, "70% of the gain to be returned")
         await_minimum(shop, name)
-        assert rows(session, "select @@aurora_millicores, @@max_connections") == [(125, 1365)]
+        limits = "select @@aurora_millicores, @@max_connections"
+        until(lambda: rows(session, limits) == [(125, 1365)], "the limits of the minimum")
         assert rows(session, "select count(*) from bulk") == [(48 * 625,)]
     assert shop.query("select count(*) from kept where n = id") == [(625,)]
     shop.boreal("verify")
@@ -108,8 +109,10 @@ def test_a_provisioned_instance_gets_its_whole_pool_without_a_restart(shop):
         shop.boreal("settings", "innodb_buffer_pool_size=256M")
         try:
             shop.boreal("capacity", "none")
+            # A pool that still follows the last test's load can have that size too.
+            until(lambda: not shop.instance_status(shop.writer_name()).capacity_acu, "a fixed size")
             until(lambda: pool_mib(session) == 256, "the pool of the setting")
-            assert rows(session, "select @@aurora_millicores") == [(2000,)]
+            until(lambda: rows(session, "select @@aurora_millicores") == [(2000,)], "its CPU limit")
             until(lambda: "restart" not in shop.boreal("settings"), "no restart to be pending")
         finally:
             shop.boreal("capacity", "0.5:8")
