@@ -207,6 +207,9 @@ def test_a_paused_cluster_stays_restorable_and_a_lost_image_is_replaced(fleet, a
     assert len(windows(fleet, name)) == 1
     assert objects(archive, volume, "wal") == wal
 
+    # One more round follows a change, and then a long pause. A round that is stopped while it saves
+    # the record would write it again without noticing the loss.
+    await_restorable(fleet, name=name)
     with frozen(fleet):
         shutil.rmtree(archive / "volumes" / volume)
         (archive / "backups" / spec.uid).unlink()

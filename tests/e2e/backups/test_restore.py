@@ -17,6 +17,7 @@ import psutil
 import pymysql
 import pytest
 
+from boreal.archive.store.directory import PARTIAL
 from boreal.quorum.terms import term_of
 from boreal.rpc.generated.replicator_pb2 import Backup
 from tests.e2e.backups.helpers import (
@@ -98,7 +99,7 @@ def test_a_bad_object_is_named_and_nothing_stays(fleet, archive, source, name, k
 def copy_archive(archive, copy):
     """Records first: the objects that they promise are then in the copy too."""
     for part in ("backups", "volumes"):
-        shutil.copytree(archive / part, copy / part, ignore=shutil.ignore_patterns("*#*"))
+        shutil.copytree(archive / part, copy / part, ignore=shutil.ignore_patterns(f"*{PARTIAL}"))
 
 
 @pytest.fixture(scope="module")

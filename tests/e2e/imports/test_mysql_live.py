@@ -179,7 +179,7 @@ def test_a_managed_server_without_gtids_moves_in(fleet, name):
             *("begin", "insert into orders (n) values (0)", "rollback"),
         )
         assert "accepts writes" in fleet.boreal("import", name, "--finish", "--wait=1", check=False)
-        assert status_of(fleet, name)["problems"] == []
+        until(lambda: status_of(fleet, name)["problems"] == [], "the channel to reconnect")
         for statement in ("delete from shop.orders", "create user intruder"):
             with pytest.raises(pymysql.MySQLError, match="read-only"):
                 cluster.run(statement)

@@ -43,6 +43,7 @@ def test_both_regions_show_the_status_and_a_far_snapshot_holds_vacuum_back(east,
     for fleet in (east, west):
         await_topology(fleet, (EAST, True), (WEST, False))
         until(lambda at=fleet: at.read(status) == [(EAST, False), (WEST, True)], "the status")
+    west.await_rows("select count(*) from held", [(100,)])  # durable is not yet replayed
     with west.connect(west.reader_dsn) as far:
         far.execute("begin isolation level repeatable read")
         ((xmin,),) = far.execute("select pg_snapshot_xmin(pg_current_snapshot())::text").fetchall()

@@ -274,6 +274,12 @@ async def test_sessions_end_when_the_primary_moves_and_waiting_ones_follow(regio
 
 async def test_a_cancel_request_reaches_the_primary_once(regions):
     west, east, _ = regions
+
+    async def knows_the_primary():  # the endpoints end their tunnels when they learn of a move
+        async with session(east, east.endpoints.writer_port) as (reader, _):
+            return west.name.encode() in await reader.read()
+
+    await until_async(knows_the_primary, "the endpoints to know the primary")
     cancel = struct.pack("!IIII", 16, 80877102, 42, 7)
     async with session(east, first=cancel) as (reader, _):
         assert await reader.read() == b""
