@@ -87,6 +87,8 @@ async def _await_added(place: Place, spec: ClusterSpec, name: str, reporter: Rep
         # Locally its process can be watched, so that a failure comes at once and with its log.
         config = cluster.load(place.data_dir)
         await Start(config, LocalProcesses(config.data_dir), reporter).await_instance(name)
+        # The control plane learns that by a heartbeat. Until then it refuses a failover to it.
+        await control.catalog.wait(spec, lambda e: is_serving(e, name), f"{name} to start")
         async with connect(config) as agents:
             found = await agents.instances(config.instance_names)
             config = await refresh(config, agents) if config.links else config

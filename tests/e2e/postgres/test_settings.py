@@ -169,7 +169,6 @@ def test_what_waits_for_a_restart_comes_one_by_one(cluster: LocalCluster) -> Non
         {"name": "max_connections", "value": "130", "awaiting_restart": sorted((reader, writer))}
     ]
     cluster.boreal("add-reader")
-    settled(cluster)
     added = cluster.instances[-1]
     cluster.boreal("failover", f"--target={added}")
     for name in cluster.instances:
