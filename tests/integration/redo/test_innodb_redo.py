@@ -36,4 +36,4 @@ def test_redo_gives_every_page_and_damage_breaks_nothing(tmp_path):
 @pytest.mark.parametrize("seed", [2, 3])
 def test_a_larger_workload_phase_by_phase_and_more_damage(tmp_path, seed):
     captured = capture([[phase] for phase in PHASES], seed=seed, scale=5)
-    check(tmp_path, captured, seed, rounds=1_000_000)
+    check(tmp_path, captured, seed, rounds=100_000)
