@@ -121,7 +121,7 @@ class BundleStore:
 
     def receive(self, digest: bytes) -> IncomingContent:
         """Begin to store one content."""
-        return IncomingContent(self._content(digest), digest, self._cipher)
+        return IncomingContent(self._content(digest), digest, self._cipher, self._changing)
 
     def read(self, digest: bytes) -> bytes:
         """One content. NoBundle if it is not stored, CorruptData if it does not match."""
@@ -228,8 +228,7 @@ class BundleStore:
         incoming = self.receive(digest)
         for chunk in chunks:
             incoming.add(chunk)
-        with self._changing:  # or `_collect` might delete the temporary file
-            incoming.finish()
+        incoming.finish()
 
     def delete(self, paths: Iterable[Path]) -> None:
         """Durably delete bundles, given their manifests. Their contents go with the next bundle."""
@@ -321,8 +320,11 @@ class BundleStore:
 class IncomingContent:
     """A content being received. It is invisible until `finish`."""
 
-    def __init__(self, path: Path, digest: bytes, cipher: VolumeCipher) -> None:
+    def __init__(
+        self, path: Path, digest: bytes, cipher: VolumeCipher, changing: threading.Lock
+    ) -> None:
         self._path = path
+        self._changing = changing
         self._cipher = cipher
         self._digest = digest
         self._chunks: list[bytes] = []
@@ -347,7 +349,9 @@ class IncomingContent:
                 f"the content sent has hash {whole.hexdigest()}, not {self._digest.hex()}"
             )
         data = self._cipher.encrypt(b"".join(self._chunks), _content_aad(self._digest))
-        write_durably(self._path, data)
+        # A repeated upload has the same temporary file, and garbage collection would delete it.
+        with self._changing:
+            write_durably(self._path, data)
 
 
 def end_and_epoch(manifest_file: Path) -> tuple[int, int]:

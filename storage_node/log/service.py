@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import AsyncIterator, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from grpc import aio
@@ -68,6 +68,16 @@ def _find_counted(volumes: Volumes, ref: VolumeRef) -> Segment:
     return segment
 
 
+@contextmanager
+def _raising_if_dropped(volumes: Volumes, ref: VolumeRef) -> Iterator[None]:
+    """Raise UnknownVolume if a worker thread misses a file because the volume was dropped."""
+    try:
+        yield
+    except FileNotFoundError:
+        volumes.find(ref.volume_id)
+        raise
+
+
 async def _store_counted(
     volumes: Volumes, ref: VolumeRef, put: Callable[[BundleStore], None]
 ) -> None:
@@ -77,7 +87,8 @@ async def _store_counted(
     copied the store without this change.
     """
     segment = _find_counted(volumes, ref)
-    await asyncio.to_thread(put, segment.bundles)
+    with _raising_if_dropped(volumes, ref):
+        await asyncio.to_thread(put, segment.bundles)
     segment.check_membership(ref.membership_epoch)
 
 
@@ -245,11 +256,13 @@ class BundlesService(storage_pb2_grpc.BundlesServicer):
                     f"a chunk has at most {MAX_APPEND_BYTES} bytes", limit_bytes=MAX_APPEND_BYTES
                 )
             if incoming is None:
-                incoming = _find(self._volumes, request.volume).bundles.receive(request.sha256)
+                ref = request.volume
+                incoming = _find(self._volumes, ref).bundles.receive(request.sha256)
             incoming.add(request.data)
         if incoming is None:
             raise MalformedRequest("a content comes in at least one message")
-        await asyncio.to_thread(incoming.finish)
+        with _raising_if_dropped(self._volumes, ref):
+            await asyncio.to_thread(incoming.finish)
         return storage_pb2.PutContentResponse()
 
     async def PutManifest(
@@ -266,7 +279,8 @@ class BundlesService(storage_pb2_grpc.BundlesServicer):
     ) -> storage_pb2.BundleManifest:
         """The newest bundle."""
         store = _find_counted(self._volumes, request.volume).bundles
-        return await asyncio.to_thread(store.manifest, Lsn(request.max_end_lsn))
+        with _raising_if_dropped(self._volumes, request.volume):
+            return await asyncio.to_thread(store.manifest, Lsn(request.max_end_lsn))
 
     async def PutSlots(
         self, request: storage_pb2.PutSlotsRequest, _context: Context

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -230,3 +231,14 @@ def test_nothing_of_an_encrypted_bundle_shows(tmp_path: Path) -> None:
         assert not path.is_file() or not any(
             known in path.read_bytes() for known in (b"a password", b"a slot", name, b"pg_xact")
         )
+
+
+def test_a_repeated_upload_may_overlap_the_first_and_garbage_collection(store):
+    """A call that timed out goes on in its worker thread."""
+    content = put(store, b"content")
+    with ThreadPoolExecutor(3) as pool:
+        for end in range(1, 30):
+            uploads = [pool.submit(put, store, b"content") for _ in range(2)]
+            pool.submit(store.put_manifest, manifest(end, content)).result()
+            assert store.read(content) == b"content"
+            assert [upload.result() for upload in uploads] == [content] * 2

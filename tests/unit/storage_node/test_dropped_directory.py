@@ -5,13 +5,21 @@ Method: the index and the import are begun below a directory that is not there.
 """
 
 from contextlib import closing
+from hashlib import sha256
 
 import pytest
 
 from boreal.engines.postgres.engine import ENGINE
-from boreal.types import Lsn
+from boreal.errors import UnknownVolume
+from boreal.rpc.edge import volume_ref
+from boreal.rpc.generated.storage_pb2 import PutContentRequest
+from boreal.types import WAL_SEGMENT_BYTES, Lsn
 from storage_node.index.imported_pages import Imported, PageStore
 from storage_node.index.page_index import PageIndex
+from storage_node.log.service import BundlesService
+from storage_node.log.state_file import VolumeMetadata
+from storage_node.log.volumes import Volumes
+from tests.support.storage_node.page_volume_kit import storage_config
 
 
 def test_an_index_does_not_recreate_it(tmp_path):
@@ -26,3 +34,15 @@ def test_an_import_does_not_recreate_it(tmp_path):
     with closing(store), pytest.raises(FileNotFoundError):
         store.begin()
     assert list(tmp_path.iterdir()) == []
+
+
+async def test_an_upload_of_a_bundle_finds_it_unknown(tmp_path):
+    volumes = Volumes(storage_config(tmp_path))
+    volumes.create("vol-1", 1, VolumeMetadata(system_identifier=7, start=WAL_SEGMENT_BYTES))
+
+    async def requests():
+        yield PutContentRequest(volume=volume_ref("vol-1", 1), sha256=sha256().digest())
+        volumes.drop("vol-1", 1)
+
+    with pytest.raises(UnknownVolume):
+        await BundlesService(volumes).PutContent(requests(), None)
