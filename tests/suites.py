@@ -1,4 +1,4 @@
-"""Runs test suites side by side, longest first, and prints a table of their results.
+"""Runs test suites side by side, and prints a table of their results.
 
 A suite is a directory. One pytest process runs it, so it collects nothing else and its tests can
 share a fleet. Nothing is retried, and a budget is only printed: it is no deadline.
@@ -180,6 +180,15 @@ def _run_all(suites, results, jobs, **options):
         pool.shutdown(cancel_futures=True)  # after Ctrl-C, pytest still stops its fleets
 
 
+def _priority(name):
+    """The longest suites start first, but containers run beside the suites without fleets.
+
+    With autogroup scheduling, Linux gives all containers together the CPU share of a single process
+    of a local fleet.
+    """
+    return name.startswith(("deploy", "integration")), BUDGETS_S[name]
+
+
 def _progress(suite):
     text = suite.log.read_text(errors="replace") if suite.log.exists() else ""
     return ["[  0%]", *re.findall(r"\[ *\d+%\]", text)][-1]
@@ -227,7 +236,7 @@ def main(names, long, resume, jobs, arguments):
     sys.stdout.reconfigure(line_buffering=True)
     output = TESTS.parent / "build" / "test-logs" / ("long" if long else "")
     results, to_run = {}, {}
-    for name in sorted(names, key=BUDGETS_S.get, reverse=True):
+    for name in sorted(names, key=_priority, reverse=True):
         suite = Suite(TESTS / name, output / name.replace("/", "-"))
         if resume and (result := suite.last_pass()):
             results[name] = result
