@@ -113,7 +113,6 @@ def test_a_resource_changes_its_range_without_a_restart(k8s, before, after):
     k8s.wait_gone("flex")
 
 
-@pytest.mark.long
 def test_a_pod_that_cannot_be_resized_is_replaced_for_a_new_maximum(k8s):
     def is_refused():
         try:

@@ -1,7 +1,8 @@
 """Goal: under steady load a cluster's size stays flat, and no transaction fails.
 
 Method: a short `make soak` with short retention and frequent bundles, so that garbage collection
-runs many times. One WAL segment is then a fifth of a node's size, so 40 % of deviation is allowed.
+runs many times. The first third, which is not judged, must outlast the collection of the initial
+load. A node then has two or three WAL segments and little else, so 50 % of deviation is allowed.
 """
 
 from __future__ import annotations
@@ -23,10 +24,10 @@ def test_a_while_of_steady_load(tmp_path: Path) -> None:
         Path(disk).chmod(0o711)
         done = subprocess.run(
             [
-                *(sys.executable, "-m", "bench.soak", "--minutes=0.4", "--run-seconds=8"),
+                *(sys.executable, "-m", "bench.soak", "--minutes=1.5", "--run-seconds=8"),
                 *("--sample-seconds=1", "--scale=3", "--clients=4"),
                 *("--retain-log-mib=16", "--history-size=0", "--bundle-seconds=3"),
-                "--flatness=0.4",
+                "--flatness=0.5",
                 *(f"--dir={disk}", f"--results={tmp_path}"),
             ],
             capture_output=True,

@@ -106,7 +106,6 @@ def failing(fleet, archive):
             aside.rename(archive)
 
 
-@pytest.mark.long
 def test_kills_and_a_failing_store_leave_no_gap(fleet, archive, names):
     name = names()  # a clone, so that other tests need not restore its large record
     fleet.boreal("clone", name, "--retention=1")
@@ -175,7 +174,6 @@ def test_a_backup_follows_a_backtrack_and_outlives_its_cluster(fleet, archive, n
     assert listed(fleet, uid, cached=True) is None
 
 
-@pytest.mark.long
 def test_a_snapshot_needs_a_base_image_only_if_its_source_has_no_backup(fleet, archive, names):
     linked, clone, own = names(), names(), names()
     await_restorable(fleet)
@@ -276,7 +274,6 @@ def test_mysql_is_archived_across_a_crash_a_backtrack_and_a_snapshot():
 
 
 @pytest.mark.expects("restart")
-@pytest.mark.long
 def test_wal_is_retained_up_to_a_limit_and_a_gap_ends_with_a_base_image():
     options = ("--page-copies=3", "--history-size=0", "--window=1s", "--retain-log-mib=16")
     with (

@@ -319,7 +319,6 @@ def test_earlier_states_come_back_with_working_passwords(rds, secrets, app, dsn,
     rds.delete_db_cluster_snapshot(DBClusterSnapshotIdentifier="copied")
 
 
-@pytest.mark.long
 def test_what_the_boreal_command_creates_can_be_managed(cluster, rds):
     cluster.boreal("snapshot", "monday")
     cluster.boreal("clone", "dev")

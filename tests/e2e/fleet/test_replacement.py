@@ -159,7 +159,6 @@ def test_the_restore_window_remains(fleet: LocalCluster, replaced: Replacement) 
     assert fleet.query(_SUM) == replaced.sums["early"]
 
 
-@pytest.mark.long
 @pytest.mark.usefixtures("backtracked")
 def test_snapshots_are_copied_without_their_parent(
     fleet: LocalCluster, replaced: Replacement

@@ -184,7 +184,6 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
     assert not (cluster.directory / "import-source").exists()
 
 
-@pytest.mark.long
 def test_after_a_schema_change_or_a_backtrack_only_abort_works(fleet, source, name, small):
     assert "say --yes" in fleet.boreal("import", name, "--from", small, check=False)
     result = import_json(fleet, name, "--from", small, "--yes")
@@ -286,7 +285,6 @@ def test_ctrl_c_and_sigterm_leave_nothing(fleet, source, name, small, number):
     assert name not in fleet.boreal("clusters")
 
 
-@pytest.mark.long
 def test_the_copy_starts_over_when_the_source_restarts(fleet, source, name, small):
     with held_up(fleet, source, name, small) as process:
         source.server.stop()

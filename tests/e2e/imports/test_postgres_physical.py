@@ -413,7 +413,6 @@ def test_an_encrypted_import_with_a_reader_outlasts_a_restart_of_the_fleet(fleet
     assert cluster.query("insert into t default values returning n > 3") == [(True,)]
 
 
-@pytest.mark.long
 def test_a_damaged_page_ends_the_import(fleet, source, name):
     server, url = source.server, source.url("postgres")
     ((path,),) = server.run("select pg_relation_filepath('t')")
@@ -426,7 +425,6 @@ def test_a_damaged_page_ends_the_import(fleet, source, name):
     assert source.leftovers("postgres") == []
 
 
-@pytest.mark.long
 def test_a_failover_of_the_source_ends_the_import(fleet, source, name):
     server, url = source.server, source.url("postgres")
     fleet.boreal("import", name, "--from", url, "--yes")

@@ -107,7 +107,6 @@ def reader(postgres):
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.long
 async def test_a_failover_by_keyboard(page, reader):
     await visit(page, "/topology")
     await expect(group(page, reader)).to_contain_text("serving")
@@ -267,7 +266,6 @@ def past(postgres):
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.long
 async def test_snapshot_restore_backtrack_and_a_paused_clone(page, fleet, past):
     await visit(page, "/snapshots")
     await expect(page.get_by_text("No continuous backup")).to_be_visible()
@@ -349,7 +347,6 @@ def managed(account):
     return name
 
 
-@pytest.mark.long
 async def test_with_only_the_apis(browser, fleet, account, managed):
     config = fleet.config
     remote = (f"--control={config.control_address}", f"--tls-dir={config.command_tls_dir}")

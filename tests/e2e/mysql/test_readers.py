@@ -155,7 +155,6 @@ def test_a_reader_leaves_a_frozen_writer_for_its_successor(cluster):
     other, former = reader_of(cluster), cluster.writer_name()
     began = incarnation(cluster, other)
     with added_reader(cluster, "--tier=0") as first:
-        settled(cluster)
         with LedgerRun(cluster.dsn, "frozen", clients=2, timeout_s=5) as clients:
             clients.progress(5)
             with paused(cluster, former):
@@ -203,7 +202,6 @@ def test_a_reader_starts_and_serves_while_the_writer_cannot_commit(cluster):
     settled(cluster)
 
 
-@pytest.mark.long
 def test_a_prepared_transaction_is_settled_on_a_reader_that_started_with_it(cluster):
     cluster.run("create table prepared (n int primary key)")
     for n in (1, 2):

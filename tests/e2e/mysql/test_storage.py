@@ -108,7 +108,6 @@ def test_a_reader_reads_its_old_pages_after_garbage_collection(cluster):
         assert incarnation(cluster, reader) == began
 
 
-@pytest.mark.long
 def test_nodes_that_are_rebuilt_without_the_old_wal_have_every_page(collected):
     with LedgerRun(collected.dsn, clients=2) as clients:
         clients.progress(20)
@@ -119,7 +118,6 @@ def test_nodes_that_are_rebuilt_without_the_old_wal_have_every_page(collected):
     collected.boreal("verify")
 
 
-@pytest.mark.long
 def test_a_dropped_table_and_purged_binlogs_are_freed(collected):
     ((space,),) = collected.run(
         "select space from information_schema.innodb_tables where name = 'boreal/doomed'"

@@ -136,7 +136,6 @@ def test_a_new_writer_fetches_what_was_hot_at_the_old_one(cluster: LocalCluster)
     settled(cluster)
 
 
-@pytest.mark.long
 def test_an_index_scan_by_tcp_reads_on_whichever_node_freezes(
     fleet: LocalCluster, cluster: LocalCluster
 ) -> None:

@@ -54,7 +54,6 @@ def kill(cluster: LocalCluster, name: str, life: str) -> None:
     settled(cluster)
 
 
-@pytest.mark.long
 def test_a_reader_keeps_what_did_not_change_while_it_was_away(cluster: LocalCluster) -> None:
     writer, (reader,) = cluster.writer_name(), cluster.reader_names()
     cluster.boreal("restart", "--cold", reader)
@@ -70,7 +69,6 @@ def test_a_reader_keeps_what_did_not_change_while_it_was_away(cluster: LocalClus
     assert before != sums(cluster, reader) == sums(cluster, writer)
 
 
-@pytest.mark.long
 def test_a_killed_writer_keeps_what_it_wrote(cluster: LocalCluster) -> None:
     writer, (reader,) = cluster.writer_name(), cluster.reader_names()
     # Some changes are in its files and in no bundle, the last ones only in its memory.

@@ -214,7 +214,6 @@ def send(publisher: StockPostgres, receiver: LocalCluster) -> None:
     until(lambda: receiver.query(SENT)[-1:] == last, "the row to arrive")
 
 
-@pytest.mark.long
 def test_a_clone_leaves_its_parents_slot_alone(cluster: LocalCluster) -> None:
     """More cases are in tests/integration/compute_node/test_subscriptions.py."""
     with subscribed(cluster), clone(cluster, "subscriber") as dev:
@@ -309,7 +308,6 @@ def test_wal_that_no_instance_has_comes_from_storage(cluster: LocalCluster) -> N
     settled(cluster)
 
 
-@pytest.mark.long  # in short: tests/integration/compute_node/test_local_wal.py
 def test_instances_keep_little_wal_and_a_slot_loses_none(cluster: LocalCluster) -> None:
     """A reader that has replayed and deleted a slot's WAL becomes the writer."""
     cluster.query("select pg_create_logical_replication_slot('trimmed', 'pgoutput')")
@@ -361,8 +359,7 @@ def begin_segments(cluster: LocalCluster, count: int) -> None:
         )
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("failovers", [1, 25])
+@pytest.mark.parametrize("failovers", [1, pytest.param(25, marks=pytest.mark.long)])
 def test_a_planned_failover_sends_nothing_twice(cluster: LocalCluster, failovers: int) -> None:
     """Also not to a `pg_recvlogical`, which remembers nothing of what it has."""
     settled(cluster)

@@ -9,8 +9,6 @@ from __future__ import annotations
 import json
 import subprocess
 
-import pytest
-
 from lab.history import END, SNAPSHOT, from_lines
 from tests.e2e.local import BOREAL
 
@@ -31,7 +29,6 @@ expectations:
 """
 
 
-@pytest.mark.long
 def test_the_commits_of_a_partitioned_primary_are_in_its_snapshot(tmp_path):
     (file := tmp_path / "partition.yaml").write_text(_PARTITION)
     command = (BOREAL, "experiment", "run", str(file), f"--report={tmp_path / 'run.html'}")

@@ -4,11 +4,8 @@ Method: two `Cluster`s go through a switchover, the loss of a region and its ret
 """
 
 import psycopg
-import pytest
 
 from boreal.testing import Cluster
-
-pytestmark = pytest.mark.long
 
 
 def execute(dsn, statement):

@@ -50,7 +50,6 @@ def newer_build(fleet):
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.long
 def test_an_upgrade_is_scheduled_withdrawn_and_rolled_back(account, newer_build, ranged):
     def opt_in(how):
         answer = rds.apply_pending_maintenance_action(

@@ -123,7 +123,6 @@ def test_a_reader_scales_without_the_control_plane(fleet, shared):
         shared.boreal("wait")
 
 
-@pytest.mark.long
 def test_a_promoted_reader_grows_and_the_former_writer_follows(cluster):
     cluster.boreal("failover", "--target", LONER)
     with load(cluster, LONER):

@@ -23,7 +23,6 @@ def source(postgres):
     postgres.boreal("settings", "--reset=rds.force_ssl")
 
 
-@pytest.mark.long
 def test_it_continues_after_a_restart(source, account):
     source.query("create table t (id int primary key); insert into t values (1)")
     with replicated(account, source, "pg-source") as warehouse:

@@ -106,7 +106,6 @@ def test_a_filter_adds_and_removes_tables_and_databases(account, source):
         assert copied_at(copy, "orders") == before
 
 
-@pytest.mark.long
 def test_a_stopped_warehouse_catches_up_and_drops_what_was_deleted(fleet, account, source):
     with replicated(account, source, "flow-kept") as kept:
         with replicated(account, source, "flow-deleted") as deleted:
@@ -125,7 +124,6 @@ def test_a_stopped_warehouse_catches_up_and_drops_what_was_deleted(fleet, accoun
         assert deleted.sql(IDS) == [(1,)]
 
 
-@pytest.mark.long
 def test_a_stopped_source_needs_attention_and_stays_stopped(account, source):
     rds = account.client("rds")
 

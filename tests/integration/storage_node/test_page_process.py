@@ -103,7 +103,6 @@ def test_it_runs_at_the_priority_of_its_parent(config: StorageConfig) -> None:
         assert {os.getpriority(os.PRIO_PROCESS, t.id) for t in child.threads()} == {os.nice(0)}
 
 
-@pytest.mark.long
 async def test_killed_while_it_collects_garbage_it_continues(
     tmp_path: Path, recorded_run: RecordedRun
 ) -> None:
