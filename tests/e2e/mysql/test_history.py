@@ -154,10 +154,12 @@ def test_a_snapshot_and_a_time_are_restored(cluster):
 
 @pytest.mark.long
 def test_the_oldest_state_is_a_new_database(cluster):
-    oldest = json.loads(cluster.boreal("history", "--json"))
-    with cluster.another("restore", "first", f"--to={oldest['oldest_lsn']}") as first:
-        assert first.query("show tables") == []
-        new_orders(first)
+    with cluster.another("create", "young", "--engine=mysql") as young:
+        new_orders(young)
+        oldest = json.loads(young.boreal("history", "--json"))
+        with young.another("restore", "first", f"--to={oldest['oldest_lsn']}") as first:
+            assert first.query("show tables") == []
+            new_orders(first)
 
 
 def change_schema(cluster, stop, rounds):

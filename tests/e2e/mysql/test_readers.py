@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager
 import pymysql
 import pytest
 
+from boreal.client.catalog import is_serving
 from boreal.local.processes import LocalProcesses
 from boreal.types import format_lsn
 from lab.workloads.ledger_run import LedgerRun
@@ -281,6 +282,8 @@ def test_a_reader_whose_binlog_is_gone_starts_over(cluster):
     reader = reader_of(cluster)
     began = incarnation(cluster, reader)
     with paused(cluster, reader):
+        # Otherwise it would be promoted, and would start over for that reason.
+        until(lambda: not is_serving(cluster.entry(), reader), "the reader to count as lost")
         cluster.boreal("restart", cluster.writer_name())
         fill(cluster, "missed", 10)
         needed = binlogs(cluster)[-2]

@@ -28,6 +28,12 @@ async def sampled(server):
         yield samples
 
 
+def run_counted(session, *statements):
+    """MySQL counts a statement after it has answered, but before the session's next command."""
+    run(session, *statements)
+    session.ping(reconnect=False)
+
+
 @pytest.fixture
 def running(server):
     """Runs each statement in a session of its own, until the context ends."""
@@ -83,10 +89,10 @@ async def test_reading_a_table_is_table_io(server, master, running):
 
 
 async def test_statistics_are_differences_and_have_no_passwords(server, master):
-    run(master, "create table t (id int primary key)", "insert into t values (1)")
+    run_counted(master, "create table t (id int primary key)", "insert into t values (1)")
     async with sampled(server) as samples:
         run(master, *(f"select id from t where id = {number}" for number in (1, 1, 2)))
-        run(master, "create user sampled identified by 'hunter2'", "drop user sampled")
+        run_counted(master, "create user sampled identified by 'hunter2'", "drop user sampled")
         found = await samples.statistics()
         assert len(found) == 3
         counters = found["SELECT `id` FROM `t` WHERE `id` = ?"].counters
@@ -101,11 +107,11 @@ async def test_a_full_table_of_digests_is_emptied_even_on_a_reader(server, maste
         before = run(admin, "set global super_read_only = on", "select @@gtid_executed")
         try:
             async with sampled(server) as samples:
-                run(master, *(f"select 1 as c{number}" for number in range(1000)))
+                run_counted(master, *(f"select 1 as c{number}" for number in range(1000)))
                 found = await samples.statistics()
                 assert len(found) == 500
                 assert None not in found
-                run(master, "select 1 as c1", "select 1 as new")
+                run_counted(master, "select 1 as c1", "select 1 as new")
                 assert set(await samples.statistics()) == {"SELECT ? AS `c1`", "SELECT ? AS NEW"}
             assert run(admin, "select @@gtid_executed") == before
         finally:
@@ -134,7 +140,7 @@ async def test_sampling_begins_when_clients_have_all_their_connections(server, m
         with pytest.raises(pymysql.OperationalError, match="Too many connections"):
             [clients.enter_context(server.connect()) for _ in range(15)]
         async with sampled(server) as samples:
-            run(master, "select 1")
+            run_counted(master, "select 1")
             assert "SELECT ?" in await samples.statistics()
 
 
@@ -146,7 +152,7 @@ async def test_sampling_begins_under_a_global_read_lock(server, master, running)
             await samples.showing({METADATA_LOCK: 1})
         run(master, "unlock tables")
         await samples.next_minute()
-        run(master, "select 1")
+        run_counted(master, "select 1")
         assert "SELECT ?" in await samples.statistics()
 
 
