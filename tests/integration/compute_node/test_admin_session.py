@@ -24,6 +24,7 @@ from compute_node.engines.postgres.server.admin_session import (
 )
 from compute_node.engines.postgres.server.replication_client import WalStream
 from compute_node.engines.postgres.server.server import make_durable
+from tests.integration.compute_node.backends import await_backends
 from tests.support.compute_node.identify_system import identify_system
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 from tests.support.waiting import TIMEOUT_S
@@ -167,6 +168,7 @@ async def test_their_database_can_be_neither_dropped_nor_renamed(
 async def test_there_is_room_for_them_however_many_clients_there_are(
     postgres: PreparedPostgres,
 ) -> None:
+    await_backends(postgres, 0)
     with ExitStack() as clients:
         for _ in range(CONNECTIONS - RESERVED):
             clients.enter_context(postgres.connect(user=MASTER))

@@ -165,6 +165,7 @@ async def a_new_incarnation_proves_that_nothing_of_the_former_runs(
 
 async def a_frozen_postgres_is_no_secret(made: Cluster, writer: AgentProcess) -> None:
     incarnations = made.incarnations(writer.name)
-    for process in (writer.postmaster, *writer.postmaster.children()):
+    writer.postmaster.suspend()  # first, or it may reap a child that was just listed
+    for process in writer.postmaster.children():
         process.suspend()
     await made.incarnation_started(writer.name, incarnations + 1)

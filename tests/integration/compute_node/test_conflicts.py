@@ -20,7 +20,7 @@ from compute_node.engines.postgres.server.conflicts import Conflicts
 from compute_node.engines.postgres.server.server import Connection
 from tests.support.compute_node.stock_standby import StockStandby, stock_standby
 from tests.support.stock_postgres import StockPostgres, stock_postgres
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 _FOR_EVER = "max_standby_streaming_delay = -1\nhot_standby_feedback = off\n"
 
@@ -148,6 +148,8 @@ async def test_conflicting_sessions_are_cancelled(
         resting, elsewhere = await session(case.database), await session(bystanders)
         sleeping = asyncio.create_task(elsewhere.execute(_SLEEP))
         working = asyncio.create_task(active.execute(case.active))
+        asleep = "select count(*) from pg_stat_activity where wait_event = 'PgSleep'"
+        await until_async(lambda: pair.standby.run(asleep) == [(2,)], "both queries to run")
         for statement in case.idle:
             await idle.execute(statement)
         await asyncio.to_thread(pair.primary.run, *case.change, database=case.database)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from compute_node.engines.postgres.server.orphans import kill_orphans
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -32,6 +34,12 @@ def copy_of_sleep(path: Path) -> Path:
     return path
 
 
+def assert_ended(*processes: subprocess.Popen[bytes]) -> None:
+    """None runs its program now. The kernel lets them be reaped a moment later."""
+    assert [each for each in processes if os.access(f"/proc/{each.pid}/exe", os.F_OK)] == []
+    until(lambda: all(each.poll() is not None for each in processes), "their exit")
+
+
 async def test_all_of_it_ends_and_nothing_else(tmp_path: Path, sleepers: ExitStack) -> None:
     postgres, other = copy_of_sleep(tmp_path / "postgres"), copy_of_sleep(tmp_path / "vi")
     pgdata = tmp_path / "pgdata"
@@ -39,7 +47,7 @@ async def test_all_of_it_ends_and_nothing_else(tmp_path: Path, sleepers: ExitSta
     elsewhere = sleep(sleepers, postgres, tmp_path / "other")
     visitor = sleep(sleepers, other, pgdata)
     await kill_orphans(pgdata)
-    assert [process.poll() is not None for process in family] == [True] * 3
+    assert_ended(*family)
     assert elsewhere.poll() is None
     assert visitor.poll() is None
 
@@ -51,7 +59,7 @@ async def test_it_is_found_in_a_directory_that_was_removed(
     process = sleep(sleepers, copy_of_sleep(tmp_path / "postgres"), pgdata)
     pgdata.rmdir()
     await kill_orphans(pgdata)
-    assert process.poll() is not None
+    assert_ended(process)
 
 
 async def test_no_directory_is_no_trouble(tmp_path: Path) -> None:

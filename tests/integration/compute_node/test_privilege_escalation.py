@@ -19,6 +19,7 @@ from compute_node.engines.postgres.names import DATABASE, SHIPPER_NAME, SLOT
 from compute_node.engines.postgres.server import catalog
 from compute_node.engines.postgres.server.replication_client import WalStream
 from compute_node.engines.postgres.server.server import make_durable
+from tests.integration.compute_node.backends import await_backends
 from tests.support.admin_sessions import admin_sessions
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 
@@ -290,6 +291,7 @@ def replicating(
 def test_physical_replication_is_refused(postgres: PreparedPostgres, command: str) -> None:
     with postgres.connect() as ours:
         ours.execute("select pg_create_physical_replication_slot('physical')")
+    await_backends(postgres, 0)
     with replicating(postgres, MASTER) as connection:
         answer = connection.exec_(command.encode())
         assert answer.status == pq.ExecStatus.FATAL_ERROR
@@ -303,6 +305,7 @@ def test_physical_replication_is_refused(postgres: PreparedPostgres, command: st
 def test_nobody_passes_for_the_storage_that_acknowledges_commits(
     postgres: PreparedPostgres,
 ) -> None:
+    await_backends(postgres, 0)
     command = (
         b"START_REPLICATION SLOT \"logical\" LOGICAL 0/0 (proto_version '1', publication_names 'p')"
     )
@@ -323,12 +326,14 @@ def test_nobody_passes_for_the_storage_that_acknowledges_commits(
 
 
 def test_users_leave_us_replication_connections(postgres: PreparedPostgres) -> None:
+    await_backends(postgres, 0)
     with replicating(postgres, MASTER), replicating(postgres, MASTER):
         with (
             pytest.raises(psycopg.OperationalError, match="reserved"),
             replicating(postgres, MASTER),
         ):
             pass
+        await_backends(postgres, 2)
         with (
             replicating(postgres, ADMIN, kind="true"),
             replicating(postgres, ADMIN, kind="true"),
@@ -337,6 +342,7 @@ def test_users_leave_us_replication_connections(postgres: PreparedPostgres) -> N
 
 
 async def test_a_users_slot_is_replaced_by_that_of_storage(postgres: PreparedPostgres) -> None:
+    await_backends(postgres, 0)
     kind = "select slot_type from pg_replication_slots where slot_name = %s"
     with postgres.connect(user=MASTER) as session:
         session.execute("select pg_create_logical_replication_slot(%s, 'pgoutput')", [SLOT])

@@ -120,6 +120,7 @@ async def test_a_slot_takes_the_place_of_a_former_one_and_reserves_wal(
 async def test_a_commit_waits_for_the_status(primary: StockPostgres) -> None:
     primary.run("ALTER SYSTEM SET synchronous_standby_names = 'boreal'", "SELECT pg_reload_conf()")
     try:
+        primary.run("CHECKPOINT")  # commits wait only once the checkpointer has read the setting
         async with stream_of(primary) as stream:
             flush = (await identify_system(stream)).flushed
             stream.send_status(flush, flush)

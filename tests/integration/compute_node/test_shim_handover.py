@@ -46,6 +46,11 @@ def tcp_pair() -> Iterator[tuple[socket.socket, socket.socket]]:
 
 def offer(instance: HandedOver, *descriptors: int, message: bytes = b"\0") -> socket.socket:
     """Offer descriptors; the carrier, on which the answer comes."""
+    with frozen(instance):  # once it has accepted a carrier, it waits only 100 ms for the message
+        return send_offer(instance, *descriptors, message=message)
+
+
+def send_offer(instance: HandedOver, *descriptors: int, message: bytes = b"\0") -> socket.socket:
     carrier = instance.carrier()
     socket.send_fds(carrier, [message], descriptors)
     return carrier
@@ -72,6 +77,11 @@ def sockets_of(pid: int) -> list[str]:
     return sorted(link for link in links if link.startswith("socket:"))
 
 
+def listeners_of(postmaster: int) -> list[str]:
+    """Its TCP socket and its two Unix ones, once it has closed those of earlier connections."""
+    return until(lambda: len(found := sockets_of(postmaster)) == 3 and found, "only listeners")
+
+
 def has_only(pid: int, sockets: list[str]) -> None:
     """PostgreSQL closes its copy once it has forked the process that serves the connection."""
     until(lambda: sockets_of(pid) == sockets)
@@ -84,7 +94,7 @@ def serves(instance: HandedOver) -> None:
 
 def test_a_connection_that_is_handed_over_is_the_clients(instance: HandedOver) -> None:
     postmaster = instance.server.pid
-    before = sockets_of(postmaster)
+    before = listeners_of(postmaster)
     with tcp_pair() as (client, accepted):
         carrier = offer(instance, accepted.fileno())
         assert carrier.recv(2) == b"\0"
@@ -176,7 +186,7 @@ def test_what_brings_no_connection_is_closed(
     instance: HandedOver, brings: Callable[[ExitStack], list[int]], message: bytes
 ) -> None:
     postmaster = instance.server.pid
-    before = sockets_of(postmaster)
+    before = listeners_of(postmaster)
     with ExitStack() as stack:
         carrier = stack.enter_context(offer(instance, *brings(stack), message=message))
         with suppress(ConnectionResetError):  # where more came than the shim reads
@@ -189,7 +199,7 @@ def test_what_brings_no_connection_is_closed(
 def test_carriers_that_say_nothing_do_not_block_the_postmaster_for_long(
     instance: HandedOver,
 ) -> None:
-    before = sockets_of(instance.server.pid)
+    before = listeners_of(instance.server.pid)
     with ExitStack() as stack:
         silent = [stack.enter_context(instance.carrier()) for _ in range(5)]
         stack.enter_context(instance.carrier()).close()
@@ -223,7 +233,7 @@ def test_a_connection_that_was_withdrawn_is_not_served(
     with tcp_pair() as (client, accepted):
         client.sendall(_STARTUP)
         with frozen(instance):
-            carrier = offer(instance, accepted.fileno())
+            carrier = send_offer(instance, accepted.fileno())
             if how is None:
                 carrier.close()
             else:
@@ -240,7 +250,7 @@ def test_a_connection_that_was_withdrawn_is_not_served(
 def test_offers_to_a_postmaster_that_dies_come_back() -> None:
     with handed_over("db-9") as instance, tcp_pair() as (_client, accepted):
         with frozen(instance):
-            carrier = offer(instance, accepted.fileno())
+            carrier = send_offer(instance, accepted.fileno())
             os.kill(instance.server.pid, signal.SIGKILL)
         with carrier, pytest.raises(ConnectionResetError):
             carrier.recv(1)

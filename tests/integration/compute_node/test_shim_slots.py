@@ -128,8 +128,8 @@ def test_subscribers_confirm_all_changes_before_they_are_disconnected(
         stdout=subprocess.DEVNULL,
     )
     try:
-        active = "select active from pg_replication_slots"
-        until(lambda: server.run(active) == [(True,)])
+        # A walsender that has its slot but does not stream yet would just be terminated.
+        until(lambda: server.run("select state from pg_stat_replication") == [("streaming",)])
         server.run("insert into t values (1)")
         ((end,),) = server.run(END_OF_LOG)
         load(server, "boreal.stop_senders = on")

@@ -55,6 +55,8 @@ def _subscription(server: PreparedPostgres, publisher: StockPostgres) -> Iterato
         )
     yield
     server.run("drop subscription if exists taken", database="shop")
+    active = "select slot_name from pg_replication_slots where active"
+    until(lambda: publisher.run(active) == [], "the walsenders to release their slots")
     publisher.run("select pg_drop_replication_slot(slot_name) from pg_replication_slots")
 
 
