@@ -142,7 +142,7 @@ async def test_a_statement_may_go_on_after_that(server: StockPostgres, client: D
             connection.execute("SELECT pg_advisory_lock(7)")
             code, _ = await impatient.refusal(_WAITS, continueAfterTimeout=True)
             assert code == "StatementTimeoutException"
-            assert server.run(_WAITING) == [(1,)]
+            await until_async(lambda: server.run(_WAITING) == [(1,)], "the statement's start")
 
         async def is_done() -> bool:
             return await client.row("SELECT count(*) FROM done") == [1]
@@ -167,4 +167,5 @@ async def test_a_cancelled_call_cancels_its_statement(
 async def test_closing_ends_what_still_goes_on(server: StockPostgres) -> None:
     async with data_client(server, statement_s=0.05) as client:
         await client.refusal(_WAITS, continueAfterTimeout=True)
+        await until_async(lambda: server.run(_WAITING) == [(1,)], "the statement's start")
     assert server.run(_WAITING) == [(0,)]

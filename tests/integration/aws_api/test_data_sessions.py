@@ -15,7 +15,7 @@ import pytest
 from boreal.waiting import wait_until
 from tests.support.aws_api.data_client import DataClient, data_client
 from tests.support.stock_postgres import StockPostgres, stock_postgres
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 _OWN_SESSIONS = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'rds-data-api'"
 
@@ -112,13 +112,13 @@ async def test_calls_wait_for_each_other(server: StockPostgres) -> None:
     async with data_client(server, connections=2) as client:
         rows = await asyncio.gather(*(client.row(f"SELECT {number}") for number in range(20)))
         assert rows == [[number] for number in range(20)]
-        assert server.run(_OWN_SESSIONS) == [(2,)]
+        until(lambda: server.run(_OWN_SESSIONS) == [(2,)], "earlier tests' sessions to end")
 
 
 async def test_idle_sessions_end(server: StockPostgres, client: DataClient) -> None:
     await client.execute("SELECT 1")
     await client.api.sweep()
-    assert server.run(_OWN_SESSIONS) == [(1,)]
+    until(lambda: server.run(_OWN_SESSIONS) == [(1,)], "earlier tests' sessions to end")
     client.clock.now_s += 60
     await client.api.sweep()
     wait_until(

@@ -26,7 +26,7 @@ from boreal.local.processes import LocalProcesses
 from boreal.waiting import wait_until
 from boreal_cli.lifecycle import delete, take_down
 from tests.support.cli.kit import boreal
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 BOREAL = (sys.executable, "-m", "boreal.command.main")
 
@@ -59,7 +59,7 @@ def begun(directory: Path) -> subprocess.Popen[bytes]:
 def test_an_interrupted_up_stops_what_it_started(directory: Path) -> None:
     starting = begun(directory)
     starting.send_signal(signal.SIGSTOP)  # or it would be done before we have looked
-    assert len(of_cluster(directory)) >= 8
+    until(lambda: len(of_cluster(directory)) >= 8, "the processes to have their command lines")
     starting.send_signal(signal.SIGINT)
     starting.send_signal(signal.SIGCONT)
     _, said = starting.communicate()

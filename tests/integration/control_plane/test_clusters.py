@@ -222,9 +222,13 @@ async def test_all_are_there_after_a_restart(tmp_path: Path) -> None:
         }
 
 
-async def test_a_waiting_storage_node_learns_of_a_branch_at_once(fleet: Fleet) -> None:
+async def test_a_waiting_storage_node_learns_of_a_branch_at_once(
+    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Were it told when its time is over, there would be nothing left to make."""
-    waiting = asyncio.create_task(fleet.storage.beat(1, wait_ms=1000))
+    # A poll ends at the clock's next full second, which may come before the branch.
+    monkeypatch.setattr("control_plane.fleet.heartbeats._until_turn_s", lambda: 1000.0)
+    waiting = asyncio.create_task(fleet.storage.beat(1, wait_ms=1_000_000))
     made = await fleet.create("dev")
     answer = await waiting
     assert [branch.volume_id for branch in answer.branches] == [made.volume_id]

@@ -365,8 +365,9 @@ async def test_a_shutdown_refuses_waiting_connections(instances: Instances, tmp_
     async with endpoints(tmp_path, instances[1].route()) as (process, _routings):
         session = await process.connect(reader=True)
         with (
-            connect_raw(process) as waiting,
+            # First, so that it is accepted once the other waits: the backlog gets a reset.
             socket.create_connection((HOST, process.writer_port), timeout=TIMEOUT_S) as silent,
+            connect_raw(process) as waiting,
         ):
             await process.logged("connections wait")
             assert await process.end(signal.SIGTERM) == 0

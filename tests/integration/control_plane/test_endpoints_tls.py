@@ -112,4 +112,5 @@ async def test_a_broken_handshake_during_a_refusal_is_harmless(
         assert await asyncio.to_thread(break_off) == b"S"
         await process.logged("cannot send a refusal over TLS")
         routings.become(instance.route(writer=True))
+        await process.logged("routing changed")
         assert await process.instance(**verified(identity)) == "db-1"

@@ -10,7 +10,7 @@ import asyncio
 import signal
 import time
 from collections.abc import AsyncIterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import psutil
@@ -193,7 +193,8 @@ async def test_a_dead_page_process_slows_but_never_stops_the_writer(
 
         async def told() -> bool:
             for child in psutil.Process(node.pid).children():
-                child.kill()
+                with suppress(psutil.NoSuchProcess):  # killed before, and reaped just now
+                    child.kill()
             return "not running" in report_of(control[0]).failure
 
         await until_async(told)
