@@ -12,6 +12,8 @@ from aws_api.wire.errors import AwsError
 _T = TypeVar("_T")
 _CANCEL_S = 5
 """Time that PostgreSQL gets to cancel a statement before its session is abandoned."""
+_REPEAT_S = 1
+"""Between cancel requests. PostgreSQL ignores one that arrives before the statement has begun."""
 
 
 class Deadline:
@@ -57,9 +59,12 @@ class Deadline:
 
 
 async def _stop(session: Session, task: asyncio.Task[Any]) -> None:
-    await session.cancel()
-    done, _ = await asyncio.wait({task}, timeout=_CANCEL_S)
-    if not done:
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + _CANCEL_S
+    while not task.done() and clock() < deadline:
+        await session.cancel()
+        await asyncio.wait({task}, timeout=_REPEAT_S)
+    if not task.done():
         task.cancel()
         await asyncio.wait({task})
     if not task.cancelled():
