@@ -12,6 +12,7 @@ from typing import Final, LiteralString, cast
 import psycopg
 from psycopg import sql
 
+from boreal.errors import NotNow
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.observability import logs
 from compute_node.engines.postgres.server.server import Connection, Postgres
@@ -43,7 +44,11 @@ async def log_positions(postgres: Postgres) -> None:
     A sequence that cannot be reached, or not in time, skips up to 32 values at the next start.
     """
     deadline = LoadAwareTimeout(_WITHIN_S)
-    for (name,) in await (await (await postgres.session()).execute(_DATABASES)).fetchall():
+    try:
+        databases = await (await (await postgres.session()).execute(_DATABASES)).fetchall()
+    except psycopg.OperationalError as error:
+        raise NotNow(f"PostgreSQL does not answer: {error}") from error
+    for (name,) in databases:
         try:
             async with postgres.connect(cast("bytes", name).decode()) as connection:
                 await _log_database(connection, deadline)

@@ -12,6 +12,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
+import psycopg
+
 from boreal.capacity import CapacityRange
 from boreal.engines.formulas import is_formula
 from boreal.engines.postgres.binaries import PostgresBinaries
@@ -216,9 +218,12 @@ class UserSettings:
         after = await self._after_restart(postgres, validation, least)
         states = {name: compute_pb2.SettingState(name=name) for name in problems}
         if asked := [*chosen, *after]:
-            async with postgres.connect() as connection:
-                cursor = await connection.execute(_CURRENT_VALUES, (RESERVED, asked))
-                rows = await cursor.fetchall()
+            try:
+                async with postgres.connect() as connection:
+                    cursor = await connection.execute(_CURRENT_VALUES, (RESERVED, asked))
+                    rows = await cursor.fetchall()
+            except psycopg.OperationalError as error:
+                raise NotNow(f"{self._config.name} does not answer: {error}") from error
             for row, now, shown, static, description in rows:
                 name = str(row)
                 states[name] = compute_pb2.SettingState(
