@@ -118,6 +118,7 @@ def test_nodes_that_are_rebuilt_without_the_old_wal_have_every_page(collected):
     collected.boreal("verify")
 
 
+@pytest.mark.long
 def test_a_dropped_table_and_purged_binlogs_are_freed(collected):
     ((space,),) = collected.run(
         "select space from information_schema.innodb_tables where name = 'boreal/doomed'"
