@@ -157,7 +157,9 @@ def test_the_oldest_state_is_a_new_database(cluster):
     with cluster.another("create", "young", "--engine=mysql") as young:
         new_orders(young)
         oldest = json.loads(young.boreal("history", "--json"))
-        with young.another("restore", "first", f"--to={oldest['oldest_lsn']}") as first:
+        with young.another(
+            "restore", "first", "--from=young", f"--to={oldest['oldest_lsn']}"
+        ) as first:
             assert first.query("show tables") == []
             new_orders(first)
 

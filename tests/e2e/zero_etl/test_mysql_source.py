@@ -414,7 +414,7 @@ async def test_binlogs_are_held_through_a_failover_but_not_in_a_clone(two):
     await asyncio.to_thread(kill_writer, cluster)
     cluster.query("update app.b set v = 8")
     await asyncio.to_thread(cluster.await_replay)
-    with cluster.another("clone", "binlog-clone") as clone:
+    with cluster.another("clone", "binlog-clone", f"--from={cluster.config.name}") as clone:
         until(lambda: len(binlogs(clone)) == 1, "the clone to purge its binlogs")
         with pytest.raises(PositionLost, match="another volume"):
             await anext(Model(clone, "app").source.events(stopped_at, []))
