@@ -10,11 +10,14 @@ import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 import google_crc32c
+import psycopg
 import pytest
 
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.generated import storage_pb2
 from boreal.types import parse_lsn
+from lab.faults.signals import inject
+from lab.faults_spec import FaultKind
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import LocalCluster
 from tests.support.waiting import TIMEOUT_S, until
@@ -82,6 +85,33 @@ def test_postgres_alone_dies(cluster: LocalCluster) -> None:
         cluster.kill_pid(postmaster, "postgres")
         client.progress(20)
     assert client.violations() == []
+
+
+@pytest.mark.expects("restart", "failover")
+def test_no_session_sees_a_waiting_commit_when_the_postmaster_dies(cluster: LocalCluster) -> None:
+    """Regression: the backend stops waiting for the quorum, which makes its commit visible."""
+    processes, nodes = LocalProcesses(cluster.directory), ("sn-4", "sn-5", "sn-6")
+    cluster.query("create table not_durable as select 0 as n")
+    poll = "do $$ begin while (select max(n) from not_durable) < {} loop end loop; end $$"
+    running = """select count(*) from pg_stat_activity
+        where wait_event = 'SyncRep' and query ~ '^insert' or state = 'active' and query ~ '^do'"""
+    with ThreadPoolExecutor() as threads, cluster.connect() as reader, cluster.connect() as writer:
+        reader.execute(poll.format(0))  # fetches its pages
+        try:
+            for node in nodes:
+                processes.pause(node)
+            read = threads.submit(reader.execute, poll.format(1))
+            commit = threads.submit(writer.execute, "insert into not_durable values (1)")
+            until(lambda: cluster.query(running) == [(2,)], "both statements to run")
+            # The agent would kill the backends, usually before they can respond.
+            inject(FaultKind.FREEZE_AGENT, cluster.directory, "db-1")
+            inject(FaultKind.KILL_SERVER, cluster.directory, "db-1")
+            assert isinstance(commit.exception(TIMEOUT_S), psycopg.OperationalError)
+            assert isinstance(read.exception(TIMEOUT_S), psycopg.OperationalError)
+        finally:
+            for name in (*nodes, "db-1"):
+                processes.resume(name)
+    cluster.query("drop table not_durable")
 
 
 @pytest.mark.expects("restart", "failover")

@@ -30,6 +30,14 @@ process_interrupts(void)
 }
 
 bool
+postmaster_is_dead(void)
+{
+	struct pollfd alive = {.fd = pg.postmaster_alive_fds[0], .events = POLLIN};
+
+	return poll(&alive, 1, 0) > 0 && (alive.revents & POLLHUP);
+}
+
+bool
 wait_readable(int fd, bool cancelable)
 {
 	struct pollfd fds[] = {

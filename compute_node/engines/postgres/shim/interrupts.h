@@ -21,5 +21,8 @@ bool cancel_pending(void);
 /* Lets it do so. Returns only if that is impossible here (false) or the query goes on (true). */
 bool process_interrupts(void);
 
+/* Exact, unlike getppid(): a dying process closes its files before its children are reparented. */
+bool postmaster_is_dead(void);
+
 /* False with errno on failure; with ECANCELED if the wait is `cancelable` and was canceled. */
 bool wait_readable(int fd, bool cancelable);

@@ -3,6 +3,7 @@
 
 #include "decoding.h"
 #include "handover.h"
+#include "interrupts.h"
 #include "lease.h"
 #include "tls.h"
 
@@ -41,5 +42,14 @@ recv(int fd, void *buffer, size_t length, int flags)
 EXPORT ssize_t
 send(int fd, const void *buffer, size_t length, int flags)
 {
+	/*
+	 * When the postmaster dies, commits stop waiting for the quorum and become visible to other
+	 * sessions (SyncRepWaitForLSN, syncrep.c). A result may then hold rows that are not durable.
+	 */
+	if (has_lease() && postmaster_is_dead())
+	{
+		errno = EPIPE;
+		return -1;
+	}
 	return wait_before_subscriber_send() ? tls_send(fd, buffer, length, flags) : -1;
 }
