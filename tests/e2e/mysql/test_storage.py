@@ -1,8 +1,8 @@
 """Goal: garbage collection keeps what readers and rebuilds need, and frees what was deleted.
 
-Method: an encrypted cluster that keeps little WAL. After a collection a reader reads its old pages,
-and two nodes lose their disks under load. Then a table is dropped and the binlogs are purged, and a
-stopped node is checked for their images.
+Method: an encrypted cluster that keeps little WAL. After a collection two nodes lose their disks
+under load. Then a table is dropped and the binlogs are purged, and a stopped node is checked for
+their images. Last, a reader reads its old pages after another collection.
 """
 
 from __future__ import annotations
@@ -96,18 +96,6 @@ def collected(cluster, filled_lsn):
     return cluster
 
 
-def test_a_reader_reads_its_old_pages_after_garbage_collection(cluster):
-    fill(cluster, "changed", 2)
-    with added_reader(cluster) as reader:
-        began = incarnation(cluster, reader)
-        until(lambda: cluster.instance_status("db-1").followers, "the reader's report")
-        cluster.run("update changed set body = reverse(body) where id = 1")
-        cluster.boreal("restart", "sn-2")
-        collect_garbage(cluster)
-        assert_equal_to_the_writer(cluster)
-        assert incarnation(cluster, reader) == began
-
-
 def test_nodes_that_are_rebuilt_without_the_old_wal_have_every_page(collected):
     with LedgerRun(collected.dsn, clients=2) as clients:
         clients.progress(20)
@@ -118,7 +106,6 @@ def test_nodes_that_are_rebuilt_without_the_old_wal_have_every_page(collected):
     collected.boreal("verify")
 
 
-@pytest.mark.long
 def test_a_dropped_table_and_purged_binlogs_are_freed(collected):
     ((space,),) = collected.run(
         "select space from information_schema.innodb_tables where name = 'boreal/doomed'"
@@ -134,3 +121,16 @@ def test_a_dropped_table_and_purged_binlogs_are_freed(collected):
     assert not large_forks(collected, "sn-1") & {fork_of(0, space), *retained}
     large_forks(collected, "sn-3")
     collected.boreal("verify")
+
+
+def test_a_reader_reads_its_old_pages_after_garbage_collection(cluster):
+    """It comes last: the reader's pin keeps dropped tables for ten minutes after its removal."""
+    fill(cluster, "changed", 2)
+    with added_reader(cluster) as reader:
+        began = incarnation(cluster, reader)
+        until(lambda: cluster.instance_status("db-1").followers, "the reader's report")
+        cluster.run("update changed set body = reverse(body) where id = 1")
+        cluster.boreal("restart", "sn-2")
+        collect_garbage(cluster)
+        assert_equal_to_the_writer(cluster)
+        assert incarnation(cluster, reader) == began
