@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import product
 from pathlib import Path
 from time import monotonic
@@ -86,6 +87,11 @@ def whole(cluster: ComposedCluster) -> None:
     until(is_whole, "all nodes to catch up and all instances to serve")
 
 
+def await_reader(cluster: ComposedCluster, dsn: str) -> None:
+    """Wait until a reader answers. A reader endpoint leads to the writer while none is prompt."""
+    until(lambda: cluster.query("select pg_is_in_recovery()", dsn) == [(True,)], "a reader")
+
+
 def test_containers_register_by_themselves(running: Running) -> None:
     found = running.cluster.status()
     assert found["data_dir"] is None
@@ -111,9 +117,14 @@ def test_what_is_to_last_is_on_volumes_and_nothing_else(running: Running) -> Non
 
 
 def test_nothing_runs_as_root(running: Running) -> None:
-    for name in ("control", "endpoints", "aws", "replicator", "warehouse", NODES[0], INSTANCES[0]):
+    """Each health check begins as Docker's `runc init`, which is root until it changes its user."""
+
+    def is_unprivileged(name: str) -> bool:
         _, *rows = docker("top", running.cluster.prefix + name, "-o", "pid,uid").splitlines()
-        assert {row.split()[1] for row in rows} == {"10001"}
+        return {row.split()[1] for row in rows} == {"10001"}
+
+    for name in ("control", "endpoints", "aws", "replicator", "warehouse", NODES[0], INSTANCES[0]):
+        until(partial(is_unprivileged, name), f"only processes of user 10001 in {name}")
 
 
 def test_clients_may_insist_on_tls(running: Running) -> None:
@@ -182,7 +193,7 @@ def test_the_writer_dies_and_a_reader_takes_over(running: Running) -> None:
     assert cluster.writer() != former
     cluster.start(former)
     whole(cluster)
-    assert cluster.instance(former)["role"] == "reader"
+    until(lambda: cluster.instance(former)["role"] == "reader", "it to report as a reader")
 
 
 @pytest.mark.parametrize(
@@ -242,7 +253,7 @@ def test_the_endpoints_may_be_restarted(running: Running) -> None:
         with pytest.raises(psycopg.OperationalError):
             session.execute("select 1")
     running.progress()
-    assert cluster.query("select pg_is_in_recovery()", cluster.reader_dsn) == [(True,)]
+    await_reader(cluster, cluster.reader_dsn)
     cluster.query("drop table held")
 
 
@@ -280,7 +291,7 @@ def test_a_writer_that_is_cut_off_is_replaced_and_comes_back_as_a_reader(running
             session.execute("select 1")
     cluster.connect_again(former, "a", "b", "c")
     whole(cluster)
-    assert cluster.instance(former)["role"] == "reader"
+    until(lambda: cluster.instance(former)["role"] == "reader", "it to report as a reader")
 
 
 def test_a_writer_that_is_cut_off_from_storage_alone_is_replaced(running: Running) -> None:
@@ -291,12 +302,12 @@ def test_a_writer_that_is_cut_off_from_storage_alone_is_replaced(running: Runnin
     with cluster.unreachable(unfit, *NODES), cluster.unreachable(former, *NODES):
         running.progress()
         assert cluster.writer() == fit
-        assert cluster.instance(former)["alive"]
+        until(lambda: cluster.instance(former)["alive"], "it to report")
         until(lambda: not cluster.instance(former)["takes_clients"], "it to start over")
         running.progress()
     assert f"{former} is cut off from the storage nodes" in cluster.boreal("events")
     whole(cluster)
-    assert cluster.instance(former)["role"] == "reader"
+    until(lambda: cluster.instance(former)["role"] == "reader", "it to report as a reader")
 
 
 @pytest.mark.long
@@ -358,9 +369,9 @@ def test_awss_tools_work(running: Running) -> None:
     found = until(settled, "main to be available again")
     writers = [each for each in found["DBClusterMembers"] if each["IsClusterWriter"]]
     assert [each["DBInstanceIdentifier"] for each in writers] == [f"main-{cluster.writer()}"]
-    for endpoint, reads_only in (("Endpoint", False), ("ReaderEndpoint", True)):
-        dsn = make_conninfo(cluster.dsn, host=found[endpoint], port=found["Port"])
-        assert cluster.query("select pg_is_in_recovery()", dsn) == [(reads_only,)]
+    dsn = make_conninfo(cluster.dsn, host=found["Endpoint"], port=found["Port"])
+    assert cluster.query("select pg_is_in_recovery()", dsn) == [(False,)]
+    await_reader(cluster, make_conninfo(dsn, host=found["ReaderEndpoint"]))
 
 
 def test_a_token_lets_in(running: Running) -> None:

@@ -64,8 +64,12 @@ def session(pods: PodsInDocker, endpoint: str, scratch: Path) -> Iterator[psycop
 
 def writer(pods: PodsInDocker) -> Pod:
     control = pods.manifests.one("control")
-    said = pods.run(control, "boreal", "--control=127.0.0.1:7000", "status", "--json")
-    (name,) = json.loads(said)["endpoints"]["writer"]["instances"]
+
+    def writers() -> list[str]:
+        said = pods.run(control, "boreal", "--control=127.0.0.1:7000", "status", "--json")
+        return json.loads(said)["endpoints"]["writer"]["instances"]
+
+    (name,) = until(writers, "a writer that reports")
     return next(pod for pod in pods.pods if pod.name == name)
 
 
@@ -96,8 +100,9 @@ def test_commits_survive_their_writer(pods: PodsInDocker, scratch: Path) -> None
 
     def readers_see_it() -> bool:
         with session(pods, "reader", scratch) as connection:
-            assert connection.execute("SELECT pg_is_in_recovery()").fetchone() == (True,)
-            return connection.execute("SELECT count(*) FROM kept").fetchone() == (1001,)
+            # The writer answers until the endpoints have a route to a reader.
+            found = connection.execute("SELECT pg_is_in_recovery(), count(*) FROM kept")
+            return found.fetchone() == (True, 1001)
 
     until(readers_see_it, "a reader to have all of it")
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 
 import psycopg
 import pytest
@@ -17,6 +18,7 @@ from boreal.local.cluster import directory_of
 from tests.e2e.local import LocalCluster, fleet_directory
 from tests.released.encrypted import unpack_encrypted
 from tests.released.opening import RELEASED, answers, shop, with_ports
+from tests.support import sql
 from tests.support.aws_account import Account
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, until
@@ -75,6 +77,7 @@ def test_clusters_and_events_are_remembered(fleet: Fleet) -> None:
 
 @pytest.mark.parametrize("name", CLUSTERS)
 def test_each_cluster_has_its_data(fleet: Fleet, name: str) -> None:
+    fleet.cluster(name).query("select 1")  # `up` waits only for main, and psql connects once
     assert answers(fleet.cluster(name), "format-2").splitlines() == expected(name)
 
 
@@ -103,15 +106,16 @@ def test_the_aws_cluster_is_described_and_answers(fleet: Fleet) -> None:
         "select concat_ws('|', current_user, current_setting('random_page_cost'), count(*), "
         "md5(string_agg(m, '' order by i))) from t"
     )
-    with psycopg.connect(
+    connect = partial(
+        psycopg.connect,
         host=app["Endpoint"],
         port=app["Port"],
         user=secret["username"],
         password=secret["password"],
         dbname="postgres",
         connect_timeout=TIMEOUT_S,
-    ) as session:
-        ((by_password,),) = session.execute(question)
+    )
+    ((by_password,),) = sql.query(connect, question)
     app = until(available, "app to be available")
     (instance,) = rds.describe_db_instances(DBInstanceIdentifier="app-1")["DBInstances"]
     tags = rds.list_tags_for_resource(ResourceName=app["DBClusterArn"])["TagList"]
