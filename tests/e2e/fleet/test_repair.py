@@ -9,6 +9,7 @@ After each round, the WAL files on the other five nodes must come down to a fixe
 
 from __future__ import annotations
 
+import hashlib
 import json
 
 import pytest
@@ -59,6 +60,16 @@ def flip_wal(cluster, node):
             flip(path, offset + 100)
 
 
+def bundle_content(cluster, node):
+    """The stored PG_VERSION: every bundle lists it, so garbage collection never deletes it.
+
+    Encryption hides which file that is; then it is the first one.
+    """
+    name = hashlib.sha256(b"16\n").hexdigest()
+    contents = files(cluster, node, "bundles/contents/" + "?" * len(name))
+    return next((path for path in contents if path.name == name), contents[0])
+
+
 def repaired_nodes(cluster):
     return {each["instance"] for each in cluster.events() if each["kind"] == "storage_repaired"}
 
@@ -78,7 +89,7 @@ def test_damage_is_repaired_without_an_operator(cluster):
         client.progress(5)
     assert client.violations() == []
 
-    flip(files(cluster, "sn-5", "bundles/contents/*")[0], 0)
+    flip(bundle_content(cluster, "sn-5"), 0)
     report = json.loads(cluster.boreal("storage", "scrub", "--json"))
     check_fields("storage scrub", report)
     found = {node["name"]: [each["kind"] for each in node["damages"]] for node in report["nodes"]}
@@ -113,7 +124,8 @@ def stays_flat(cluster, write):
         return lowest > before and kept_bytes(cluster) < BOUND_BYTES
 
     until(collected, "the other nodes to delete WAL")
-    assert evicted(cluster) == [DEAD]
+    # A live node that stalled during the write is evicted too, until it has caught up.
+    until(lambda: evicted(cluster) == [DEAD], f"only {DEAD} to be evicted")
 
 
 def rebuilds(cluster, stranded_at):

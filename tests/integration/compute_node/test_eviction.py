@@ -217,7 +217,7 @@ async def test_only_writing_transactions_are_waited_for(
         session.execute("BEGIN")
         session.execute(statement.encode())
         settling = asyncio.create_task(sync_storage(stock, Indexed()))
-        done, _ = await asyncio.wait([settling], timeout=1.0)
+        done, _ = await asyncio.wait([settling], timeout=1.0 if is_waited_for else TIMEOUT_S)
         assert bool(done) is not is_waited_for
         session.execute("COMMIT")
     assert await asyncio.wait_for(settling, TIMEOUT_S) >= before
@@ -232,7 +232,14 @@ async def test_a_prepared_transaction_is_not_waited_for(stock: StockPostgres) ->
 async def test_the_read_point_waits_for_storage_nodes(
     stock: StockPostgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cache, "_SYNC_TIMEOUT_S", 0.3)
+    make_durable = cache.make_durable
+
+    async def shorten_the_next_wait(connection: cache.Connection) -> Lsn:
+        # Not earlier: the wait for transactions has the same timeout, and runs a query.
+        monkeypatch.setattr(cache, "_SYNC_TIMEOUT_S", 0.3)
+        return await make_durable(connection)
+
+    monkeypatch.setattr(cache, "make_durable", shorten_the_next_wait)
     with pytest.raises(NotNow, match="indexed"):
         await sync_storage(stock, Indexed(nodes=2))
 

@@ -9,6 +9,7 @@ import asyncio
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import replace
@@ -20,7 +21,7 @@ from boreal.types import PAGE_BYTES, BlockNumber, Epoch, Fork, Lsn, NodeName, Re
 from compute_node.storage.read_path import HedgeBudget, Hedging, NodeHealth, ReadTimeouts
 from compute_node.storage.volume_client import DEFAULT_LIMITS, VolumeClient
 from tests.support.fake_storage import FakeStorageNode, running
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
 LSN = Lsn(1000)
@@ -107,14 +108,28 @@ async def test_reads_in_flight_on_a_node_that_stops_all_get_away() -> None:
 
 async def test_range_reads_in_flight_together_go_to_several_nodes() -> None:
     nodes = [FakeStorageNode(f"sn-{number}") for number in range(1, 4)]
-    client = VolumeClient(VolumeId("v"), Epoch(1), limits=LIMITS)
+    # Every answer takes 1 ms on this clock. On a real one, a stall makes a node look slow.
+    now = 0.0
+    limits = replace(LIMITS, ranges=ReadTimeouts(attempt_s=TIMEOUT_S, total_s=TIMEOUT_S))
+    client = VolumeClient(VolumeId("v"), Epoch(1), limits=limits, clock=lambda: now)
+
+    def in_flight() -> int:
+        return sum(client.range_reads.health(name).in_flight for name in client.members)
+
     try:
         async with running(*nodes) as members:
             await client.set_members(members)
             for _ in range(10):
-                await asyncio.gather(
+                for node in nodes:
+                    node.hanging = True
+                reading = asyncio.gather(
                     *(client.get_pages(HEAP, BlockNumber(n * 8), 8, LSN) for n in range(6))
                 )
+                await until_async(lambda: in_flight() == 6, "all reads to be in flight")
+                now += 0.001
+                for node in nodes:
+                    node.hanging = False
+                await reading
             assert all(node.calls.count("GetPages") >= 6 for node in nodes)
     finally:
         await client.close()
@@ -124,20 +139,17 @@ async def test_a_slow_node_goes_on_beside_the_next() -> None:
     """On a busy machine all are slow: cancelling an attempt wastes its work."""
     nodes = [FakeStorageNode(f"sn-{number}") for number in range(1, 3)]
     never = Hedging(first_s=0.1, share=0.0, burst=0)
-    limits = replace(LIMITS, pages=ReadTimeouts(attempt_s=2.0, total_s=30.0, hedging=never))
+    limits = replace(LIMITS, pages=replace(LIMITS.pages, hedging=never))
     client = VolumeClient(VolumeId("v"), Epoch(1), limits=limits)
     try:
         async with running(*nodes) as members:
             await client.set_members(members)
             for node in nodes:
                 node.hanging = True
+            began = time.monotonic()
             reading = asyncio.ensure_future(client.get_pages(HEAP, BlockNumber(0), 1, LSN))
-            async with asyncio.timeout(TIMEOUT_S):
-                while not nodes[0].calls:
-                    await asyncio.sleep(0.005)
-                assert not nodes[1].calls
-                while not nodes[1].calls:
-                    await asyncio.sleep(0.005)
+            await until_async(lambda: nodes[1].calls, "the second node to be asked")
+            assert time.monotonic() - began >= limits.pages.attempt_s
             nodes[0].hanging = False
             assert await reading == [None]
             assert [node.calls for node in nodes] == [["GetPages"], ["GetPages"]]

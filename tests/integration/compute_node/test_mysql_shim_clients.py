@@ -9,6 +9,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
+import psutil
 import pymysql
 import pytest
 
@@ -133,13 +134,25 @@ def test_a_commit_is_invisible_until_durable(server, threads):
 
 
 @contextmanager
+def suspended(server):
+    process = psutil.Process(server.pid)
+    process.suspend()
+    try:
+        until(lambda: process.status() == psutil.STATUS_STOPPED, "mysqld to stop")
+        yield
+    finally:
+        process.resume()
+
+
+@contextmanager
 def offered(server):
     """A TCP client from 127.0.0.9, and the offer of its other end."""
     with socket.create_server(("127.0.0.1", 0)) as endpoint:
         client = socket.create_connection(endpoint.getsockname(), source_address=("127.0.0.9", 0))
         with client, endpoint.accept()[0] as end, Offer(end, str(server.agent.handover)) as offer:
             end.setblocking(False)
-            assert offer.make() is None
+            with suspended(server):  # the shim allows only 0.1 s from accept() to the message
+                assert offer.make() is None
             assert until(offer.answer, "the answer") is Outcome.TAKEN
             yield client, offer
 

@@ -79,16 +79,17 @@ async def test_killed_in_the_middle_of_its_work_it_continues(
     append(segment, recorded_run, last.lsn, recorded_run.import_lsn)
     with _running(config) as process:
         await _import(config, recorded_run)
-        send_vdl(segment, last.lsn)
+        third = (last.lsn - recorded_run.import_lsn) // 3
+        send_vdl(segment, Lsn(last.lsn - PAGE_BYTES))  # work remains, however late the kill is
         process.notify()
-        some = Lsn(recorded_run.import_lsn + (last.lsn - recorded_run.import_lsn) // 3)
-        _wait(lambda: segment.shared.indexed > some)
+        _wait(lambda: segment.shared.indexed > recorded_run.import_lsn + third)
         os.kill(process.pid, 9)
         assert await process.ended() == -9
     killed_at = segment.shared.indexed
+    send_vdl(segment, last.lsn)
     fork = RelationFork(1663, 5, 1259, Fork.MAIN)
     with _running(config):
-        _wait(lambda: segment.shared.indexed > killed_at)
+        _wait(lambda: segment.shared.indexed >= last.lsn)
         # Hint bits aside: tests/integration/storage_node/test_materialize.py compares under masks.
         await _same_lsns(config, fork, last)
     assert killed_at < last.lsn, "it was killed too late to prove anything"
