@@ -19,7 +19,7 @@ import pytest
 
 from boreal.rpc.edge import fork_to_wire, open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
-from boreal.types import PAGE_BYTES, Fork, Lsn, RelationFork
+from boreal.types import PAGE_BYTES, Fork, Lsn, RelationFork, record_end_before
 from boreal.waiting import wait_until
 from storage_node.config import StorageConfig
 from storage_node.pages import process as page_process
@@ -89,7 +89,7 @@ async def test_killed_in_the_middle_of_its_work_it_continues(
     send_vdl(segment, last.lsn)
     fork = RelationFork(1663, 5, 1259, Fork.MAIN)
     with _running(config):
-        _wait(lambda: segment.shared.indexed >= last.lsn)
+        _wait(lambda: segment.shared.indexed >= record_end_before(last.lsn))
         # Hint bits aside: tests/integration/storage_node/test_materialize.py compares under masks.
         await _same_lsns(config, fork, last)
     assert killed_at < last.lsn, "it was killed too late to prove anything"
