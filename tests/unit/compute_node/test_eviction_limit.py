@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -30,7 +31,7 @@ from compute_node.shipping.link import LinkState, LinkTiming
 from compute_node.shipping.shipper import Shipper
 from compute_node.storage.volume_client import VolumeClient
 from tests.support.fake_storage import FakeStorageNode, running
-from tests.support.waiting import until_async
+from tests.support.waiting import TIMEOUT_S, until_async
 from tests.unit.compute_node.test_shipper import MIB, START, Shipping
 
 TIMING = LinkTiming(contact_interval_s=0.02, eviction_grace_s=0.0, poll_interval_s=0.02)
@@ -180,6 +181,7 @@ class LargeNode(FakeStorageNode):
 
 async def test_the_default_follows_the_size_of_the_database():
     storage = VolumeClient("v", 1)
+    storage.index_states = partial(storage.index_states, within_s=TIMEOUT_S)
     limit = EvictionLimit(storage)
     async with running(*(LargeNode(f"sn-{n}") for n in range(1, 7))) as members:
         await storage.set_members(members)

@@ -34,7 +34,7 @@ from tests.support.fake_storage import LOG_START, FakeStorageNode, running
 from tests.support.waiting import TIMEOUT_S, until_async
 from tests.support.wal_builder import WalBuilder, body
 
-LIMITS = replace(DEFAULT_LIMITS, changes=Deadlines(call_s=1.0))
+LIMITS = replace(DEFAULT_LIMITS, changes=Deadlines(call_s=TIMEOUT_S))
 FIRST = Lineage.of([(1, LOG_START)])
 
 

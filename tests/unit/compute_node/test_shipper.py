@@ -53,6 +53,11 @@ class Shipping:
     def state_of(self, node: FakeStorageNode) -> LinkState:
         return next(x.state for x in self.shipper.links if x.node == node.address.name)
 
+    async def idle(self) -> None:
+        """Wait until no append is in flight, not even an empty one that renews the lease."""
+        links = self.shipper._links.values()
+        await until_async(lambda: all(link._in_flight is None for link in links))
+
     async def durable(self) -> None:
         """Wait until all that was pushed is durable."""
         await until_async(lambda: self.shipper.vdl == self.shipper.end)
@@ -135,7 +140,7 @@ async def test_a_node_that_is_away_holds_what_is_held_everywhere() -> None:
 
 async def test_an_idle_writer_still_tells_the_last_vdl() -> None:
     async with shipping_to_six() as f:
-        await until_async(lambda: len(f.shipper.contacts) == 6)
+        await f.idle()
         before = [len(n.appends) for n in f.nodes]
         f.push(b"x" * 100)
         await until_async(lambda: all(n.state.vdl == f.shipper.end for n in f.nodes))
@@ -145,6 +150,7 @@ async def test_an_idle_writer_still_tells_the_last_vdl() -> None:
 
 async def test_what_piles_up_during_a_batch_goes_in_the_next_one() -> None:
     async with shipping_to_six() as f:
+        await f.idle()
         for _ in range(1000):
             f.push(b"y" * 10)
         await f.everywhere()
@@ -197,7 +203,8 @@ async def test_with_three_dead_commits_wait_and_go_on_soon_after_one_is_back() -
 
 
 async def test_a_paused_node_gets_one_batch_and_the_rest_when_it_wakes() -> None:
-    async with shipping_to_six() as f:
+    async with shipping_to_six(ack_timeout_s=TIMEOUT_S) as f:
+        await f.idle()
         slow = f.nodes[2]
         slow.pause()
         for _ in range(200):
@@ -546,13 +553,13 @@ async def test_contact_is_when_what_was_answered_was_sent() -> None:
 
 async def test_a_writer_is_cut_off_while_fewer_than_four_nodes_answer() -> None:
     """Whether it is told so or, as with packets that are dropped, hears nothing at all."""
-    async with shipping_to_six(buffer_bytes=2 * MIB) as f:
+    async with shipping_to_six(buffer_bytes=2 * MIB, ack_timeout_s=TIMEOUT_S) as f:
         await until_async(lambda: not f.shipper.cut_off)
         f.nodes[0].pause()
         f.nodes[1].pause()
         await f.nodes[2].kill()
         await until_async(lambda: f.shipper.cut_off)
-        assert f.state_of(f.nodes[0]) is LinkState.STREAMING  # for seconds still
+        assert f.state_of(f.nodes[0]) is LinkState.STREAMING  # until the ack timeout
         f.nodes[0].resume()
         await until_async(lambda: not f.shipper.cut_off)
         for _ in range(20):
@@ -563,7 +570,7 @@ async def test_a_writer_is_cut_off_while_fewer_than_four_nodes_answer() -> None:
         await until_async(lambda: f.state_of(f.nodes[2]) is LinkState.CATCHING_UP)
         began = monotonic()
         await until_async(lambda: sorted(f.shipper.contacts)[3] > began + 1.5 * LEASE_S)
-        assert not f.shipper.cut_off  # one that catches up answers too
+        await until_async(lambda: not f.shipper.cut_off)  # one that catches up answers too
 
 
 async def test_a_fenced_writer_loses_contact_and_learns_of_it_though_idle() -> None:

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator
+import time
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
@@ -50,7 +51,12 @@ from compute_node.storage.read_path import (
     ReadTimeouts,
     order_nodes,
 )
-from compute_node.storage.volume_client import DEFAULT_LIMITS, MAX_READ_LOG_BYTES, VolumeClient
+from compute_node.storage.volume_client import (
+    DEFAULT_LIMITS,
+    MAX_READ_LOG_BYTES,
+    VolumeClient,
+    VolumeClientLimits,
+)
 from tests.support.fake_storage import LOG_START, SYSTEM_IDENTIFIER, FakeStorageNode, running
 from tests.support.waiting import TIMEOUT_S
 
@@ -58,11 +64,17 @@ HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
 LSN = Lsn(LOG_START + 100)
 LIMITS = replace(
     DEFAULT_LIMITS,
-    pages=ReadTimeouts(attempt_s=0.3, total_s=2.0),
-    ranges=ReadTimeouts(attempt_s=0.3, total_s=2.0),
-    bulk=ReadTimeouts(attempt_s=0.5, total_s=2.0),
+    pages=ReadTimeouts(attempt_s=TIMEOUT_S, total_s=2.0),
+    ranges=ReadTimeouts(attempt_s=TIMEOUT_S, total_s=2.0),
+    bulk=ReadTimeouts(attempt_s=TIMEOUT_S, total_s=2.0),
     changes=Deadlines(call_s=2 * TIMEOUT_S),  # who waits for a hung node waits for good
 )
+SHORT_ATTEMPTS = replace(
+    LIMITS,
+    pages=replace(LIMITS.pages, attempt_s=0.3),
+    bulk=replace(LIMITS.bulk, attempt_s=0.5),
+)
+"""For hung nodes. A healthy node may time out too, so calls cannot be counted."""
 
 
 def page_of(number: int) -> bytes:
@@ -70,12 +82,14 @@ def page_of(number: int) -> bytes:
 
 
 @asynccontextmanager
-async def six(epoch: int = 1) -> AsyncIterator[tuple[VolumeClient, list[FakeStorageNode]]]:
+async def six(
+    epoch: int = 1, limits: VolumeClientLimits = LIMITS, clock: Callable[[], float] = time.monotonic
+) -> AsyncIterator[tuple[VolumeClient, list[FakeStorageNode]]]:
     """A client of six nodes that hold five pages of HEAP."""
     nodes = [FakeStorageNode(f"sn-{number}") for number in range(1, 7)]
     for node in nodes:
         node.pages[HEAP] = [page_of(number) for number in range(1, 6)]
-    client = VolumeClient(VolumeId("v"), Epoch(epoch), limits=LIMITS)
+    client = VolumeClient(VolumeId("v"), Epoch(epoch), limits=limits, clock=clock)
     try:
         async with running(*nodes) as members:
             await client.set_members(members)
@@ -136,7 +150,7 @@ async def test_the_other_reads_come_from_any_node() -> None:
     ids=lambda failure: failure.code,
 )
 async def test_the_next_node_is_asked_when_one_cannot_serve(failure: BorealError) -> None:
-    async with six() as (client, nodes):
+    async with six(clock=lambda: 0.0) as (client, nodes):  # AVOID_S never passes
         for node in nodes[:5]:
             node.failure = failure
         for _ in range(20):
@@ -146,7 +160,7 @@ async def test_the_next_node_is_asked_when_one_cannot_serve(failure: BorealError
 
 
 async def test_hung_and_dead_nodes_are_passed_over() -> None:
-    async with six() as (client, nodes):
+    async with six(limits=SHORT_ATTEMPTS) as (client, nodes):
         nodes[0].hanging = nodes[1].hanging = True
         nodes[2].page_server.port = 1  # nobody listens there
         await client.set_members([node.member for node in nodes])
@@ -176,7 +190,7 @@ async def test_a_node_that_comes_back_is_found_within_the_time() -> None:
 
 
 async def test_nodes_that_live_are_waited_for() -> None:
-    async with six() as (client, nodes):
+    async with six(limits=SHORT_ATTEMPTS) as (client, nodes):
         for node in nodes:
             node.hanging = True
         reading = asyncio.create_task(page_at(client, 0))
@@ -316,21 +330,23 @@ async def test_a_superseded_writer_is_told_at_once() -> None:
 
 async def test_positions_are_those_of_the_nodes_that_answer() -> None:
     async with six() as (client, nodes):
-        nodes[0].hanging = True
-        nodes[1].failure = UnknownVolume("not here")
-        positions = await client.positions(within_s=2)
+        nodes[0].failure = nodes[1].failure = UnknownVolume("not here")
+        positions = await client.positions(within_s=TIMEOUT_S)
         assert set(positions) == {"sn-3", "sn-4", "sn-5", "sn-6"}
         assert positions[NodeName("sn-3")].state == nodes[2].state
         assert positions[NodeName("sn-3")].system_identifier == SYSTEM_IDENTIFIER
-        for node in nodes[1:4]:
-            node.failure = UnknownVolume("not here")
+        nodes[0].failure, nodes[0].hanging = None, True
+        nodes[2].failure = UnknownVolume("not here")
+        assert set(await client.positions(within_s=0.01)) == {"sn-4", "sn-5", "sn-6"}
+        nodes[3].failure = UnknownVolume("not here")
         asking = asyncio.create_task(client.positions(within_s=0.01))
-        while nodes[5].calls.count("GetPosition") < 2:
+        while nodes[5].calls.count("GetPosition") < 3:
             await asyncio.sleep(0.005)
         nodes[0].hanging = False  # late, but a read quorum needs it
         assert set(await asking) == {"sn-1", "sn-5", "sn-6"}
         nodes[2].failure = nodes[3].failure = None
-        assert set(await client.index_states()) == {node.name for node in nodes} - {"sn-2"}
+        states = await client.index_states(within_s=TIMEOUT_S)
+        assert set(states) == {node.name for node in nodes} - {"sn-2"}
 
 
 async def test_a_volume_is_made_and_filled_on_every_node_that_can() -> None:

@@ -9,7 +9,6 @@ import asyncio
 import random
 import time
 from collections.abc import AsyncIterator
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -21,7 +20,7 @@ from lab.faults.network import rules
 from lab.faults.network_rules import NetworkRules, Rule, is_cut, lag_s
 from lab.faults.proxy import hosts, ports, serve
 from lab.faults_spec import Action, FaultKind
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 _LONG = 1e12
 _CALLERS = {"db-1": "127.0.77.201", "db-2": "127.0.77.202"}
@@ -126,15 +125,15 @@ async def test_nothing_passes_a_cut_before_it_ends(
     writer.write(b"before")
     assert await asyncio.wait_for(reader.readexactly(6), TIMEOUT_S) == b"before"
     made = rules(Action(kind=kind, targets=("db-1",), for_s=1.0), ("db-1",), ())
-    network_rules.add(*made)
+    network_rules.add(*(replace(rule, until=_LONG) for rule in made))
+    await until_async(lambda: network_rules._rules, "the proxy to read the rules")
     other_reader, other_writer = await _connect("db-2", port)
-    with suppress(TimeoutError):
-        while True:  # what is on its way when it begins may pass
-            writer.write(b"x")
-            other_writer.write(b"y")
-            assert await asyncio.wait_for(other_reader.readexactly(1), TIMEOUT_S) == b"y"
-            await asyncio.wait_for(reader.readexactly(1), 0.1)
-    await asyncio.wait_for(reader.readexactly(1), TIMEOUT_S)
+    writer.write(b"x")
+    other_writer.write(b"y")
+    assert await asyncio.wait_for(other_reader.readexactly(1), TIMEOUT_S) == b"y"
+    network_rules.clear(["db-1"])
+    network_rules.add(*made)  # the same cut, now with its end
+    assert await asyncio.wait_for(reader.readexactly(1), TIMEOUT_S) == b"x"
     assert time.monotonic() >= made[0].until
     for each in (writer, other_writer):
         each.close()
