@@ -23,7 +23,8 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.long
 
 SIZE_MB = int(os.environ.get("BOREAL_IMPORT_MB", "15"))
-TPS = int(os.environ.get("BOREAL_IMPORT_TPS", "0"))
+TPS = int(os.environ.get("BOREAL_IMPORT_TPS", "100"))
+"""Without a limit, four clients can outrun the one apply worker on the same cores."""
 MB_PER_SCALE = 15
 LIMIT_S = 300 + SIZE_MB
 LITTLE_LAG_BYTES = 256 * 1024
