@@ -16,10 +16,10 @@ from typing import Any, Final
 
 from boreal.archive.plan import Piece, Plan, format_time
 from boreal.engines.interface import LogFormat, ReadWal, TimePoint
+from boreal.engines.wal_tail import tail_starts
 from boreal.errors import BadUsage, DamagedObject
-from boreal.types import PAGE_BYTES, Lsn
+from boreal.types import Lsn
 
-_TAIL_BYTES: Final = 64 * 1024
 _CLOCK_SKEW_US: Final = 60_000_000
 """Commit times are the writer's, and the times in names are the replicator's."""
 _CACHED_PIECES: Final = 3
@@ -83,13 +83,8 @@ def _reaches(plan: Plan, piece: Piece, unix_us: int) -> bool:
 
 def _record_end(plan: Plan, read: ReadWal, log: LogFormat, upto: Lsn) -> Lsn:
     """The last record end at or below `upto`, but at least the end of the image's bundle."""
-    tail = _TAIL_BYTES
-    while upto > plan.image.end:
-        begin = Lsn(max(plan.image.start, upto - tail) // PAGE_BYTES * PAGE_BYTES)
-        end = log.last_record_end(read(begin, upto), begin)
-        if end is not None:
-            return max(end, plan.image.end)
-        if begin == plan.image.start:
-            break
-        tail *= 4
+    if upto > plan.image.end:
+        for begin in tail_starts(plan.image.start, upto):
+            if (end := log.last_record_end(read(begin, upto), begin)) is not None:
+                return max(end, plan.image.end)
     return plan.image.end

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from boreal.engines.interface import LogFormat
+from boreal.engines.wal_tail import tail_starts
 from boreal.errors import BelowLogStart, BorealError, NoBundle, NotNow, StaleEpoch
 from boreal.quorum import SIX_WAY, SegmentState
 from boreal.rpc.generated import storage_pb2
@@ -66,15 +67,11 @@ def acknowledged_bound(view: LogView, states: Mapping[NodeName, SegmentState]) -
 
 def cut_at_record_end(log: LogFormat, start: Lsn, data: bytes) -> bytes:
     """Shorten the WAL at `start` to its last record end, if there is one in it. Pure."""
-    first, tail = -start % PAGE_BYTES, 8 * PAGE_BYTES
-    while True:
-        offset = first + max(0, len(data) - first - tail) // PAGE_BYTES * PAGE_BYTES
-        end = log.last_record_end(data[offset:], Lsn(start + offset))
+    for begin in tail_starts(Lsn(start + -start % PAGE_BYTES), Lsn(start + len(data))):
+        end = log.last_record_end(data[begin - start :], begin)
         if end is not None and end > start:
             return data[: end - start]
-        if offset == first:
-            return data
-        tail *= 4
+    return data
 
 
 class VolumeSource:

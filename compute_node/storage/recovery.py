@@ -9,6 +9,7 @@ import asyncio
 import time
 from collections.abc import Callable, Mapping
 
+from boreal.engines.wal_tail import tail_starts
 from boreal.errors import (
     BelowLogStart,
     BeyondLog,
@@ -32,7 +33,7 @@ from boreal.quorum import (
     plan_recovery,
 )
 from boreal.quorum.lease import former_holds_until
-from boreal.types import PAGE_BYTES, Epoch, Lsn, NodeName, format_lsn
+from boreal.types import Epoch, Lsn, NodeName, format_lsn
 from compute_node.storage.client import SegmentPosition
 from compute_node.storage.group_client import members_of
 from compute_node.storage.volume_client import MAX_READ_LOG_BYTES, VolumeClient
@@ -41,7 +42,6 @@ _log = logs.Log()
 
 _RETRY_S = 0.2
 _POLL_S = 0.05
-_FIRST_TAIL_BYTES = 64 * 1024
 _REBUILT = (BelowLogStart, BeyondLog, LineageNotAdopted, UnknownVolume)
 """The source no longer has the copy that answered the fence."""
 _UNREADABLE = (CorruptData, Unreachable, UnknownOutcome, *_REBUILT)
@@ -103,21 +103,14 @@ async def _fence(storage: VolumeClient, epoch: Epoch) -> dict[NodeName, SegmentP
 
 
 async def find_log_end(storage: VolumeClient, source: NodeName, state: SegmentState) -> Lsn:
-    """The end of the last complete record in `source`'s WAL (T in `boreal.quorum`).
-
-    Reads a growing tail until it holds a complete record, as a record can be of any length.
-    """
-    tail = _FIRST_TAIL_BYTES
-    while True:
-        start = Lsn(max(state.start, state.scl - tail) // PAGE_BYTES * PAGE_BYTES)
+    """The end of the last complete record in `source`'s WAL (T in `boreal.quorum`)."""
+    for start in tail_starts(state.start, state.scl):
         end = storage.engine.log.last_record_end(await _read(storage, source, state, start), start)
         if end is not None:
             return end
-        if start == state.start:
-            raise CorruptWal(
-                f"{source} holds no complete WAL record from {format_lsn(start)} on", lsn=start
-            )
-        tail *= 4
+    raise CorruptWal(
+        f"{source} holds no complete WAL record from {format_lsn(state.start)} on", lsn=state.start
+    )
 
 
 async def _read(storage: VolumeClient, source: NodeName, state: SegmentState, start: Lsn) -> bytes:

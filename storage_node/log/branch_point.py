@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Final
 
 from boreal.engines.interface import LogFormat, ReadWal
+from boreal.engines.wal_tail import tail_starts
 from boreal.errors import BelowLogStart, NoBundle
 from boreal.quorum import Lineage
-from boreal.types import PAGE_BYTES, Lsn, format_lsn
+from boreal.types import Lsn, format_lsn
 from storage_node.log.segment import Segment
-
-_TAIL_BYTES: Final = 64 * 1024
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,15 +82,10 @@ def durable_record_end(segment: Segment, upto: Lsn) -> Lsn:
 
 def _record_end(log_format: LogFormat, read: ReadWal, start: Lsn, upto: Lsn) -> Lsn:
     """The last record end in [start, upto]. BelowLogStart if there is none."""
-    tail = _TAIL_BYTES
-    while upto > start:
-        begin = Lsn(max(start, upto - tail) // PAGE_BYTES * PAGE_BYTES)
-        end = log_format.last_record_end(read(begin, upto), begin)
-        if end is not None:
-            return end
-        if begin == start:
-            break
-        tail *= 4
+    if upto > start:
+        for begin in tail_starts(start, upto):
+            if (end := log_format.last_record_end(read(begin, upto), begin)) is not None:
+                return end
     raise BelowLogStart(
         f"the WAL begins at {format_lsn(start)}, and no record ends by {format_lsn(upto)}",
         start_lsn=start,

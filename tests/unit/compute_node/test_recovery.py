@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from boreal.engines.postgres.wal import Rmgr, XlogInfo
 from boreal.errors import (
     BelowLogStart,
     BorealError,
@@ -476,6 +477,21 @@ async def test_the_end_of_a_long_log_is_found_in_its_tail() -> None:
     log = wal(2000, size=250)
     assert len(log.data) > 3 * 64 * 1024
     assert await end_of(log.data) == (log.end, 1)
+
+
+async def test_the_end_is_found_without_reading_earlier_switched_segments() -> None:
+    """Regression: each tail began in a switch's zeros, so a failover read all of the WAL."""
+    log = wal(1)
+    for _ in range(3):
+        log.add(Rmgr.XLOG, XlogInfo.SWITCH, b"")
+        log.fill_segment()
+    boundary = log.end
+    while log.end < boundary + PAGE_BYTES:
+        log.add(Rmgr.LOGICALMSG, 0, body(b"x" * 250))
+    assert await end_of(log.data) == (log.end, 1)
+    end, reads = await end_of(log.data[: boundary - log.start + 8])
+    assert end == boundary
+    assert reads <= 7, "five short tails, and the last whole segment"
 
 
 @pytest.mark.parametrize("unfinished_bytes", [0, 8, 70_000], ids=["whole", "torn", "half"])
