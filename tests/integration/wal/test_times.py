@@ -13,7 +13,7 @@ from itertools import pairwise
 import pytest
 
 from boreal.engines.interface import TimePoint
-from boreal.engines.postgres.wal import Rmgr, XactInfo
+from boreal.engines.postgres.wal import Rmgr, XactInfo, XlogInfo
 from boreal.engines.postgres.wal.stream import RecordStream
 from boreal.engines.postgres.wal.times import before, ended_at
 from boreal.types import PAGE_BYTES, Lsn
@@ -29,7 +29,7 @@ KINDS = (XactInfo.COMMIT, XactInfo.ABORT, XactInfo.COMMIT_PREPARED, XactInfo.PRE
 class Log:
     """Transactions that end a second apart, with other records between them."""
 
-    def __init__(self, transactions: int, fillings: int = 3, seed: int = 0) -> None:
+    def __init__(self, transactions: int, fillings: int = 3, seed: int = 0, switches=()) -> None:
         random.seed(seed)
         builder = WalBuilder()
         self.start = builder.start
@@ -44,6 +44,9 @@ class Log:
             previous_end = builder.end
             builder.add(Rmgr.XACT, kind, body(struct.pack(layout, time_us - _POSTGRES_EPOCH_US)))
             self.ends.append((time_us, previous_end, builder.end))
+            if number in switches:
+                builder.add(Rmgr.XLOG, XlogInfo.SWITCH, b"")
+                builder.fill_segment()
         builder.add(Rmgr.LOGICALMSG, 0, FILLING)
         self.end = builder.end
         self.data = bytes(builder.data)
@@ -69,6 +72,15 @@ def test_every_time_of_a_short_log(transactions: int) -> None:
     log = Log(transactions)
     for half_seconds in range(-2, 2 * transactions + 2):
         unix_us = NOON_US + half_seconds * 500_000
+        assert log.before(unix_us) == log.expected(unix_us)
+
+
+@pytest.mark.parametrize("switches", [(0,), (3, 4, 11)])
+def test_every_time_around_segment_switches(switches) -> None:
+    """Regression: the zeros after pg_switch_wal() were taken for damage."""
+    log = Log(12, switches=switches)
+    for seconds in range(-1, 16):
+        unix_us = NOON_US + seconds * 1_000_000
         assert log.before(unix_us) == log.expected(unix_us)
 
 

@@ -18,7 +18,7 @@ from boreal.engines.interface import ReadWal, TimePoint
 from boreal.engines.postgres.wal.record import INFO_MASK, RECORD_HEADER, parse_record
 from boreal.engines.postgres.wal.rmgr import XACT_OPERATION_MASK, Rmgr, XactInfo
 from boreal.engines.postgres.wal.stream import RawRecord, RecordStream
-from boreal.types import PAGE_BYTES, Lsn
+from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn
 
 DISORDER_US: Final = 2_000_000
 """The longest assumed delay between taking a timestamp and inserting its record. Only a stopped
@@ -57,9 +57,10 @@ def before(read: ReadWal, start: Lsn, end: Lsn, unix_us: int) -> TimePoint | Non
     low, high = start, end
     while high - low > _SEARCHED_BYTES:
         middle = Lsn((low + high) // 2 // PAGE_BYTES * PAGE_BYTES)
-        first = next(_ended(read, middle, high), None)
+        probe = _skip_switch_padding(read, middle)
+        first = next(_ended(read, probe, high), None)
         if first is not None and first <= unix_us - DISORDER_US:
-            low = middle
+            low = probe
         else:
             high = middle
     last: Lsn | None = None
@@ -72,6 +73,13 @@ def before(read: ReadWal, start: Lsn, end: Lsn, unix_us: int) -> TimePoint | Non
             last = record.end
         same_until = record.end
     return None if last is None else TimePoint(last, same_until, log_goes_on=False)
+
+
+def _skip_switch_padding(read: ReadWal, page: Lsn) -> Lsn:
+    """`page`, or the next segment's start if `page` lies in the zeros after an XLOG_SWITCH."""
+    if any(read(page, Lsn(page + PAGE_BYTES))):
+        return page
+    return Lsn(page + -page % WAL_SEGMENT_BYTES)
 
 
 def _ended(read: ReadWal, start: Lsn, end: Lsn) -> Iterator[int]:
