@@ -26,29 +26,29 @@ from tests.support.services import DECLARED_SKIP
 
 TESTS = Path(__file__).parent
 BUDGETS_S = {
-    "unit": 260,
-    "unit/aws_api": 110,
-    "smoke": 180,
-    "integration": 620,
-    "integration/compute_node": 540,
-    "integration/storage_node": 500,
-    "e2e/availability": 560,
-    "e2e/backups": 330,
-    "e2e/clusters": 400,
-    "e2e/fleet": 190,
-    "e2e/imports": 350,
-    "e2e/monitoring": 380,
-    "e2e/mysql": 300,
-    "e2e/postgres": 390,
-    "e2e/regions": 600,
-    "e2e/serverless": 270,
+    "unit": 250,
+    "unit/aws_api": 60,
+    "smoke": 140,
+    "integration": 580,
+    "integration/compute_node": 370,
+    "integration/storage_node": 360,
+    "e2e/availability": 680,
+    "e2e/backups": 500,
+    "e2e/clusters": 540,
+    "e2e/fleet": 210,
+    "e2e/imports": 400,
+    "e2e/monitoring": 410,
+    "e2e/mysql": 320,
+    "e2e/postgres": 420,
+    "e2e/regions": 770,
+    "e2e/serverless": 320,
     "e2e/zero_etl": 330,
-    "released": 420,
-    "deploy": 700,
-    "kubernetes": 240,
-    "packaging": 130,
+    "released": 440,
+    "deploy": 480,
+    "kubernetes": 290,
+    "packaging": 140,
 }
-"""Every suite, by its directory in tests/, with its time beside another suite on two slow cores."""
+"""Every suite, by its directory in tests/, with its time beside another suite on two cores."""
 _PORTS = range(10000, 30000)
 """Divided among the processes: a fleet would take the ports of another's stopped process."""
 _PROGRESS_S = 60
