@@ -1,0 +1,43 @@
+"""The query for a checksum of a table's rows, by which two PostgreSQL servers are compared.
+
+It hashes each row's text and adds the hashes. So it needs no key, order or equality operator,
+counts duplicates, and does not depend on collations, OIDs or the server's version (13 and later).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+SETTINGS: Final[Mapping[str, str]] = {
+    "search_path": "",  # no user's function can stand in for a built-in one
+    "row_security": "off",  # an error instead of fewer rows
+    "datestyle": "ISO, MDY",
+    "intervalstyle": "postgres",
+    "timezone": "UTC",
+    "extra_float_digits": "3",
+    "bytea_output": "hex",
+    "lc_monetary": "C",
+    "quote_all_identifiers": "off",
+}
+"""What both sessions must set, so that they print equal values alike."""
+PLATFORM: Final = (
+    "select current_setting('server_encoding'), hashtextextended('byte order' collate \"C\", 0)"
+)
+"""Two servers that answer this query differently need the portable checksum."""
+
+
+def checksum_query(columns: Sequence[str], rows: str, *, portable: bool = False) -> str:
+    """A query for one row: the number of rows, and the sum of their 64-bit hashes.
+
+    `columns` are quoted names or expressions, such as `t.*`, and `rows` is a FROM clause, such as
+    `from only public.orders t`. The portable checksum is slower, and needs text that is convertible
+    to UTF-8.
+    """
+    text = f"row({', '.join(columns)})::text"
+    if portable:
+        digits = f"left(encode(sha256(convert_to({text}, 'UTF8')), 'hex'), 16)"
+        hashed = f"('x' || {digits})::bit(64)::bigint"
+    else:
+        hashed = f'hashtextextended({text} collate "C", 0)'
+    return f"select count(*), coalesce(sum({hashed}), 0) {rows}"
