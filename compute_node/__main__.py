@@ -13,6 +13,7 @@ import click
 import uvloop
 
 from boreal.engines import POSTGRES
+from boreal.engines.versions import untested
 from boreal.errors import BorealError
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX
 from boreal.observability import logs
@@ -38,6 +39,8 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> None:
     """Run the agent until SIGTERM or SIGINT."""
     config.data_dir.mkdir(parents=True, exist_ok=True)
     engine = engine_class(config)
+    if risk := untested(engine.name, engine.info.version):
+        _log.warning("the engine's version is untested", why=risk)
     if config.access_keys and not config.known_as:
         _log.warning("without --known-as, IAM tokens for any host and port are accepted")
     agent = Agent(engine)

@@ -104,9 +104,13 @@ class CatalogClient:
         with calling(CONTROL, "Upgrade"):
             return await self._stub.Upgrade(request, timeout=stretched_s(_CALL_S))
 
-    async def change_builds(self, *, add: str = "", remove: str = "") -> CatalogListing:
+    async def change_builds(
+        self, *, add: str = "", remove: str = "", allow_untested: bool = False
+    ) -> CatalogListing:
         """Add an engine build to the fleet, or remove one."""
-        request = catalog_pb2.ChangeBuildsRequest(add=add, remove=remove)
+        request = catalog_pb2.ChangeBuildsRequest(
+            add=add, remove=remove, allow_untested=allow_untested
+        )
         with calling(CONTROL, "ChangeBuilds"):
             return await self._stub.ChangeBuilds(request, timeout=stretched_s(_CREATE_S))
 

@@ -11,6 +11,8 @@ from boreal.names import ENGINE_TITLES
 
 _NUMBER: Final = re.compile(r"[0-9]{1,4}(\.[0-9]{1,4}){0,2}")
 _MAJOR: Final = {POSTGRES: (16,), MYSQL: (8, 4)}
+TESTED: Final = {POSTGRES: "16.14", MYSQL: "8.4.2"}
+"""The newest versions whose own recovery the tests have compared Boreal's redo with."""
 
 
 def is_version(name: str) -> bool:
@@ -44,3 +46,24 @@ def check_major(engine: str, name: str, *, exact: bool = False) -> None:
         )
     if exact and len(release_of(name)) != len(major) + 1:
         raise BadUsage(f"{name} is no minor version of {ENGINE_TITLES[engine]}")
+
+
+def untested(engine: str, version: str) -> str:
+    """The risk of running a minor version that is newer than `TESTED`; empty for any other."""
+    release, major = release_of(version), _MAJOR[engine]
+    if release[: len(major)] != major or release <= release_of(TESTED[engine]):
+        return ""
+    return (
+        f"{ENGINE_TITLES[engine]} {version_of(version)} is newer than {TESTED[engine]}, the last "
+        "version that Boreal's redo was tested with. A minor release can change the WAL, and the "
+        "storage nodes could then build wrong pages"
+    )
+
+
+def check_tested(engine: str, version: str) -> None:
+    """Raise BadUsage if `version` is `untested`. A directory's name passes."""
+    if risk := untested(engine, version):
+        raise BadUsage(
+            f"{risk}. Use {TESTED[engine]} or a newer Boreal, or accept the risk with "
+            "--allow-untested-version"
+        )

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from boreal.client.control import Place, connect, of_control_plane
-from boreal.engines.versions import is_version
+from boreal.engines.versions import check_tested, is_version
 from boreal.local import builds
 from boreal.local.cluster import ClusterConfig
 from boreal.rpc.generated.catalog_pb2 import CatalogListing
@@ -23,7 +23,9 @@ def source_of(typed: str) -> str:
     return typed if not typed or is_version(typed) else os.path.abspath(typed)  # noqa: PTH100
 
 
-async def change(place: Place, action: str | None, typed: str) -> CatalogListing:
+async def change(
+    place: Place, action: str | None, typed: str, *, allow_untested: bool = False
+) -> CatalogListing:
     """Add or remove a build, unless `action` is None; return the listing."""
     source = source_of(typed)
     async with connect(place) as control:
@@ -35,8 +37,10 @@ async def change(place: Place, action: str | None, typed: str) -> CatalogListing
         if isinstance(place, ClusterConfig):
             # Here the user sees the progress of a download; in the control plane's log, not.
             engine = builds.engine_of(source)
+            if not allow_untested:
+                check_tested(engine, source)
             await asyncio.to_thread(builds.inspect, engine, source, place.engine_dir)
-        return await control.catalog.change_builds(add=source)
+        return await control.catalog.change_builds(add=source, allow_untested=allow_untested)
 
 
 def to_json(listing: CatalogListing) -> list[dict[str, Any]]:

@@ -11,6 +11,7 @@ from boreal.client.durations import Timeout
 from boreal.errors import BadUsage
 from boreal_cli.common import cluster_option, data_dir_option, not_empty, place_of
 from boreal_cli.table import room, show
+from boreal_cli.version_options import untested_option
 
 _json_option = click.option("--json", "as_json", is_flag=True, help="For programs.")
 
@@ -19,8 +20,11 @@ _json_option = click.option("--json", "as_json", is_flag=True, help="For program
 @data_dir_option
 @click.argument("action", required=False, type=click.Choice(["add", "remove"]))
 @click.argument("build", required=False)
+@untested_option
 @_json_option
-def engines(data_dir: Path, action: str | None, build: str | None, as_json: bool) -> None:
+def engines(
+    data_dir: Path, action: str | None, build: str | None, allow_untested: bool, as_json: bool
+) -> None:
     """List the builds of PostgreSQL and MySQL that clusters can run; add or remove one.
 
     BUILD is a version, such as 16.13 or 8.4.2, which is downloaded from conda-forge; or the
@@ -32,7 +36,8 @@ def engines(data_dir: Path, action: str | None, build: str | None, as_json: bool
 
     if action and not build:
         raise BadUsage(f"name the build to {action}: a version, or a directory")
-    found = builds.to_json(asyncio.run(builds.change(place_of(data_dir), action, build or "")))
+    change = builds.change(place_of(data_dir), action, build or "", allow_untested=allow_untested)
+    found = builds.to_json(asyncio.run(change))
     if as_json:
         click.echo(json.dumps(found, indent=2))
     elif found:

@@ -168,7 +168,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         if bool(request.add) == bool(request.remove):
             raise BadUsage("name one build, to add or to remove")
         if request.add:
-            await builds.add(request.add)
+            await builds.add(request.add, allow_untested=request.allow_untested)
         else:
             build = choice.find(builds.known, request.remove)
             if users := [each.spec.name for each in self.catalog if choice.uses(each.spec, build)]:

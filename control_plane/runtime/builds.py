@@ -40,8 +40,8 @@ class Builds:
         """Raise BadUsage, with the remedy, if clusters cannot get another build here."""
         raise BadUsage(_IN_THE_IMAGE)
 
-    async def add(self, source: str) -> None:  # noqa: ARG002
-        """Add the build at that `EngineBuild.source`, durably. BadUsage if it does not run."""
+    async def add(self, source: str, *, allow_untested: bool = False) -> None:  # noqa: ARG002
+        """Add the build at that `EngineBuild.source`, durably. BadUsage if it cannot be used."""
         self.check_changeable()
 
     def remove(self, build: EngineBuild) -> None:  # noqa: ARG002

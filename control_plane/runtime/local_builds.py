@@ -12,6 +12,7 @@ from typing import Final
 from google.protobuf import json_format
 
 from boreal.engines import MYSQL, POSTGRES
+from boreal.engines.versions import check_tested
 from boreal.errors import BadUsage, BorealError
 from boreal.files import write_atomic
 from boreal.local import builds
@@ -61,10 +62,14 @@ class LocalBuilds(Builds):
     def check_changeable(self) -> None:
         """They are."""
 
-    async def add(self, source: str) -> None:
+    async def add(self, source: str, *, allow_untested: bool = False) -> None:
         """See `Builds`."""
         engine = builds.engine_of(source)
+        if not allow_untested:
+            check_tested(engine, source)  # before a download
         build = await asyncio.to_thread(builds.inspect, engine, source, self._engine_dir)
+        if not allow_untested:
+            check_tested(engine, build.version)
         others = [each for each in self._added if each.source != source]
         if len(others) >= _MOST_ADDED:
             raise BadUsage(f"a fleet has at most {_MOST_ADDED} added builds; remove some")

@@ -211,19 +211,23 @@ class ChangeBuildsRequest(_message.Message):
 
     ADD_FIELD_NUMBER: _builtins.int
     REMOVE_FIELD_NUMBER: _builtins.int
+    ALLOW_UNTESTED_FIELD_NUMBER: _builtins.int
     add: _builtins.str
     """one of the two: an EngineBuild.source"""
     remove: _builtins.str
     """a version or an EngineBuild.source"""
+    allow_untested: _builtins.bool
+    """`add` may be a newer version than redo was tested with"""
     def __init__(
         self,
         *,
         add: _builtins.str = ...,
         remove: _builtins.str = ...,
+        allow_untested: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "remove", b"remove"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "allow_untested", b"allow_untested", "remove", b"remove"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

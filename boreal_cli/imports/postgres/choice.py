@@ -11,9 +11,9 @@ from boreal_cli.imports.postgres.physical.source import PhysicalPostgres
 from boreal_cli.imports.source import Checked, Finding, Method, Severity, note
 
 
-def choose(url: str, place: Place) -> Checked:
+def choose(url: str, place: Place, *, allow_untested: bool = False) -> Checked:
     """The first finding says which method is taken, and why."""
-    physical = PhysicalPostgres(url, place)
+    physical = PhysicalPostgres(url, place, allow_untested=allow_untested)
     findings = physical.check()
     if not physical.database:
         why = note("the method is physical; for the logical one the URL must name a database")

@@ -44,7 +44,7 @@ def test_a_new_range_shows_in_cloudwatch_for_each_second(account, ranged):
 @pytest.fixture
 def newer_build(fleet):
     home = str(fake_build(fleet.directory / "engine" / "for-aws", "16.99"))
-    fleet.boreal("engines", "add", home)
+    fleet.boreal("engines", "add", home, "--allow-untested-version")
     yield "16.99"
     fleet.boreal("engines", "remove", home)
 

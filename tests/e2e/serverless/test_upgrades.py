@@ -27,7 +27,7 @@ from tests.support.waiting import until
 @pytest.fixture(scope="module")
 def broken(fleet):
     home = str(fake_build(fleet.directory / "engine" / "broken", "16.99"))
-    fleet.boreal("engines", "add", home)
+    fleet.boreal("engines", "add", home, "--allow-untested-version")
     return home
 
 

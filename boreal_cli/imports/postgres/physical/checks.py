@@ -11,9 +11,11 @@ import platform
 from collections.abc import Iterator
 from dataclasses import replace
 
+from boreal.engines import POSTGRES
 from boreal.engines.postgres.extensions import CONTRIB, POLICIES
 from boreal.engines.postgres.installation import MAJOR_VERSION
 from boreal.engines.postgres.predefined_roles import INITIAL_MEMBERSHIP
+from boreal.engines.versions import untested
 from boreal.errors import BorealError, Unreachable
 from boreal_cli.imports.postgres.capabilities import Capabilities
 from boreal_cli.imports.postgres.checks import (
@@ -207,6 +209,13 @@ from pg_collation where collprovider <> 'd' and oid in (
 _BY_CODE_POINT = frozenset({"c", "posix", "c.utf8", "c.utf-8"})
 _VERSIONED = POLICIES.keys() - CONTRIB.keys()
 """Extensions that are released apart from PostgreSQL, so their files may differ here."""
+
+
+def check_minor_version(version: str, *, allow_untested: bool) -> Iterator[Finding]:
+    """The storage nodes replay the source's WAL, so its version counts like an instance's."""
+    if risk := untested(POSTGRES, version):
+        remedy = "Use --method logical, or accept the risk with --allow-untested-version"
+        yield note(risk) if allow_untested else refused(f"{risk}. {remedy}")
 
 
 def check_server(source: Session) -> Iterator[Finding]:

@@ -69,7 +69,8 @@ class PhysicalPostgres:
 
     engine = POSTGRES
 
-    def __init__(self, url: str, place: Place) -> None:
+    def __init__(self, url: str, place: Place, *, allow_untested: bool = False) -> None:
+        self._allow_untested = allow_untested
         self._server = Server.parse(url)
         self._first = self._server.at(self._server.database or DATABASE)
         self._place = place
@@ -89,6 +90,8 @@ class PhysicalPostgres:
         """Inspect the server and, unless that is refused, each database."""
         with self._first.session() as source:
             findings = list(checks.check_server(source))
+            version = value(source, "show server_version")
+            findings += checks.check_minor_version(version, allow_untested=self._allow_untested)
             if not _refusals(findings):
                 findings += checks.check_replication(self._first, source)
             if _refusals(findings):

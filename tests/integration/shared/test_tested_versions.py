@@ -1,0 +1,66 @@
+"""Goal: a minor version that is newer than redo was tested with runs only if it was asked for.
+
+Method: installations whose server is a script that claims a version.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from boreal.engines import MYSQL, POSTGRES
+from boreal.engines.postgres import installation
+from boreal.engines.versions import TESTED, untested
+from boreal.errors import BadUsage
+from boreal.local.builds import BUNDLED_VERSIONS
+from boreal_cli.imports.postgres.physical.checks import check_minor_version
+from boreal_cli.summary import Terminal
+from boreal_cli.upgrades.tested_versions import check_installation, default_postgres
+from control_plane.runtime.local_builds import LocalBuilds
+from tests.support.engine_builds import fake_build
+
+
+@pytest.fixture
+def newer(tmp_path):
+    return str(fake_build(tmp_path / "newer", "16.100 (Debian 16.100-1)"))
+
+
+def test_the_tested_versions_are_those_that_the_tests_of_redo_run():
+    assert TESTED == BUNDLED_VERSIONS
+    assert not untested(POSTGRES, "16.9")
+    assert not untested(MYSQL, f"{TESTED[MYSQL]}-log")
+
+
+def test_up_needs_the_option_unless_the_fleet_has_the_installation(newer, capsys):
+    for engine, chosen in ((POSTGRES, newer), (POSTGRES, "16.99"), (MYSQL, "8.4.99")):
+        for former in (None, "bundled"):
+            with pytest.raises(BadUsage, match="--allow-untested-version"):
+                check_installation(engine, chosen, former, Terminal(), allow=False)
+        check_installation(engine, chosen, None, Terminal(), allow=True)
+        check_installation(engine, chosen, chosen, Terminal(), allow=False)
+        assert "".join(capsys.readouterr()).count("is newer than") == 2
+
+
+def test_an_untested_system_package_is_not_the_default(tmp_path, monkeypatch):
+    for version, expected in (("16.99", "bundled"), ("16.9", str(tmp_path / "16.9"))):
+        monkeypatch.setattr(installation, "SYSTEM", fake_build(tmp_path / version, version))
+        assert default_postgres() == expected
+
+
+async def test_a_build_is_added_only_with_the_option(tmp_path, newer):
+    builds = LocalBuilds(tmp_path)
+    for source in (newer, "16.99", "8.4.99"):
+        with pytest.raises(BadUsage, match="--allow-untested-version"):
+            await builds.add(source)
+    assert not builds.known
+    await builds.add(newer, allow_untested=True)
+    assert [each.version for each in builds.known] == ["16.100"]
+
+
+@pytest.mark.parametrize(
+    ("version", "allow", "expected"),
+    [("16.99 (Debian)", False, ["refused"]), ("16.99", True, ["note"]), ("16.2", False, [])],
+)
+def test_a_physical_import_needs_the_option(version, allow, expected):
+    assert [
+        each.severity for each in check_minor_version(version, allow_untested=allow)
+    ] == expected
