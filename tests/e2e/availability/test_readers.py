@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import random
+import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Self
 
+import psutil
 import psycopg
 import pytest
 
@@ -379,6 +381,23 @@ def test_frozen_readers_do_not_delay_commits(cluster: LocalCluster) -> None:
     expected = cluster.query(count)
     for name in readers:
         assert cluster.query(count, cluster.dsn_of(name)) == expected
+
+
+@pytest.mark.expects("restart")
+def test_a_reader_with_one_frozen_process_is_restarted(cluster: LocalCluster) -> None:
+    first, second = (psutil.Process(cluster.postmaster(name)) for name in cluster.reader_names())
+    (startup,) = (each for each in second.children() if _is_startup_process(each))
+    first.suspend()
+    startup.suspend()
+    until(lambda: not (first.is_running() or second.is_running()), "both servers to be ended")
+    settled(cluster)
+
+
+def _is_startup_process(process: psutil.Process) -> bool:
+    try:
+        return re.search(r": startup\b", " ".join(process.cmdline())) is not None
+    except psutil.NoSuchProcess:
+        return False
 
 
 def test_a_frozen_reader_holds_up_no_remote_apply_for_long(cluster: LocalCluster) -> None:

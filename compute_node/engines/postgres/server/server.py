@@ -31,7 +31,7 @@ from compute_node.engines.postgres.server.configuration import (
 )
 from compute_node.engines.postgres.server.orphans import kill_orphans
 from compute_node.server_logs import POSTGRESQL, ServerLog
-from compute_node.server_process import ServerProcess, done_or_frozen, is_stopped
+from compute_node.server_process import ServerProcess, done_or_frozen
 
 _APPLICATION = "boreal_agent"
 
@@ -45,7 +45,11 @@ _STOP_TIMEOUT_S = 60
 _QUIT_TIMEOUT_S = 2
 """An immediate shutdown takes milliseconds, unless processes are frozen."""
 _HEALTH_CHECK_S = 1.0
-_REPLAY_PAUSED = "select case when pg_is_in_recovery() then pg_is_wal_replay_paused() end"
+_HEALTH = """
+    select case when pg_is_in_recovery() then pg_is_wal_replay_paused() end,
+        array(select pid from pg_stat_get_activity(null)
+              where backend_type in ('startup', 'walreceiver', 'checkpointer'))
+"""
 """Only PostgreSQL itself pauses replay (RecoveryRequiresIntParameter, xlogrecovery.c)."""
 
 Connection = admin_session.Connection
@@ -173,41 +177,43 @@ class Postgres:
     async def check_health(self, may_be_paused: Callable[[], bool]) -> NoReturn:
         """Raise ProcessFailed once the server is frozen (SIGSTOP), or has paused WAL replay.
 
-        It queries the server only while either is possible. A server that is merely slow is waited
-        for indefinitely, because a restart would add load to an overloaded machine.
+        It queries the server only while replay may be paused. A server that is merely slow is
+        waited for indefinitely, because a restart would add load to an overloaded machine.
         """
+        pids = {self.pid}
+        querying = asyncio.create_task(self._query_health(may_be_paused, pids))
+        try:
+            await done_or_frozen(querying, pids, warn=False)
+        finally:
+            # Not awaited: cancelling a query on a frozen server takes long.
+            querying.cancel()
+            querying.add_done_callback(_ignore_result)
+        await querying
+
+    async def _query_health(self, may_be_paused: Callable[[], bool], pids: set[int]) -> NoReturn:
+        """Keep `pids` at the processes that the server cannot serve without."""
         connection: Connection | None = None
         while True:
-            pids = [self.pid]
-            if connection and not connection.closed:  # `promote` may close it
-                pids.append(connection.info.backend_pid)
-                if not may_be_paused() and not any(map(is_stopped, pids)):
-                    await asyncio.sleep(until_beat_s(_HEALTH_CHECK_S))
-                    continue
-            asked = asyncio.create_task(self._ping(connection))
             try:
-                await done_or_frozen(asked, pids)
-            finally:
-                # Not awaited: cancelling a query on a frozen server takes long.
-                asked.cancel()
-                asked.add_done_callback(_ignore_result)
-            try:
-                connection = asked.result()
+                if connection is None or connection.closed:  # `promote` may close it
+                    connection = await self._connect(DATABASE)
+                    await self._ping(connection, pids)
+                elif may_be_paused():
+                    await self._ping(connection, pids)
             except psycopg.Error as error:  # it is exiting, or terminated this session
                 _log.info("health check query failed", reason=str(error).strip())
                 connection = None
             await asyncio.sleep(until_beat_s(_HEALTH_CHECK_S))
 
-    async def _ping(self, connection: Connection | None) -> Connection:
-        if connection is None or connection.closed:
-            connection = await self._connect(DATABASE)
-        row = await (await connection.execute(_REPLAY_PAUSED)).fetchone()
+    async def _ping(self, connection: Connection, pids: set[int]) -> None:
+        row = await (await connection.execute(_HEALTH)).fetchone()
+        pids.clear()
+        pids.update((self.pid, connection.info.backend_pid), row[1] if row else ())
         if row and row[0]:
             raise ProcessFailed(
                 "PostgreSQL has paused WAL replay because a setting is lower than on the writer. "
                 "The instance restarts with the current settings"
             )
-        return connection
 
     async def wait_ready(self) -> None:
         """Wait until it accepts connections; a hot standby does so once it is consistent.
