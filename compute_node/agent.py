@@ -50,7 +50,7 @@ from compute_node.usage import UsageMeter
 _log = logs.Log()
 
 _FAILURES: tuple[type[Exception], ...] = (BorealError, OSError, SubprocessError)
-_CONTROL_TIMEOUT_S = 2.0
+_CONTROL_TIMEOUT_S = 30.0
 _RETRY_S = 0.3
 _MIN_BACKOFF_S = 0.1
 _MAX_BACKOFF_S = 10.0

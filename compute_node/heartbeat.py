@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from contextlib import suppress
 from typing import NoReturn, Protocol
 
@@ -18,8 +17,12 @@ _IDLE_INTERVAL_S = 1.0
 """For an instance that is idle, in step with its other periodic work."""
 _WAIT_MS = 1200
 """The long poll's duration. It exceeds the interval, so one heartbeat is always waiting."""
-_MAX_IN_FLIGHT = 4
-_TIMEOUT_S = 10.0
+_MAX_IN_FLIGHT = 3
+"""More would only lengthen the queue of a slow control plane."""
+_MAX_IN_FLIGHT_WITH_NEWS = 12
+"""A promotion reports several changes within one long poll."""
+_RECHECK_S = 0.1
+_TIMEOUT_S = 60.0
 """Generous, because the control plane takes a cancelled call for the death of the agent."""
 
 _log = logs.Log()
@@ -46,7 +49,8 @@ class Heartbeats:
     """Keeps a heartbeat in flight (control.proto), so that an order arrives as soon as it is given.
 
     Heartbeats overlap. Otherwise an agent killed between two of them would be detected only by
-    timeout. While the control plane is down, it retries and the instance keeps its role.
+    timeout. While the control plane is down, it retries and the instance keeps its role. While it
+    is slow, no call is cancelled: it would then never get to answer one.
     """
 
     def __init__(
@@ -62,8 +66,7 @@ class Heartbeats:
         self._every_s = every_s
         self._wait_ms = wait_ms
         self._report_due = asyncio.Event()
-        self._in_flight: deque[asyncio.Task[None]] = deque()
-        """Oldest first."""
+        self._in_flight: set[asyncio.Task[None]] = set()
         self._logged_refusal = ""
 
     def report_now(self) -> None:
@@ -84,17 +87,21 @@ class Heartbeats:
                     pause_s = until_beat_s(_IDLE_INTERVAL_S)
                     request.rest_ms = max(round(1000 * (pause_s - self._every_s)), 0)
                 task = group.create_task(self._report(control, request), name="heartbeat")
-                self._in_flight.append(task)
-                task.add_done_callback(self._ended)
-                if len(self._in_flight) > _MAX_IN_FLIGHT:
-                    self._in_flight.popleft().cancel()
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(pause_s):
-                        await self._report_due.wait()
+                self._in_flight.add(task)
+                task.add_done_callback(self._in_flight.discard)
+                await self._await_turn(pause_s)
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
-        if task in self._in_flight:
-            self._in_flight.remove(task)
+    async def _await_turn(self, pause_s: float) -> None:
+        """Wait until the next heartbeat is due, and few enough are in flight."""
+        while len(self._in_flight) >= _MAX_IN_FLIGHT_WITH_NEWS:
+            await asyncio.wait(self._in_flight, return_when=asyncio.FIRST_COMPLETED)
+        while not self._report_due.is_set():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause_s):
+                    await self._report_due.wait()
+            if len(self._in_flight) < _MAX_IN_FLIGHT:
+                return
+            pause_s = _RECHECK_S
 
     async def _report(
         self,

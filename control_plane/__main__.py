@@ -74,6 +74,7 @@ from control_plane.replication import metrics as backup_metrics
 from control_plane.replication.forwarding import add_forwarding
 from control_plane.replication.replicators import Replicators
 from control_plane.replication.service import TICK_S, Replication
+from control_plane.responsive_clock import ResponsiveClock
 from control_plane.runtime import Runtime
 from control_plane.service import ControlService
 from control_plane.state_backend import LocalBackend, StateBackend
@@ -149,7 +150,8 @@ async def _serve(
     stopping: asyncio.Event,
     first_heartbeat_ms: int = FIRST_HEARTBEAT_TIMEOUT_MS,
 ) -> None:
-    clock = StallFreeClock(time.monotonic)
+    responsive = ResponsiveClock()
+    clock = StallFreeClock(responsive)
     fleet = ChangeSignal()
     runtime = config.runtime
     nodes = StorageNodes(clock, partial(runtime.pid_of, FIRST))
@@ -201,10 +203,13 @@ async def _serve(
                 fleet,
                 region=config.region,
                 replace_after_s=config.replace_after_s,
+                monotonic=responsive,
             )
             address = f"{config.host}:{config.port}"
             listen(server, address)
+            responsive.attach(server)
             await server.start()
+            catalog.run(responsive.run())
             _log.info("control plane serves", address=address, runtime=runtime.name)
             restarts = runtime.restarts if runtime.name == "local" else None
             collected = ClusterMetrics(catalog.first.status, catalog.first.state, restarts)
@@ -235,11 +240,12 @@ def add_services(
     replication_clock: Clock | None = None,
     region: str | None = None,
     replace_after_s: float = REPLACE_AFTER_S,
+    monotonic: Clock = time.monotonic,
 ) -> tuple[Replication, RegionsService, StorageFleetService]:
     """Serve all services and health checks, and begin to reconcile."""
-    clock = replication_clock or StallFreeClock(time.monotonic, longest_s=1.5 * TICK_S)
+    clock = replication_clock or StallFreeClock(monotonic, longest_s=1.5 * TICK_S)
     replicators = Replicators(clock, lambda _: runtime.pid_of(FIRST, REPLICATOR))
-    fleet_clock = StallFreeClock(time.monotonic, longest_s=1.5 * fleet_driver.TICK_S)
+    fleet_clock = StallFreeClock(monotonic, longest_s=1.5 * fleet_driver.TICK_S)
     driver = fleet_driver.FleetDriver(
         catalog, nodes, replicators, changed, fleet_clock, replace_after_s
     )

@@ -23,6 +23,6 @@ def host_for(host: str) -> str:
 
 
 def address_for(address: str) -> str:
-    """The same for HOST:PORT."""
-    via = os.environ.get(VARIABLE)
+    """The same for HOST:PORT. An abstract Unix socket stays as it is."""
+    via = None if address.startswith("unix-abstract:") else os.environ.get(VARIABLE)
     return f"{via}:{address.rpartition(':')[2]}" if via else address

@@ -17,7 +17,7 @@ from compute_node.replicator.cross_region.members import Members
 from compute_node.replicator.replica_job import ReplicaJob
 
 _WAIT_MS = 1000
-_TIMEOUT_S = 10.0
+_TIMEOUT_S = 30.0
 _RETRY_S = 0.3
 _PAUSE_S = 0.02
 

@@ -4,7 +4,8 @@ On a busy machine all heartbeats are late, and a needless failover only adds loa
 adapt:
 - a member whose heartbeats have been slow gets a proportionally longer timeout (`slowdown`);
 - a member whose process is seen to run (`ProcessProbe`) gets the longest;
-- time during which this process itself did not run is not counted (`StallFreeClock`).
+- time during which this process itself did not run is not counted (`StallFreeClock`), nor is time
+  in which it has a backlog of calls (control_plane.responsive_clock).
 
 None of this delays detection on a quiet machine: a process that died or was frozen is not seen to
 run, and was not slow before.

@@ -26,7 +26,8 @@ INTERVAL_SECONDS = 1.0
 """Half the silence after which the control plane suspects the node."""
 _SHORT_PAUSE_SECONDS = 0.05
 """The pause after a response, which the control plane holds until it has news or times out."""
-_TIMEOUT_SECONDS = 5.0
+_TIMEOUT_SECONDS = 30.0
+"""Long, because a slow control plane never answers calls that are given up in its queue."""
 
 _log = logs.Log()
 

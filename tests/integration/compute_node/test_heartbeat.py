@@ -99,18 +99,16 @@ async def test_an_answer_that_leaves_none_in_flight_is_followed_by_another_call(
         assert control.cut == 0
 
 
-async def test_calls_overlap_and_are_bounded() -> None:
+async def test_calls_to_a_slow_control_plane_are_bounded_and_never_cancelled() -> None:
     control, (port,) = Control(), free_ports(1)
-    async with serving(control, port), reporting(port, every_s=0.01) as (node, _):
-        await until_async(lambda: control.cut >= 3, "the oldest calls to be given up")
-        assert len(control.calls) - control.cut <= 6
-
-        def heard() -> bool:
-            # More than one: a call that is given up at this moment takes its answer along.
-            control.answers.put_nowait("heard")
-            return "heard" in node.heard
-
-        await until_async(heard, "the answer to one of them")
+    async with serving(control, port), reporting(port, every_s=0.001) as (node, line):
+        for answered in range(5):
+            await until_async(lambda n=answered: len(control.calls) >= n + 3, "the next call")
+            assert (len(control.calls), control.cut) == (answered + 3, 0)
+            control.answers.put_nowait("late")
+        await until_async(lambda: len(node.heard) == 5 and len(control.calls) == 8, "all answers")
+        line.report_now()
+        await until_async(lambda: len(control.calls) == 9, "news beyond the bound")
 
 
 async def test_report_now_sends_at_once_and_keeps_the_long_poll() -> None:

@@ -1,0 +1,77 @@
+"""The clock of the control plane's timeouts. It runs only while the control plane keeps up.
+
+An overloaded control plane has heartbeats waiting in its queue, and their senders look silent. The
+queue is inside gRPC, so its length is measured from outside: the process calls its own server.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections.abc import Callable
+from typing import Final, NoReturn
+
+from grpc import aio
+from grpc_health.v1 import health_pb2, health_pb2_grpc
+
+from boreal.errors import BorealError
+from boreal.observability import logs
+from boreal.rpc.edge import calling, listen, open_channel
+
+_INTERVAL_S: Final = 0.5
+_PROMPT_S: Final = 0.25
+"""A call that takes longer means a backlog."""
+_SLOW_STEP_S: Final = 0.1
+"""Not 0, so that a dead writer is replaced in the end even by a slow control plane."""
+_TIMEOUT_S: Final = 60.0
+_WARN_EVERY_S: Final = 60.0
+
+_log = logs.Log()
+
+
+class ResponsiveClock:
+    """Monotonic seconds. Each answered call lets the clock advance by a limited amount."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._answered_at = clock()
+        self._elapsed_s = 0.0
+        """This clock's reading at `_answered_at`."""
+        self._allowed_s = _INTERVAL_S + _PROMPT_S
+        self._address = f"unix-abstract:boreal-control-{secrets.token_hex(8)}"
+
+    def __call__(self) -> float:
+        """Seconds since its creation, without those of a backlog."""
+        return self._elapsed_s + min(self._clock() - self._answered_at, self._allowed_s)
+
+    def answered(self, took_s: float) -> None:
+        """Record that a call to this process has ended."""
+        self._elapsed_s, self._answered_at = self(), self._clock()
+        self._allowed_s = _INTERVAL_S + _PROMPT_S if took_s <= _PROMPT_S else _SLOW_STEP_S
+
+    def attach(self, server: aio.Server) -> None:
+        """Give a server that has not started the address that `run` calls."""
+        listen(server, self._address)
+
+    async def run(self) -> NoReturn:
+        """Call the server until cancelled."""
+        async with open_channel(self._address, bulk=False) as channel:
+            await self._probe(channel)
+
+    async def _probe(self, channel: aio.Channel) -> NoReturn:
+        health, request = health_pb2_grpc.HealthStub(channel), health_pb2.HealthCheckRequest()
+        warned_at = float("-inf")
+        while True:
+            due_at = self._clock() + _INTERVAL_S
+            await asyncio.sleep(_INTERVAL_S)
+            try:
+                with calling("this process", "Check"):
+                    await health.Check(request, timeout=_TIMEOUT_S)
+            except BorealError as error:  # only the time that it took matters
+                _log.debug("the control plane cannot call itself", why=error.message)
+            took_s = self._clock() - due_at
+            self.answered(took_s)
+            if took_s > _INTERVAL_S and due_at - warned_at > _WARN_EVERY_S:
+                warned_at = due_at
+                _log.warning("the control plane is slow", latency_ms=round(took_s * 1000))
