@@ -36,6 +36,7 @@ from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import BadUsage, BorealError, NotNow, UnknownOutcome, Unreachable
 from boreal.local import aws, cluster
 from boreal.local import warehouse as local_warehouse
+from boreal.local.fleet import ENGINE
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
@@ -161,7 +162,7 @@ def _parameters(postgres: PostgresParameters) -> dict[str, EngineParameters]:
 
 
 def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:
-    fleet = cluster.load(data_dir)
+    fleet = cluster.load(data_dir).fleet
     identity = None if fleet.insecure else Identity.load(fleet.command_tls_dir)
     return RemoteCluster(control_address=fleet.control_address, identity=identity), Deployment(
         password=fleet.master_password,
@@ -288,7 +289,7 @@ def main(
             config = replace(config, certificate=identity.public_context())
         deployment = Deployment(
             password=password_file.read_text().strip(),
-            parameters=_parameters(PostgresParameters(engine_dir or data_dir / cluster.ENGINE)),
+            parameters=_parameters(PostgresParameters(engine_dir or data_dir / ENGINE)),
             manages_password=True,
             public_url=public_url,
             first_placement=_placement(writer, readers, global_host, endpoint),

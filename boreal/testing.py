@@ -144,7 +144,7 @@ class Cluster:
                 if not name:
                     raise BadUsage("this cluster is not a member of a global cluster")
                 call = control.regions.failover if allow_data_loss else control.regions.switchover
-                await call(name, config.region)
+                await call(name, config.fleet.region)
 
         asyncio.run(change(self._config()))
 
@@ -201,7 +201,7 @@ def cloned(data_dir: Path | None = None, source: str = "") -> Iterator[str]:
     try:
         yield clusters.create(first, spec, None, 0, Silent())
     finally:
-        if cluster.directory_of(first.fleet, spec.name).exists():
+        if cluster.directory_of(first.fleet.directory, spec.name).exists():
             asyncio.run(clusters.drop(first, spec.name, Silent()))
 
 

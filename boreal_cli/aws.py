@@ -31,7 +31,7 @@ def serve(config: ClusterConfig) -> AwsService:
 
     Returns once they listen.
     """
-    peers = aws.linked(config.fleet).values()
+    peers = aws.linked(config.fleet.directory).values()
     service = _start(config)
     others = [each for each in peers if _is_up(each)]
     for each in others:
@@ -46,14 +46,14 @@ def serve(config: ClusterConfig) -> AwsService:
 
 def serve_if_used(config: ClusterConfig) -> AwsService | None:
     """`serve`, if the AWS API of the fleet, or of a linked one, has been started before."""
-    used = aws.find(config.fleet) or any(
-        aws.port_of(each.fleet) for each in aws.linked(config.fleet).values()
+    used = aws.find(config.fleet.directory) or any(
+        aws.port_of(each.fleet.directory) for each in aws.linked(config.fleet.directory).values()
     )
     return serve(config) if used else None
 
 
 def _start(config: ClusterConfig) -> AwsService:
-    processes = LocalProcesses(config.fleet)
+    processes = LocalProcesses(config.fleet.directory)
     service = aws.configure(config, runs=processes.status(aws.NAME).alive)
     processes.start(aws.NAME, aws.command_line(config, service))
     return service
@@ -61,12 +61,12 @@ def _start(config: ClusterConfig) -> AwsService:
 
 def _is_up(config: ClusterConfig) -> bool:
     """A region that is down or paused must not delay the commands for another."""
-    paused = LocalProcesses(config.fleet).status(aws.NAME).state is ProcessState.PAUSED
+    paused = LocalProcesses(config.fleet.directory).status(aws.NAME).state is ProcessState.PAUSED
     return control_plane_runs(config) and not paused
 
 
 def _wait(config: ClusterConfig, is_ready: Callable[[], bool]) -> None:
-    processes = LocalProcesses(config.fleet)
+    processes = LocalProcesses(config.fleet.directory)
     timeout = LoadAwareTimeout(_ANSWERS_BOUND_S, lambda: processes.worked_s([aws.NAME]))
     while not is_ready():
         if not processes.status(aws.NAME).alive:
@@ -84,11 +84,14 @@ def environment(place: Place) -> Mapping[str, str]:
     if not isinstance(place, ClusterConfig):
         return os.environ
     if not control_plane_runs(place):
-        raise BadUsage(f"the cluster in {place.fleet} is down; `boreal up` starts it")
-    return serve(place).environment(place.region)
+        raise BadUsage(f"the cluster in {place.fleet.directory} is down; `boreal up` starts it")
+    return serve(place).environment(place.fleet.region)
 
 
 def _takes_peers(config: ClusterConfig) -> bool:
-    with aws.socket_path(config.fleet, aws.API_SOCKET) as path, socket.socket(socket.AF_UNIX) as s:
+    with (
+        aws.socket_path(config.fleet.directory, aws.API_SOCKET) as path,
+        socket.socket(socket.AF_UNIX) as s,
+    ):
         s.settimeout(1)
         return s.connect_ex(path) == 0

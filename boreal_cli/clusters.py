@@ -72,7 +72,7 @@ def add(
     if isinstance(place, ClusterConfig) and spec.engine:
         # Here the user sees the progress of a download; in an instance's log they would not.
         installation = replace(place, engine=spec.engine).installation
-        check_prerequisites(spec.engine, installation, place.engine_dir)
+        check_prerequisites(spec.engine, installation, place.fleet.engine_dir)
 
     async def added() -> CatalogEntry:
         async with connect(place) as control:
@@ -107,7 +107,9 @@ def await_sql(place: Place, entry: CatalogEntry, reporter: Reporter) -> str:
             return await control.catalog.wait(spec, _is_available, "SQL to be served")
 
     if isinstance(place, ClusterConfig):
-        return start(cluster.load(cluster.directory_of(place.fleet, spec.name)), reporter).dsn
+        return start(
+            cluster.load(cluster.directory_of(place.fleet.directory, spec.name)), reporter
+        ).dsn
     engine = entry.spec.engine or POSTGRES
     if not entry.spec.instances:
         option = "" if engine == POSTGRES else f" --engine={engine}"
@@ -168,7 +170,11 @@ async def drop(place: Place, name: str, reporter: Reporter) -> None:
     began = time.monotonic()
     async with connect(place) as control:
         known = await of_control_plane(control.catalog.find(name), place)
-        home = cluster.directory_of(place.fleet, name) if isinstance(place, ClusterConfig) else None
+        home = (
+            cluster.directory_of(place.fleet.directory, name)
+            if isinstance(place, ClusterConfig)
+            else None
+        )
         if known is None and home and home.exists():
             # Left by a command of an earlier release that was interrupted.
             processes = LocalProcesses(home)
@@ -233,7 +239,7 @@ def port_of(place: Place, name: str) -> int | None:
     """The writer endpoint's, of a cluster on this machine."""
     if not isinstance(place, ClusterConfig):
         return None
-    home = cluster.directory_of(place.fleet, "" if name == FIRST else name)
+    home = cluster.directory_of(place.fleet.directory, "" if name == FIRST else name)
     return cluster.load(home).postgres_port if (home / "cluster.json").exists() else None
 
 

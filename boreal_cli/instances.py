@@ -91,7 +91,7 @@ async def _await_added(place: Place, spec: ClusterSpec, name: str, reporter: Rep
         await control.catalog.wait(spec, lambda e: is_serving(e, name), f"{name} to start")
         async with connect(config) as agents:
             found = await agents.instances(config.instance_names)
-            config = await refresh(config, agents) if config.links else config
+            config = await refresh(config, agents) if config.fleet.links else config
     for each, extensions in missing_extensions(found).items():
         reporter.notice(lacking(each, extensions))
     return config.instance_dsn(name)

@@ -80,7 +80,7 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
                 asyncio.run(change(config, pending))
             serve_if_used(config)
     # Only then does the replicator have this command's credentials.
-    if config.archive_url and (options.archive_url or renewed or REPLICATOR in start.started):
+    if config.fleet.archive_url and (options.archive_url or renewed or REPLICATOR in start.started):
         check_archive(config, reporter)
     return config
 
@@ -117,7 +117,7 @@ def delete(data_dir: Path, reporter: Reporter | None = None) -> list[str]:
     config = cluster.load(data_dir)
     with processes.one_command_at_a_time():
         _stop_all(data_dir, processes, reporter)
-        if config.links and not config.fleet_dir:
+        if config.fleet.links and config.is_first:
             asyncio.run(members.leave(config, reporter))
         return delete_files(data_dir)
 
@@ -221,7 +221,7 @@ def restart(
 def _restart(
     config: ClusterConfig, name: str, processes: LocalProcesses, reporter: Reporter
 ) -> int:
-    if name == AWS and (service := aws.find(config.fleet)):
+    if name == AWS and (service := aws.find(config.fleet.directory)):
         pid = processes.restart(name, aws.command_line(config, service))
         serve(config)  # waits until it listens
         return pid

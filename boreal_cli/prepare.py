@@ -17,6 +17,7 @@ from boreal.errors import BadUsage
 from boreal.local import allocation, cluster, ports, replicator, storage
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import ports_of
+from boreal.local.fleet import MASTER_KEY
 from boreal.local.master_key import ensure_master_key
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
@@ -129,32 +130,34 @@ def prepare_config(
     before = former(options.data_dir)
     engine = engine_of(options.engine, before)
     postgres, mysql = postgres_of(options, before), _mysql_of(options, before)
-    engine_dir = before.engine_dir if before else options.data_dir
+    engine_dir = before.fleet.engine_dir if before else options.data_dir
     check_prerequisites(engine, mysql if engine == MYSQL else postgres, engine_dir)
     config = _with_ports(before, options, processes) if before else _new(options)
     _check_region(config, options)
     config = allocation.with_readers(config, options.readers or 0)
     config = _with_storage(config, options, processes, reporter)
-    config = replace(config, retain_log_mib=options.retain_log_mib or config.retain_log_mib)
+    config = config.with_fleet(retain_log_mib=options.retain_log_mib or config.fleet.retain_log_mib)
     asked = {name: getattr(options, name) for name in _AS_ASKED}
-    config = replace(config, **{name: value for name, value in asked.items() if value is not None})
+    config = config.with_fleet(
+        **{name: value for name, value in asked.items() if value is not None}
+    )
     config = _with_retention(config, options, before)
     config = _with_capacity(config, options.capacity)
-    config = replace(config, engine=engine, postgres=postgres, mysql=mysql)
+    config = replace(config, engine=engine).with_fleet(postgres=postgres, mysql=mysql)
     if options.cache_bytes and engine == MYSQL:
         reporter.notice("--cache-size bounds only PostgreSQL instances; MySQL's keep all pages")
-    copies = config.page_copies
-    config = replace(config, master_key=_master_key(options, before))
+    copies = config.fleet.page_copies
+    config = config.with_fleet(master_key=_master_key(options, before))
     if options.page_copies not in {None, copies}:
         raise BadUsage(
             f"{copies} storage nodes have the pages of this cluster, and that stays so. Make "
             f"another one with --page-copies, and bring the data there with {_DUMP_TOOLS[engine]}"
         )
-    if before and before.postgres != config.postgres:
+    if before and before.fleet.postgres != config.fleet.postgres:
         _check_instances_stopped(before, POSTGRES)
-    if before and before.mysql != config.mysql:
+    if before and before.fleet.mysql != config.fleet.mysql:
         _check_instances_stopped(before, MYSQL)
-    if before and before.insecure is not config.insecure:
+    if before and before.fleet.insecure is not config.fleet.insecure:
         _check_stopped(before, processes)
     if before and not any(processes.status(name).alive for name in config.names):
         # The records of dead processes would restart them with their old command lines.
@@ -176,12 +179,12 @@ def prepare_config(
 
 
 def _check_region(config: ClusterConfig, options: UpOptions) -> None:
-    if options.region not in {None, config.region}:
+    if options.region not in {None, config.fleet.region}:
         raise BadUsage(
-            f"this fleet is the region {config.region}, and that stays so; choose another "
+            f"this fleet is the region {config.fleet.region}, and that stays so; choose another "
             f"--data-dir for {options.region}"
         )
-    if options.insecure and config.links:
+    if options.insecure and config.fleet.links:
         raise BadUsage("linked regions know each other by their certificates; leave out --insecure")
 
 
@@ -189,14 +192,14 @@ def _with_storage(
     config: ClusterConfig, options: UpOptions, processes: LocalProcesses, reporter: Reporter
 ) -> ClusterConfig:
     if {options.storage_nodes, options.replace_after_s, options.scrub_interval_s} != {None}:
-        storage.check_control_plane(config.fleet)
-    where = cluster.where_option(config.fleet)
-    changes = options.replace_after_s not in {None, config.replace_after_s}
+        storage.check_control_plane(config.fleet.directory)
+    where = cluster.where_option(config.fleet.directory)
+    changes = options.replace_after_s not in {None, config.fleet.replace_after_s}
     if changes and processes.status(CONTROL).alive:
         reporter.notice(f"--replace-after takes effect with `boreal restart{where} {CONTROL}`")
-    if options.storage_nodes and options.storage_nodes < len(config.storage):
+    if options.storage_nodes and options.storage_nodes < len(config.fleet.storage):
         reporter.notice(
-            f"the fleet keeps its {len(config.storage)} storage nodes; `boreal storage drain"
+            f"the fleet keeps its {len(config.fleet.storage)} storage nodes; `boreal storage drain"
             f"{where} NODE` removes one"
         )
     return allocation.with_storage_nodes(config, options.storage_nodes or 0)
@@ -204,7 +207,7 @@ def _with_storage(
 
 def _with_capacity(config: ClusterConfig, wanted: CapacityRange | None) -> ClusterConfig:
     # Only the control plane knows whether the cluster of a linked region may pause.
-    if wanted is None or (config.links and not wanted.min_acu):
+    if wanted is None or (config.fleet.links and not wanted.min_acu):
         return config
     return replace(config, pending_capacity=str(wanted))
 
@@ -215,12 +218,15 @@ def _with_retention(
     """As asked, else as before. A fleet's first archive URL turns backups on."""
     days = options.retention_days
     if days is None:
-        is_first_url = options.archive_url and not (before and before.archive_url)
-        days = config.retention_days or (DEFAULT_RETENTION_DAYS if is_first_url else 0)
+        is_first_url = options.archive_url and not (before and before.fleet.archive_url)
+        days = config.fleet.retention_days or (DEFAULT_RETENTION_DAYS if is_first_url else 0)
     # Saved, because this start may fail and the next `up` may come without options.
-    changed = before and (config.archive_url, days) != (before.archive_url, before.retention_days)
+    changed = before and (config.fleet.archive_url, days) != (
+        before.fleet.archive_url,
+        before.fleet.retention_days,
+    )
     pending = config.retention_pending or bool(changed)
-    return replace(config, retention_days=days, retention_pending=pending)
+    return replace(config, retention_pending=pending).with_fleet(retention_days=days)
 
 
 def engine_of(asked: str | None, before: ClusterConfig | None) -> str:
@@ -230,8 +236,8 @@ def engine_of(asked: str | None, before: ClusterConfig | None) -> str:
     if before and engine != before.engine:
         raise BadUsage(
             f"this is a {ENGINE_TITLES[before.engine]} cluster, and its engine cannot be changed. "
-            f"Make another one with `boreal create{cluster.where_option(before.fleet)} NAME "
-            f"--engine {engine}`, or choose another --data-dir"
+            f"Make another one with `boreal create{cluster.where_option(before.fleet.directory)} "
+            f"NAME --engine {engine}`, or choose another --data-dir"
         )
     return engine
 
@@ -239,13 +245,13 @@ def engine_of(asked: str | None, before: ClusterConfig | None) -> str:
 def postgres_of(options: UpOptions, before: ClusterConfig | None) -> str:
     """The PostgreSQL to run: the requested one, else the recorded one. BadUsage if unusable."""
     if before and not options.postgres:
-        return before.postgres
+        return before.fleet.postgres
     return postgres_installation.resolve(options.postgres)
 
 
 def _mysql_of(options: UpOptions, before: ClusterConfig | None) -> str:
     if before and not options.mysql:
-        return before.mysql
+        return before.fleet.mysql
     return mysql_installation.resolve(options.mysql)
 
 
@@ -263,7 +269,7 @@ def check_prerequisites(engine: str, installation: str, engine_dir: Path) -> Non
 def _master_key(options: UpOptions, before: ClusterConfig | None) -> str:
     """The master key path to record; empty for an unencrypted cluster."""
     wanted = options.encrypt or options.master_key is not None
-    if before and wanted and not before.encrypted:
+    if before and wanted and not before.fleet.encrypted:
         raise BadUsage(
             "this cluster is not encrypted on its disks, and that stays so. Make another one with "
             "`boreal create NAME --encrypt`, and bring the data there with "
@@ -277,11 +283,11 @@ def _master_key(options: UpOptions, before: ClusterConfig | None) -> str:
             )
         return str(options.master_key.absolute())
     if before:
-        return before.master_key
+        return before.fleet.master_key
     if not wanted:
         return ""
-    ensure_master_key(options.data_dir / cluster.MASTER_KEY, options.data_dir)
-    return cluster.MASTER_KEY
+    ensure_master_key(options.data_dir / MASTER_KEY, options.data_dir)
+    return MASTER_KEY
 
 
 def _new(options: UpOptions) -> ClusterConfig:
@@ -301,16 +307,14 @@ def _new(options: UpOptions) -> ClusterConfig:
         page_copies=options.page_copies or len(ZONES),
         avoid=taken,
     )
-    config = replace(config, region=options.region or DEFAULT_REGION)
+    config = config.with_fleet(region=options.region or DEFAULT_REGION)
     if other is None:
         return config
-    return replace(
-        config,
-        secondary=True,
+    compute = () if options.readers == 0 else config.compute
+    return replace(config, secondary=True, compute=compute).with_fleet(
         secondary_of=options.global_cluster,
-        links={other.region: str(other.fleet)},
+        links={other.fleet.region: str(other.fleet.directory)},
         region_port=ports.free_ports(1, avoid=taken | allocation.ports_here(config))[0],
-        compute=() if options.readers == 0 else config.compute,
     )
 
 
@@ -335,7 +339,7 @@ def _with_ports(
 
 def _check_stopped(config: ClusterConfig, processes: LocalProcesses) -> None:
     if any(processes.status(name).alive for name in config.names):
-        now, wanted = ("without", "with") if config.insecure else ("with", "without")
+        now, wanted = ("without", "with") if config.fleet.insecure else ("with", "without")
         raise BadUsage(
             f"the cluster runs {now} TLS; to start it {wanted}, stop it first with `boreal down`: "
             "the two do not talk to each other"
@@ -343,7 +347,7 @@ def _check_stopped(config: ClusterConfig, processes: LocalProcesses) -> None:
 
 
 def _check_instances_stopped(first: ClusterConfig, engine: str) -> None:
-    for config in (first, *map(cluster.load, cluster.others(first.fleet))):
+    for config in (first, *map(cluster.load, cluster.others(first.fleet.directory))):
         processes = LocalProcesses(config.data_dir)
         runs = any(processes.status(name).alive for name in config.instance_names)
         if runs and config.engine == engine:
@@ -379,15 +383,15 @@ def _with_usable_region_port(
     config: ClusterConfig, processes: LocalProcesses, reporter: Reporter
 ) -> ClusterConfig:
     """Replace a replication port that another program took, unless other regions know it."""
-    host, port = config.region_host, config.region_port
+    host, port = config.fleet.region_host, config.fleet.region_port
     if not port or processes.status(REPLICATOR).alive or ports.is_free(port, host):
         return config
-    if not (config.links or config.region_address):
-        return allocation.with_region_port(replace(config, region_port=0))
+    if not (config.fleet.links or config.fleet.region_address):
+        return allocation.with_region_port(config.with_fleet(region_port=0))
     reporter.notice(
         f"other regions cannot reach this one: another program has its replication port, {host}:"
         f"{port}. Stop that, or move the port with `boreal global invite"
-        f"{cluster.where_option(config.fleet)} --address HOST:PORT`"
+        f"{cluster.where_option(config.fleet.directory)} --address HOST:PORT`"
     )
     return config
 

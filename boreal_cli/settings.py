@@ -8,7 +8,8 @@ from boreal.client.control import Place, connect, of_control_plane
 from boreal.engines import POSTGRES, lookup
 from boreal.engines.postgres.binaries import find_binaries
 from boreal.engines.postgres.settings import check
-from boreal.local.cluster import ENGINE, ClusterConfig
+from boreal.local.cluster import ClusterConfig
+from boreal.local.fleet import ENGINE
 from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL
 from boreal.rpc.generated import control_pb2

@@ -93,15 +93,16 @@ class Start:
         self.started += missing
         self._processes.release(*self._config.instance_names)
         own = [name for name in missing if not is_instance(name)]
-        if self._config.links:  # through it, the control plane asks whether it is still the primary
+        if self._config.fleet.links:
+            # Through it, the control plane asks whether it is still the primary.
             own.sort(key=lambda name: name != REPLICATOR)
         for name in own:
             if is_storage_node(name):  # the control plane may have removed it meanwhile
-                storage.start(self._config.fleet, name)
+                storage.start(self._config.fleet.directory, name)
             else:
                 self._processes.start(name, command_line(self._config, name))
             if name == CONTROL and len(own) > 1:
-                fork_server.await_ready(self._config.fleet)
+                fork_server.await_ready(self._config.fleet.directory)
         if own or not missing:
             text = f"started {listed(own)}" if own else "everything runs already"
             self._reporter.phase(text, time.monotonic() - began)
@@ -111,7 +112,7 @@ class Start:
     async def _await_all(self) -> None:
         async with connect(self._config) as remote:
             await self._phase(self._control_answers(remote), "the control plane answers")
-            if not (self._config.links or self._config.secondary):
+            if not (self._config.fleet.links or self._config.secondary):
                 await self._await_writer(remote)
                 return
             await joining.link_if_new(self._config, remote, self._round_trip_ms, self._reporter)
@@ -125,7 +126,7 @@ class Start:
 
     async def _await_writer(self, remote: ControlClient) -> None:
         leader = await self._power_on(remote)
-        if self._config.fleet_dir is None:
+        if self._config.is_first:
             await self._await_volume(remote, leader)
         writer = await self._phase(
             self._writer(remote, leader), lambda found: f"{found.instance} is the writer"
@@ -136,7 +137,7 @@ class Start:
         await self._await_readers(remote, [name for name in names if name != writer.instance])
 
     async def _await_secondary(self, remote: ControlClient) -> None:
-        if self._config.fleet_dir is None:
+        if self._config.is_first:
             await self._await_storage(remote)
         if not await following.await_following(remote, self._reporter):
             return
@@ -248,7 +249,7 @@ class Start:
 
     async def _storage_alive(self, remote: ControlClient) -> list[str]:
         """Wait for all storage nodes; return those that ended, if the volume can serve without."""
-        everyone = self._config.storage_names
+        everyone = self._config.fleet.storage_names
         silent = set(everyone)
 
         async def gathered() -> list[str] | None:
@@ -258,7 +259,8 @@ class Start:
             if status is None or alive is None:
                 return None
             dead: list[str] = [name for name in everyone if not self._processes.status(name).alive]
-            present = load(self._config.fleet).storage_names  # drained nodes are removed
+            # Drained nodes are removed.
+            present = load(self._config.data_dir).fleet.storage_names
             dead = [name for name in dead if name in present]
             lost = [each.node.name for each in status.storage if each.node.name in dead]
             if dead and (not status.volume_ready or SIX_WAY.copies - len(lost) < SIX_WAY.write):
@@ -277,11 +279,11 @@ class Start:
             status = await if_reachable(remote.cluster_status())
             if status and status.volume_ready:
                 return True
-            for name in self._config.storage_names:  # a new volume needs all its members
+            for name in self._config.fleet.storage_names:  # a new volume needs all its members
                 self._check_alive(name)
             return None
 
-        involved = [leader, *self._config.storage_names]
+        involved = [leader, *self._config.fleet.storage_names]
         return await self._until(ready, "has not made the volume", involved, VOLUME_BOUND_S)
 
     async def _writer(self, remote: ControlClient, leader: str) -> compute_pb2.ComputeStatus:

@@ -109,7 +109,7 @@ async def _with_entry(found: Gathered, remote: ControlClient) -> Gathered:
 
 async def entry_if_replicated(place: Place, remote: ControlClient) -> CatalogEntry | None:
     """The cluster's entry, unless the fleet is known to have no replicator."""
-    if isinstance(place, ClusterConfig) and not place.replicators:
+    if isinstance(place, ClusterConfig) and not place.fleet.replicators:
         return None
     return await _entry(place, remote)
 
@@ -148,7 +148,7 @@ def _from_outside(place: RemoteCluster, cluster: control_pb2.ClusterStatus | Non
 
 
 async def _from_here(config: ClusterConfig, remote: ControlClient) -> Gathered:
-    names = (*config.services, *config.instance_names)
+    names = (*config.fleet.services, *config.instance_names)
     processes = {name: look(config.home_of(name), name) for name in names}
 
     def answers(name: str) -> bool:
@@ -159,7 +159,7 @@ async def _from_here(config: ClusterConfig, remote: ControlClient) -> Gathered:
         place=config,
         nodes=_zones(cluster)
         if cluster and len(cluster.storage) >= len(ZONES)
-        else {entry.name: entry.zone for entry in config.storage},
+        else {entry.name: entry.zone for entry in config.fleet.storage},
         members=[
             InstancePlace(
                 name=entry.name, tier=entry.tier, host=HOST, postgres_port=entry.postgres_port

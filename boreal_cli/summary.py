@@ -45,12 +45,12 @@ def _of_secondary(config: ClusterConfig, where: str) -> tuple[tuple[str, str], .
     client = "mysql" if config.engine == MYSQL else "psql"
     reading = (("readers", config.reader_dsn), (client, f"boreal {client}{where}"))
     return (
-        ("region", f"{config.region}, a {'' if config.compute else 'headless '}secondary"),
+        ("region", f"{config.fleet.region}, a {'' if config.compute else 'headless '}secondary"),
         *(reading if config.compute else (("readers", f"boreal add-reader{where}"),)),
         ("writes", f"{config.global_dsn}   (the global endpoint)"),
         ("status", f"boreal global status{where}"),
         ("logs", str(config.data_dir / "logs")),
-        ("try", f"boreal global switchover{where} --to {config.region}"),
+        ("try", f"boreal global switchover{where} --to {config.fleet.region}"),
         ("stop", f"boreal down{where}"),
     )
 
@@ -65,7 +65,7 @@ def _of_writer(config: ClusterConfig, where: str) -> tuple[tuple[str, str], ...]
         *_backups(config, where),
         ("status", f"boreal status{where} --watch"),
         ("logs", f"{config.data_dir / 'logs'}   (boreal logs{where} {name} -f)"),
-        ("try", f"boreal kill{where} {config.storage_names[0]}   and see no client notice"),
+        ("try", f"boreal kill{where} {config.fleet.storage_names[0]}   and see no client notice"),
         *(_with_readers(where) if readers else _alone(where, name)),
         ("stop", f"boreal down{where}"),
     )
@@ -85,9 +85,9 @@ def _clients(config: ClusterConfig, where: str) -> tuple[tuple[str, str], ...]:
 
 
 def _backups(config: ClusterConfig, where: str) -> tuple[tuple[str, str], ...]:
-    if not (config.archive_url or config.retention_days):
+    if not (config.fleet.archive_url or config.fleet.retention_days):
         return ()
-    archive = config.archive_url or "in the data directory, and lost with its disk"
+    archive = config.fleet.archive_url or "in the data directory, and lost with its disk"
     return (("archive", f"{archive}   (boreal backups{where})"),)
 
 

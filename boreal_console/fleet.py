@@ -73,13 +73,15 @@ class Fleet:
         """The configuration of a local cluster; None with --control."""
         if not isinstance(place := self.setup.place, ClusterConfig):
             return None
-        return cluster.load(cluster.directory_of(place.fleet, "" if name == FIRST else name))
+        return cluster.load(
+            cluster.directory_of(place.fleet.directory, "" if name == FIRST else name)
+        )
 
     def processes(self, name: str, instances: Iterable[str]) -> dict[str, ProcessState]:
         """The states of these instances and of all storage nodes; none with --control."""
         if (config := self.config(name)) is None:
             return {}
-        names = (*config.storage_names, *instances)
+        names = (*config.fleet.storage_names, *instances)
         return {each: look(config.home_of(each), each).state for each in names}
 
     async def with_aws(self, work: Callable[[AwsClient], _T], within_s: float = _READ_S) -> _T:

@@ -34,7 +34,7 @@ class Peers:
         if self._fleet is not None:
             with suppress(BadUsage, OSError):
                 self.by_region = {
-                    region: Peer(fleet=each.fleet, port=aws.port_of(each.fleet))
+                    region: Peer(fleet=each.fleet.directory, port=aws.port_of(each.fleet.directory))
                     for region, each in aws.linked(self._fleet).items()
                 }
 

@@ -31,7 +31,7 @@ def listing(boreal: Boreal) -> ListNodesResponse:
 
 def disk_mb(boreal: Boreal) -> dict[str, float]:
     """The size of each node's directory."""
-    nodes = cluster.load(boreal.directory).storage
+    nodes = cluster.load(boreal.directory).fleet.storage
     return {node.name: stored_bytes(boreal.directory / node.name) / MB for node in nodes}
 
 

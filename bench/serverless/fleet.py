@@ -31,7 +31,7 @@ class Measured(LocalDeployment):
     def boreal(self, verb: str, *arguments: str) -> None:
         """Run a `boreal` verb on it. ProcessFailed."""
         config = self.config
-        command.boreal(config.fleet, verb, f"--cluster={config.name}", *arguments)
+        command.boreal(config.fleet.directory, verb, f"--cluster={config.name}", *arguments)
 
     def acu(self) -> float:
         """The instance's capacity; 0 unless it is serverless and serves."""

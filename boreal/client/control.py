@@ -254,14 +254,14 @@ def command_identity(place: Place) -> Identity | None:
     """The client's certificate for this cluster; None without TLS. BadUsage if it is missing."""
     if isinstance(place, RemoteCluster):
         return place.identity
-    if place.insecure:
+    if place.fleet.insecure:
         return None
-    if not place.command_tls_dir.is_dir():
+    if not place.fleet.command_tls_dir.is_dir():
         raise BadUsage(
             f"the cluster in {place.data_dir} has no certificates yet: it was never started, or "
             "by a version of Boreal without TLS. `boreal down` and `boreal up` start it with TLS"
         )
-    return Identity.load(place.command_tls_dir)
+    return Identity.load(place.fleet.command_tls_dir)
 
 
 async def if_reachable(call: Awaitable[_T]) -> _T | None:

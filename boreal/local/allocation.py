@@ -17,13 +17,12 @@ from boreal.local.cluster import (
     POSTGRES_PORT,
     ClusterConfig,
     InstanceEntry,
-    StorageEntry,
     directory_of,
     load,
     others,
-    port_names,
     with_changed,
 )
+from boreal.local.fleet import FleetConfig, StorageEntry, port_names
 from boreal.local.ports import HIGHEST_PORT, PORTS_VARIABLE, free_ports, is_free
 from boreal.local.regions import recorded_fleet
 from boreal.loopback import OWN_NETWORKS, Hosts
@@ -64,16 +63,20 @@ def create(
         )
         for name, zone in ZONES.items()
     )
-    config = ClusterConfig(
-        data_dir=data_dir,
-        postgres_port=postgres_port,
-        reader_port=reader_port,
+    fleet = FleetConfig(
+        directory=data_dir,
         control_port=next(ports),
         control_metrics_port=next(ports),
         endpoints_metrics_port=next(ports),
         storage=storage,
-        compute=(),
         master_password=secrets.token_hex(16),
+    )
+    config = ClusterConfig(
+        fleet=fleet,
+        data_dir=data_dir,
+        postgres_port=postgres_port,
+        reader_port=reader_port,
+        compute=(),
     )
     return with_instance(config, avoid=avoid)
 
@@ -103,34 +106,34 @@ def with_storage_node(
     the one with the fewest nodes, and with three page copies the kind is the zone's rarer one.
     """
     if replaces:
-        former = config.storage_node(replaces)
+        former = config.fleet.storage_node(replaces)
         zone, keeps_pages = former.zone, former.keeps_pages
     else:
-        if len(config.storage) >= MAX_LOCAL_STORAGE_NODES:
+        if len(config.fleet.storage) >= MAX_LOCAL_STORAGE_NODES:
             raise BadUsage(f"a local fleet has at most {MAX_LOCAL_STORAGE_NODES} storage nodes")
         if zone not in {"", *ZONE_NAMES}:
             raise BadUsage(f"there is no zone {zone[:80]!r}; the zones are {', '.join(ZONE_NAMES)}")
-        sizes = Counter(entry.zone for entry in config.storage)
+        sizes = Counter(entry.zone for entry in config.fleet.storage)
         zone = zone or min(ZONE_NAMES, key=lambda each: sizes[each])
-        kinds = Counter(entry.keeps_pages for entry in config.storage if entry.zone == zone)
-        keeps_pages = config.page_copies == len(ZONES) or kinds[True] <= kinds[False]
+        kinds = Counter(entry.keeps_pages for entry in config.fleet.storage if entry.zone == zone)
+        keeps_pages = config.fleet.page_copies == len(ZONES) or kinds[True] <= kinds[False]
     name = f"sn-{last_storage_number(config, taken) + 1}"
     ports = iter(free_ports(6, avoid=ports_here(config)))
     entry = replace(_storage_entry(name, zone, ports, keeps_pages=keeps_pages), replaces=replaces)
-    return replace(config, storage=(*config.storage, entry))
+    return config.with_fleet(storage=(*config.fleet.storage, entry))
 
 
 def with_storage_nodes(config: ClusterConfig, count: int) -> ClusterConfig:
     """Add storage nodes until there are `count`; takes none away."""
-    while len(config.storage) < count:
+    while len(config.fleet.storage) < count:
         config = with_storage_node(config)
     return config
 
 
 def last_storage_number(config: ClusterConfig, taken: Collection[str] = ()) -> int:
     """The highest number in the name of a present or former storage node, or in `taken`."""
-    names = filter(is_storage_node, (*config.storage_names, *taken))
-    return max(config.last_storage_number, *(int(name.removeprefix("sn-")) for name in names))
+    names = filter(is_storage_node, (*config.fleet.storage_names, *taken))
+    return max(config.fleet.last_storage_number, *(int(name.removeprefix("sn-")) for name in names))
 
 
 def port_for_region(avoid: Collection[int]) -> int:
@@ -160,7 +163,7 @@ def network_for(first: ClusterConfig, port: int) -> int:
     if any(port in internal_ports(each) for each in there):
         taken.add(0)
     # Each fleet begins elsewhere, or it would take the addresses of another fleet that is down.
-    start = zlib.crc32(os.fsencode(first.fleet)) % len(OWN_NETWORKS)
+    start = zlib.crc32(os.fsencode(first.fleet.directory)) % len(OWN_NETWORKS)
     candidates: list[int] = [0, *OWN_NETWORKS[start:], *OWN_NETWORKS[:start]]
     for network in candidates:
         if network not in taken and is_free(port, Hosts(network).writer):
@@ -186,20 +189,15 @@ def another(
         free = (p for p in candidates if not taken & {p, p + 1} and is_free(p) and is_free(p + 1))
         postgres_port = next(free, None) or free_ports(1, avoid=taken)[0]
     network = network_for(first, postgres_port)
-    return replace(
-        first,
+    return ClusterConfig(
+        fleet=first.fleet,
         data_dir=directory_of(first.data_dir, name),
-        fleet_dir=first.data_dir,
         name=name,
         postgres_port=postgres_port,
         reader_port=reader_port_for(postgres_port, avoid=taken),
         network=network,
         encrypt=encrypt,
         engine=engine,
-        pause_after_s=0,
-        stopped=False,
-        secondary=False,
-        foreign_password="",
         compute=(),
     )
 
@@ -239,43 +237,51 @@ def with_readers(config: ClusterConfig, readers: int) -> ClusterConfig:
 def with_replicator(config: ClusterConfig) -> ClusterConfig:
     """Give a replicator that does not run free ports: those that it had, if possible."""
     config = with_region_port(config)
-    if config.replicator_port and all(map(is_free, _replicator_ports(config))):
+    if config.fleet.replicator_port and all(map(is_free, _replicator_ports(config))):
         return config
     port, metrics_port = free_ports(2, avoid=ports_here(config))
-    return replace(config, replicator_port=port, replicator_metrics_port=metrics_port)
+    return config.with_fleet(replicator_port=port, replicator_metrics_port=metrics_port)
 
 
 def with_warehouse(config: ClusterConfig) -> ClusterConfig:
     """Give the warehouse ports, unless it has them."""
-    if config.warehouses:
+    if config.fleet.warehouses:
         return config
     port, metrics_port = free_ports(2, avoid=ports_here(config))
-    return replace(config, warehouse_port=port, warehouse_metrics_port=metrics_port)
+    return config.with_fleet(warehouse_port=port, warehouse_metrics_port=metrics_port)
 
 
 def with_region_port(config: ClusterConfig) -> ClusterConfig:
     """Give the fleet a replication port, unless it has one."""
-    if config.region_port:
+    if config.fleet.region_port:
         return config
-    return replace(config, region_port=free_ports(1, avoid=ports_here(config))[0])
+    return config.with_fleet(region_port=free_ports(1, avoid=ports_here(config))[0])
 
 
 def _replicator_ports(config: ClusterConfig) -> tuple[int, ...]:
-    return (config.replicator_port, config.replicator_metrics_port) if config.replicators else ()
+    return (
+        (config.fleet.replicator_port, config.fleet.replicator_metrics_port)
+        if config.fleet.replicators
+        else ()
+    )
 
 
 def internal_ports(config: ClusterConfig) -> tuple[int, ...]:
     """All of the cluster's ports except those that clients connect to."""
     instances = tuple(port for instance in config.compute for port in instance.ports)
-    if config.fleet_dir:
+    if not config.is_first:
         return instances
     return (
-        config.control_port,
-        config.control_metrics_port,
-        config.endpoints_metrics_port,
+        config.fleet.control_port,
+        config.fleet.control_metrics_port,
+        config.fleet.endpoints_metrics_port,
         *_replicator_ports(config),
-        *((config.warehouse_port, config.warehouse_metrics_port) if config.warehouses else ()),
-        *(port for node in config.storage for port in node.ports),
+        *(
+            (config.fleet.warehouse_port, config.fleet.warehouse_metrics_port)
+            if config.fleet.warehouses
+            else ()
+        ),
+        *(port for node in config.fleet.storage for port in node.ports),
         *instances,
     )
 
@@ -285,15 +291,24 @@ def ports_here(config: ClusterConfig) -> set[int]:
     return {
         port
         for each in _clusters_here(config)
-        for port in (each.postgres_port, each.reader_port, each.region_port, *internal_ports(each))
+        for port in (
+            each.postgres_port,
+            each.reader_port,
+            each.fleet.region_port,
+            *internal_ports(each),
+        )
     }
 
 
 def _clusters_here(config: ClusterConfig) -> list[ClusterConfig]:
-    first = load(config.fleet_dir) if config.fleet_dir else config
+    first = config if config.is_first else load(config.fleet.directory)
     # Not `linked_fleets`: a new secondary has no cluster.json yet.
-    fleets = [first, *filter(None, (recorded_fleet(first, each) for each in first.links))]
-    return [config, *fleets, *(load(path) for fleet in fleets for path in others(fleet.fleet))]
+    fleets = [first, *filter(None, (recorded_fleet(first, each) for each in first.fleet.links))]
+    return [
+        config,
+        *fleets,
+        *(load(path) for each in fleets for path in others(each.data_dir)),
+    ]
 
 
 def with_free_ports(config: ClusterConfig) -> tuple[ClusterConfig, dict[int, int]]:
@@ -312,16 +327,14 @@ def with_free_ports(config: ClusterConfig) -> tuple[ClusterConfig, dict[int, int
         ports: Any = {name: now(getattr(entry, name)) for name in port_names(entry)}
         return replace(entry, **ports)
 
-    config = replace(
-        config,
-        control_port=now(config.control_port),
-        control_metrics_port=now(config.control_metrics_port),
-        endpoints_metrics_port=now(config.endpoints_metrics_port),
-        replicator_port=now(config.replicator_port),
-        replicator_metrics_port=now(config.replicator_metrics_port),
-        warehouse_port=now(config.warehouse_port),
-        warehouse_metrics_port=now(config.warehouse_metrics_port),
-        storage=tuple(map(settled, config.storage)),
-        compute=tuple(map(settled, config.compute)),
+    config = config.with_fleet(
+        control_port=now(config.fleet.control_port),
+        control_metrics_port=now(config.fleet.control_metrics_port),
+        endpoints_metrics_port=now(config.fleet.endpoints_metrics_port),
+        replicator_port=now(config.fleet.replicator_port),
+        replicator_metrics_port=now(config.fleet.replicator_metrics_port),
+        warehouse_port=now(config.fleet.warehouse_port),
+        warehouse_metrics_port=now(config.fleet.warehouse_metrics_port),
+        storage=tuple(map(settled, config.fleet.storage)),
     )
-    return config, moved
+    return replace(config, compute=tuple(map(settled, config.compute))), moved

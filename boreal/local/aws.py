@@ -135,9 +135,9 @@ def linked(fleet: Path) -> dict[str, ClusterConfig]:
     pending, own = [fleet], fleet.resolve()
     while pending:
         for region, each in linked_fleets(pending.pop(0)).items():
-            if region not in found and each.fleet.resolve() != own:
+            if region not in found and each.fleet.directory.resolve() != own:
                 found[region] = each
-                pending.append(each.fleet)
+                pending.append(each.fleet.directory)
     return found
 
 
@@ -156,24 +156,24 @@ def _peer_runs(fleet: Path) -> bool:
 
     A paused one holds the port too, but cannot hand it over.
     """
-    states = (look(each.fleet, NAME).state for each in linked(fleet).values())
+    states = (look(each.fleet.directory, NAME).state for each in linked(fleet).values())
     return ProcessState.RUNNING in states
 
 
 def configure(config: ClusterConfig, *, runs: bool) -> AwsService:
     """Create its keys if necessary, and give it a free port unless it `runs`."""
-    found = find(config.fleet)
-    if found is not None and (runs or is_free(found.port) or _peer_runs(config.fleet)):
+    found = find(config.fleet.directory)
+    if found is not None and (runs or is_free(found.port) or _peer_runs(config.fleet.directory)):
         return found
-    directory = config.fleet / NAME
+    directory = config.fleet.directory / NAME
     directory.mkdir(mode=0o700, exist_ok=True)
     if found is None:
-        make_keys(keys_file(config.fleet))
-        if any(is_strict(each.fleet) for each in linked(config.fleet).values()):
-            set_strict(config.fleet, strict=True)
+        make_keys(keys_file(config.fleet.directory))
+        if any(is_strict(each.fleet.directory) for each in linked(config.fleet.directory).values()):
+            set_strict(config.fleet.directory, strict=True)
     (port,) = free_ports(1)
     write_atomic(directory / _SERVICE, json.dumps({"port": port}) + "\n")
-    made = find(config.fleet)
+    made = find(config.fleet.directory)
     if made is None:
         raise BadUsage(f"{directory} was deleted just now; try again")
     return made
@@ -183,8 +183,8 @@ def command_line(config: ClusterConfig, service: AwsService) -> tuple[str, ...]:
     """The command that starts it."""
     return (
         *(sys.executable, "-P", "-m", "aws_api"),
-        f"--data-dir={config.fleet}",
+        f"--data-dir={config.fleet.directory}",
         f"--host={HOST}",
         f"--port={service.port}",
-        f"--region={config.region}",
+        f"--region={config.fleet.region}",
     )

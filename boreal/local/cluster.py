@@ -6,20 +6,19 @@ import json
 import os
 import re
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import asdict, dataclass, field, fields, replace
+from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Any
 
 from boreal.engines import POSTGRES
-from boreal.engines.postgres.installation import BUNDLED
 from boreal.errors import BadUsage, NotNow
 from boreal.files import write_atomic
 from boreal.local import prometheus
+from boreal.local.fleet import FleetConfig, port_names
 from boreal.loopback import Hosts
 from boreal.names import (
-    COMMAND,
     CONTROL,
     ENDPOINTS,
     HOST,
@@ -30,68 +29,16 @@ from boreal.names import (
     connection_string,
     is_storage_node,
 )
-from boreal.regions import DEFAULT_REGION
-from boreal.types import InstanceName, NodeName
+from boreal.types import InstanceName
 
 POSTGRES_PORT = 54320
 """The writer endpoint's; the reader endpoint's is the next one."""
-MASTER_KEY = "master-key"
-"""The file of the master key, made for the first encrypted volume."""
-ENGINE = "engine"
-"""The directory of the server binaries that all instances run."""
-
 CLUSTERS = "clusters"
 """The directory of the fleet's other clusters, one subdirectory each."""
 _LOCK_S = 30.0
-_OWN = (
-    "name",
-    "postgres_port",
-    "reader_port",
-    "pause_after_s",
-    "stopped",
-    "compute",
-    "network",
-    "encrypt",
-    "engine",
-    "secondary",
-    "foreign_password",
-)
-"""The fields in another cluster's file. It inherits the rest from the first cluster."""
-_OPTIONAL = (
-    "warehouse_port",
-    "warehouse_metrics_port",
-    "warehouse_limits",
-    "last_storage_number",
-    "replace_after_s",
-    "scrub_interval_s",
-)
-"""Fields that are written only if set, so that a release without them can still read the file."""
 _OF_THE_FLEET = frozenset({CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE})
 _NOT_IN_PATHS = re.compile(r"""[\s:,'"\\]""")
 """LD_PRELOAD ends a path at a space or a colon; libpq's strings have more of the kind."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StorageEntry:
-    """One storage node: its name, its zone and its ports."""
-
-    name: NodeName
-    zone: str
-    log_port: int
-    frames_port: int
-    pages_port: int
-    page_frames_port: int
-    metrics_port: int
-    pages_metrics_port: int
-    keeps_pages: bool = True
-    """False: it stores only WAL."""
-    replaces: str = ""
-    """The node that `boreal storage replace` added it for, until that one is removed."""
-
-    @property
-    def ports(self) -> tuple[int, ...]:
-        """All ports that it listens on."""
-        return tuple(getattr(self, name) for name in port_names(self))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,88 +76,30 @@ class ClusterConfig:
     headless secondary; names and ports are unique.
     """
 
+    fleet: FleetConfig
     data_dir: Path
     postgres_port: int
     """The writer endpoint's."""
     reader_port: int
     """The reader endpoint's."""
-    control_port: int
-    control_metrics_port: int
-    endpoints_metrics_port: int
-    storage: tuple[StorageEntry, ...]
     compute: tuple[InstanceEntry, ...]
-    master_password: str
-    last_storage_number: int = 0
-    """The highest number that a storage node had when one was last removed. No name is reused."""
-    replace_after_s: int | None = None
-    """How long a storage node is silent before it is replaced; 0: never; None: the default."""
-    scrub_interval_s: int | None = None
-    """How often a storage node scrubs its copies; 0: only on request; None: the default."""
-    retain_log_mib: int | None = None
-    """WAL that each storage node keeps below the GC horizon; None: the nodes' default."""
-    history_bytes: int | None = None
-    """WAL that each storage node keeps for point-in-time restore; None: the nodes' default."""
-    history_s: int = 0
-    """The maximum age of that WAL; 0: no limit."""
-    cache_bytes: int = 0
-    """Bound on the pages a compute node keeps locally; 0: none."""
-    insecure: bool = False
-    """Whether its processes talk without TLS and without authentication."""
     name: str = ""
     """Its name in the catalog; empty for the first cluster."""
     pause_after_s: int = 0
     stopped: bool = False
     """These two are from releases without a catalog, which imports them once."""
-    fleet_dir: Path | None = None
-    """The first cluster's directory, which has the control plane and the storage nodes; None for
-    the first cluster itself.
-    """
     engine: str = POSTGRES
     """As in the catalog; it never changes."""
-    postgres: str = BUNDLED
-    """The fleet's PostgreSQL 16: a directory, or the bundled one."""
-    mysql: str = BUNDLED
-    """The fleet's MySQL 8.4, likewise."""
-    master_key: str = ""
-    """The master key file for encryption at rest, relative to the fleet's directory. Empty: only
-    volumes that require it are encrypted.
-    """
     encrypt: bool = False
     """Whether the volume that its first instance creates must be encrypted."""
     network: int = 0
     """The loopback network of its endpoints (boreal.loopback)."""
-    archive_url: str = ""
-    """The fleet's archive; empty: backups go into `local_archive`."""
-    retention_days: int = 0
-    """The backup retention period of new clusters; 0: they are not backed up."""
     retention_pending: bool = False
     """Whether `boreal up` has yet to give the first cluster that period, if it has none."""
     pending_capacity: str = ""
     """The range of `boreal up --capacity`, until the catalog has it. The control plane takes it
     from here before it starts an instance of the first cluster.
     """
-    archive_timeout_s: float = 0
-    """How long durable WAL may wait for its upload; 0: the replicator's default."""
-    backup_wal_bytes: int = 0
-    """The most WAL that a storage node keeps for a backup that lags; 0: the nodes' default."""
-    replicator_port: int = 0
-    replicator_metrics_port: int = 0
-    """Both are 0 while the fleet needs no replicator."""
-    warehouse_port: int = 0
-    warehouse_metrics_port: int = 0
-    """Both are 0 until the fleet's first integration or warehouse statement."""
-    warehouse_limits: Mapping[str, int] = field(default_factory=dict)
-    """Those that `boreal warehouse limits` has set."""
-    region: str = DEFAULT_REGION
-    secondary_of: str = ""
-    """The global cluster that the fleet's first cluster joined when it was created."""
-    links: Mapping[str, str] = field(default_factory=dict)
-    """The directory of each linked region; empty for one on another machine."""
-    region_host: str = HOST
-    region_port: int = 0
-    """Where the replication port listens. Linked regions have stored it, so it does not move."""
-    region_address: str = ""
-    """HOST:PORT at which other regions reach that port; empty: where it listens."""
     secondary: bool = False
     foreign_password: str = ""
     """These two are what the control plane last said: whether the cluster is a secondary, and the
@@ -221,95 +110,41 @@ class ClusterConfig:
         check_engine(self.engine)
 
     @property
+    def is_first(self) -> bool:
+        """Whether it is the cluster that `boreal up` made, in the fleet's own directory."""
+        return not self.name
+
+    def with_fleet(self, **changes: Any) -> ClusterConfig:
+        """Change fields of `fleet`. Only the first cluster's `save` stores them."""
+        return replace(self, fleet=replace(self.fleet, **changes))
+
+    @property
     def installation(self) -> str:
-        """The installation that its instances run: the field `postgres` or `mysql`."""
-        return self.postgres if self.engine == POSTGRES else self.mysql
+        """The installation that its instances run: the fleet's `postgres` or `mysql`."""
+        return self.fleet.postgres if self.engine == POSTGRES else self.fleet.mysql
 
     @property
     def hosts(self) -> Hosts:
         """The addresses of its endpoints."""
         return Hosts(self.network)
 
-    @property
-    def encrypted(self) -> bool:
-        """Whether its storage nodes encrypt every volume."""
-        return bool(self.master_key)
-
-    @property
-    def master_key_file(self) -> Path:
-        """The file of the master key. It need not exist while no volume is encrypted."""
-        return self.fleet / (self.master_key or MASTER_KEY)
-
-    @property
-    def fleet(self) -> Path:
-        """The directory of the control plane and the storage nodes."""
-        return self.fleet_dir or self.data_dir
-
     def home_of(self, process: str) -> Path:
         """The directory that a process runs in."""
-        return self.fleet if process in _OF_THE_FLEET or is_storage_node(process) else self.data_dir
-
-    @property
-    def local_archive(self) -> Path:
-        """The archive of a fleet without an archive URL."""
-        return self.fleet / REPLICATOR / "archive"
-
-    @property
-    def replicators(self) -> tuple[str, ...]:
-        """The replicator's name, if the fleet has one."""
-        return (REPLICATOR,) if self.replicator_port else ()
-
-    @property
-    def warehouses(self) -> tuple[str, ...]:
-        """The warehouse's name, if the fleet has one."""
-        return (WAREHOUSE,) if self.warehouse_port else ()
-
-    @property
-    def services(self) -> tuple[str, ...]:
-        """The processes that all clusters of the fleet share, in display order."""
-        return (CONTROL, ENDPOINTS, *self.storage_names, *self.replicators, *self.warehouses)
-
-    @property
-    def storage_names(self) -> tuple[NodeName, ...]:
-        """Every storage node of the fleet."""
-        return tuple(entry.name for entry in self.storage)
-
-    def storage_node(self, name: str) -> StorageEntry:
-        """The storage node of that name; BadUsage, with the names there are, if there is none."""
-        for entry in self.storage:
-            if entry.name == name:
-                return entry
-        raise BadUsage(f"{name} is no storage node; they are {', '.join(self.storage_names)}")
-
-    @property
-    def page_copies(self) -> int:
-        """How many of a volume's six storage nodes materialize pages."""
-        return 6 if all(entry.keeps_pages for entry in self.storage) else 3
-
-    @property
-    def tls_dir(self) -> Path:
-        """The authority's certificate, and a directory for each process's own."""
-        return self.fleet / "tls"
-
-    @property
-    def command_tls_dir(self) -> Path:
-        """The certificate of the `boreal` command."""
-        return self.tls_dir / COMMAND
+        return (
+            self.fleet.directory
+            if process in _OF_THE_FLEET or is_storage_node(process)
+            else self.data_dir
+        )
 
     @property
     def control_address(self) -> str:
-        """The control plane's gRPC address."""
-        return f"{HOST}:{self.control_port}"
+        """The control plane's gRPC address, as a `Place` has it."""
+        return self.fleet.control_address
 
     @property
     def agent_addresses(self) -> dict[str, str]:
         """The agents' gRPC addresses, by instance."""
         return {entry.name: entry.agent_address for entry in self.compute}
-
-    @property
-    def engine_dir(self) -> Path:
-        """The page shim and the server binaries that all instances run."""
-        return self.fleet / ENGINE
 
     @property
     def password_file(self) -> Path:
@@ -334,7 +169,7 @@ class ClusterConfig:
     @property
     def password(self) -> str:
         """The password with which the master user logs in to this cluster."""
-        return self.foreign_password or self.master_password
+        return self.foreign_password or self.fleet.master_password
 
     def instance_dsn(self, name: str) -> str:
         """The connection string at one instance; BadUsage for an unknown name."""
@@ -359,45 +194,36 @@ class ClusterConfig:
     @property
     def names(self) -> tuple[str, ...]:
         """Every process of the cluster, in display order."""
-        return (*(() if self.fleet_dir else self.services), *self.instance_names)
+        return (*(self.fleet.services if self.is_first else ()), *self.instance_names)
 
     @property
     def metrics_ports(self) -> dict[str, int]:
         """Where each process serves its metrics; the page process of sn-1 is named sn-1/pages."""
-        if self.fleet_dir:
+        if not self.is_first:
             return {entry.name: entry.metrics_port for entry in self.compute}
         return {
-            CONTROL: self.control_metrics_port,
-            ENDPOINTS: self.endpoints_metrics_port,
-            **dict.fromkeys(self.replicators, self.replicator_metrics_port),
-            **dict.fromkeys(self.warehouses, self.warehouse_metrics_port),
-            **{node.name: node.metrics_port for node in self.storage},
-            **{f"{node.name}/pages": node.pages_metrics_port for node in self.storage},
+            CONTROL: self.fleet.control_metrics_port,
+            ENDPOINTS: self.fleet.endpoints_metrics_port,
+            **dict.fromkeys(self.fleet.replicators, self.fleet.replicator_metrics_port),
+            **dict.fromkeys(self.fleet.warehouses, self.fleet.warehouse_metrics_port),
+            **{node.name: node.metrics_port for node in self.fleet.storage},
+            **{f"{node.name}/pages": node.pages_metrics_port for node in self.fleet.storage},
             **{entry.name: entry.metrics_port for entry in self.compute},
         }
 
     def save(self) -> None:
         """Write cluster.json and the password file, atomically and readable by the owner only."""
         content = asdict(self)
-        del content["data_dir"], content["fleet_dir"]  # it is where the file is
-        for each in fields(self):
-            if each.name in _OPTIONAL and content[each.name] in (each.default, {}):
-                del content[each.name]
-        for entry in content["storage"]:
-            if not entry["replaces"]:
-                del entry["replaces"]
-        if self.fleet_dir:
-            content = {name: content[name] for name in _OWN}
-        write_atomic(self.password_file, self.master_password + "\n")
-        if not self.fleet_dir:
+        del content["data_dir"], content["fleet"]  # both follow from where the file is
+        if self.is_first:
+            content |= self.fleet.to_json()
+        else:
+            del content["retention_pending"], content["pending_capacity"]
+        write_atomic(self.password_file, self.fleet.master_password + "\n")
+        if self.is_first:
             prometheus.write_targets(self)
         # Last, because this file marks the directory as a cluster.
         write_atomic(self.data_dir / "cluster.json", json.dumps(content, indent=2) + "\n")
-
-
-def port_names(entry: StorageEntry | InstanceEntry) -> list[str]:
-    """The fields of an entry that are ports."""
-    return [each.name for each in fields(entry) if each.name.endswith("_port")]
 
 
 def load(data_dir: Path) -> ClusterConfig:
@@ -405,6 +231,7 @@ def load(data_dir: Path) -> ClusterConfig:
     path = data_dir / "cluster.json"
     try:
         raw = json.loads(path.read_text())
+        shared = {each.name: raw.pop(each.name) for each in fields(FleetConfig) if each.name in raw}
         unknown = raw.keys() - {each.name for each in fields(ClusterConfig)}
         if unknown:
             raise BadUsage(
@@ -413,17 +240,10 @@ def load(data_dir: Path) -> ClusterConfig:
             )
         compute = tuple(InstanceEntry(**entry) for entry in raw.pop("compute"))
         if raw.get("name"):
-            fleet = replace(
-                load(data_dir.parent.parent),
-                secondary=False,
-                foreign_password="",
-                pending_capacity="",
-            )
-            return replace(
-                fleet, data_dir=data_dir, fleet_dir=fleet.data_dir, compute=compute, **raw
-            )
-        storage = tuple(StorageEntry(**entry) for entry in raw.pop("storage"))
-        return ClusterConfig(data_dir=data_dir, storage=storage, compute=compute, **raw)
+            fleet = load(data_dir.parent.parent).fleet
+        else:
+            fleet = FleetConfig.from_json(data_dir, shared)
+        return ClusterConfig(fleet=fleet, data_dir=data_dir, compute=compute, **raw)
     except FileNotFoundError:
         raise BadUsage(
             f"there is no cluster in {data_dir}; start one with `boreal up`, or name another "

@@ -9,7 +9,8 @@ from boreal.errors import BadUsage
 from boreal.local.aws import NAME as AWS
 from boreal.local.aws import find as find_aws
 from boreal.local.aws import keys_file
-from boreal.local.cluster import ClusterConfig, InstanceEntry, StorageEntry
+from boreal.local.cluster import ClusterConfig, InstanceEntry
+from boreal.local.fleet import StorageEntry
 from boreal.local.process_record import look
 from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE, is_storage_node
 from boreal.regions import DEFAULT_REGION
@@ -81,7 +82,7 @@ def _follows(former: str, name: str) -> bool:
 def command_line(config: ClusterConfig, name: str) -> tuple[str, ...]:
     """How to start process `name`."""
     python = (sys.executable, *_AS_MODULE)
-    identity = "--insecure" if config.insecure else f"--tls-dir={config.tls_dir / name}"
+    identity = "--insecure" if config.fleet.insecure else f"--tls-dir={config.fleet.tls_dir / name}"
     if name == CONTROL:
         return (*python, "control_plane", identity, *_control_options(config))
     if name == ENDPOINTS:
@@ -91,7 +92,7 @@ def command_line(config: ClusterConfig, name: str) -> tuple[str, ...]:
     if name == WAREHOUSE:
         return (*python, "warehouse", identity, *_warehouse_options(config))
     if is_storage_node(name):
-        options = _storage_options(config, config.storage_node(name))
+        options = _storage_options(config, config.fleet.storage_node(name))
         return (*python, "storage_node", identity, *options)
     return (*python, "compute_node", identity, *_compute_options(config, config.instance(name)))
 
@@ -99,15 +100,15 @@ def command_line(config: ClusterConfig, name: str) -> tuple[str, ...]:
 def ports_of(config: ClusterConfig, name: str) -> tuple[int, ...]:
     """What process `name` listens on."""
     if name == CONTROL:
-        return (config.control_port, config.control_metrics_port)
+        return (config.fleet.control_port, config.fleet.control_metrics_port)
     if name == ENDPOINTS:
-        return (config.postgres_port, config.reader_port, config.endpoints_metrics_port)
+        return (config.postgres_port, config.reader_port, config.fleet.endpoints_metrics_port)
     if name == REPLICATOR:
-        return (config.replicator_port, config.replicator_metrics_port)
+        return (config.fleet.replicator_port, config.fleet.replicator_metrics_port)
     if name == WAREHOUSE:
-        return (config.warehouse_port, config.warehouse_metrics_port)
+        return (config.fleet.warehouse_port, config.fleet.warehouse_metrics_port)
     if is_storage_node(name):
-        return config.storage_node(name).ports
+        return config.fleet.storage_node(name).ports
     return config.instance(name).ports
 
 
@@ -119,13 +120,13 @@ def _control_options(config: ClusterConfig) -> tuple[str, ...]:
     return (
         f"--data-dir={config.data_dir / CONTROL}",
         f"--host={HOST}",
-        f"--port={config.control_port}",
-        f"--metrics-port={config.control_metrics_port}",
+        f"--port={config.fleet.control_port}",
+        f"--metrics-port={config.fleet.control_metrics_port}",
         f"--launch={config.data_dir}",
         f"--engine={config.engine}",
-        *((f"--region={config.region}",) if config.region != DEFAULT_REGION else ()),
-        *((f"--secondary-of={config.secondary_of}",) if config.secondary_of else ()),
-        *_option("replace-after", config.replace_after_s),
+        *((f"--region={config.fleet.region}",) if config.fleet.region != DEFAULT_REGION else ()),
+        *((f"--secondary-of={config.fleet.secondary_of}",) if config.fleet.secondary_of else ()),
+        *_option("replace-after", config.fleet.replace_after_s),
     )
 
 
@@ -135,44 +136,55 @@ def _endpoints_options(config: ClusterConfig) -> tuple[str, ...]:
         f"--host={HOST}",
         f"--writer-port={config.postgres_port}",
         f"--reader-port={config.reader_port}",
-        f"--metrics-port={config.endpoints_metrics_port}",
+        f"--metrics-port={config.fleet.endpoints_metrics_port}",
         f"--others={config.data_dir}",
     )
 
 
 def _replicator_options(config: ClusterConfig) -> tuple[str, ...]:
     return (
-        f"--data-dir={config.local_archive.parent}",
+        f"--data-dir={config.fleet.local_archive.parent}",
         f"--control={config.control_address}",
         f"--host={HOST}",
-        f"--port={config.replicator_port}",
-        f"--metrics-port={config.replicator_metrics_port}",
-        f"--password-file={config.fleet / config.password_file.name}",
+        f"--port={config.fleet.replicator_port}",
+        f"--metrics-port={config.fleet.replicator_metrics_port}",
+        f"--password-file={config.fleet.directory / config.password_file.name}",
         *_region_options(config),
-        f"--master-key={config.master_key_file}",
-        *(() if config.encrypted else ("--encrypt-on-request",)),
-        *((f"--archive={config.archive_url}",) if config.archive_url else ()),
-        *((f"--archive-timeout={config.archive_timeout_s:g}",) if config.archive_timeout_s else ()),
+        f"--master-key={config.fleet.master_key_file}",
+        *(() if config.fleet.encrypted else ("--encrypt-on-request",)),
+        *((f"--archive={config.fleet.archive_url}",) if config.fleet.archive_url else ()),
+        *(
+            (f"--archive-timeout={config.fleet.archive_timeout_s:g}",)
+            if config.fleet.archive_timeout_s
+            else ()
+        ),
     )
 
 
 def _region_options(config: ClusterConfig) -> tuple[str, ...]:
-    if not config.region_port:
+    if not config.fleet.region_port:
         return ()
     return (
-        f"--region-listen={config.region_host}:{config.region_port}",
-        *((f"--region-address={config.region_address}",) if config.region_address else ()),
+        f"--region-listen={config.fleet.region_host}:{config.fleet.region_port}",
+        *(
+            (f"--region-address={config.fleet.region_address}",)
+            if config.fleet.region_address
+            else ()
+        ),
     )
 
 
 def _warehouse_options(config: ClusterConfig) -> tuple[str, ...]:
     return (
-        f"--data-dir={config.fleet / WAREHOUSE}",
+        f"--data-dir={config.fleet.directory / WAREHOUSE}",
         f"--control={config.control_address}",
         f"--host={HOST}",
-        f"--port={config.warehouse_port}",
-        f"--metrics-port={config.warehouse_metrics_port}",
-        *(f"--{name.replace('_', '-')}={value}" for name, value in config.warehouse_limits.items()),
+        f"--port={config.fleet.warehouse_port}",
+        f"--metrics-port={config.fleet.warehouse_metrics_port}",
+        *(
+            f"--{name.replace('_', '-')}={value}"
+            for name, value in config.fleet.warehouse_limits.items()
+        ),
     )
 
 
@@ -190,20 +202,24 @@ def _storage_options(config: ClusterConfig, entry: StorageEntry) -> tuple[str, .
         f"--metrics-port={entry.metrics_port}",
         f"--pages-metrics-port={entry.pages_metrics_port}",
         *(() if entry.keeps_pages else ("--log-only",)),
-        *((f"--retain-log-mib={config.retain_log_mib}",) if config.retain_log_mib else ()),
-        *_history_option(config.history_bytes),
-        *((f"--history-seconds={config.history_s}",) if config.history_s else ()),
-        *_backup_option(config.backup_wal_bytes),
-        *_option("scrub-interval", config.scrub_interval_s),
-        f"--master-key={config.master_key_file}",
-        *(() if config.encrypted else ("--encrypt-on-request",)),
+        *(
+            (f"--retain-log-mib={config.fleet.retain_log_mib}",)
+            if config.fleet.retain_log_mib
+            else ()
+        ),
+        *_history_option(config.fleet.history_bytes),
+        *((f"--history-seconds={config.fleet.history_s}",) if config.fleet.history_s else ()),
+        *_backup_option(config.fleet.backup_wal_bytes),
+        *_option("scrub-interval", config.fleet.scrub_interval_s),
+        f"--master-key={config.fleet.master_key_file}",
+        *(() if config.fleet.encrypted else ("--encrypt-on-request",)),
     )
 
 
 def key_option(config: ClusterConfig) -> tuple[str, ...]:
     """The option that passes the master key to a storage node's tools, if there is a key."""
-    has_key = config.encrypted or config.master_key_file.exists()
-    return (f"--master-key={config.master_key_file}",) if has_key else ()
+    has_key = config.fleet.encrypted or config.fleet.master_key_file.exists()
+    return (f"--master-key={config.fleet.master_key_file}",) if has_key else ()
 
 
 def _history_option(history_bytes: int | None) -> tuple[str, ...]:
@@ -223,7 +239,7 @@ def _compute_options(config: ClusterConfig, entry: InstanceEntry) -> tuple[str, 
     return (
         f"--name={entry.name}",
         f"--data-dir={config.data_dir / entry.name}",
-        f"--engine-dir={config.engine_dir}",
+        f"--engine-dir={config.fleet.engine_dir}",
         f"--control={config.control_address}",
         f"--host={HOST}",
         f"--port={entry.agent_port}",
@@ -234,10 +250,10 @@ def _compute_options(config: ClusterConfig, entry: InstanceEntry) -> tuple[str, 
         f"--engine={config.engine}",
         f"--{config.engine}={entry.build or config.installation}",
         *_cluster_option(config),
-        *((f"--cache-size={config.cache_bytes}",) if config.cache_bytes else ()),
+        *((f"--cache-size={config.fleet.cache_bytes}",) if config.fleet.cache_bytes else ()),
         *(("--encrypt",) if config.encrypt else ()),
         *((f"--loopback-network={config.network}",) if config.network else ()),
-        f"--access-keys={keys_file(config.fleet)}",
+        f"--access-keys={keys_file(config.fleet.directory)}",
         *(f"--known-as={address}" for address in _addresses(config, entry)),
     )
 

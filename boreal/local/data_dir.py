@@ -10,7 +10,7 @@ from pathlib import Path
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.aws import NAME as AWS
-from boreal.local.cluster import ENGINE, MASTER_KEY
+from boreal.local.fleet import ENGINE, MASTER_KEY
 from boreal.names import CONTROL, INSTANCE_NAMES, REPLICATOR, WAREHOUSE, is_storage_node
 
 _CLUSTER_FILE = "cluster.json"

@@ -25,7 +25,7 @@ def targets(config: ClusterConfig, started: Container[str] = ()) -> list[dict[st
         known = {"instance": instance, "component": component, **labels}
         return {"targets": [f"{HOST}:{port}"], "labels": known}
 
-    if config.fleet_dir:
+    if not config.is_first:
         # Each cluster has a db-1, and most queries are by instance.
         return [
             target(each.metrics_port, f"{config.name}/{each.name}", "compute", cluster=config.name)
@@ -33,14 +33,14 @@ def targets(config: ClusterConfig, started: Container[str] = ()) -> list[dict[st
             if each.name in started
         ]
     groups = [
-        target(config.control_metrics_port, CONTROL, "control"),
-        target(config.endpoints_metrics_port, ENDPOINTS, "endpoints"),
+        target(config.fleet.control_metrics_port, CONTROL, "control"),
+        target(config.fleet.endpoints_metrics_port, ENDPOINTS, "endpoints"),
     ]
-    if config.replicators:
-        groups.append(target(config.replicator_metrics_port, REPLICATOR, "replicator"))
-    if config.warehouses:
-        groups.append(target(config.warehouse_metrics_port, WAREHOUSE, "warehouse"))
-    for node in config.storage:
+    if config.fleet.replicators:
+        groups.append(target(config.fleet.replicator_metrics_port, REPLICATOR, "replicator"))
+    if config.fleet.warehouses:
+        groups.append(target(config.fleet.warehouse_metrics_port, WAREHOUSE, "warehouse"))
+    for node in config.fleet.storage:
         groups.append(target(node.metrics_port, node.name, "storage", zone=node.zone))
         if node.keeps_pages:
             groups.append(target(node.pages_metrics_port, node.name, "pages", zone=node.zone))
@@ -52,7 +52,7 @@ def targets(config: ClusterConfig, started: Container[str] = ()) -> list[dict[st
 def write_targets(config: ClusterConfig, started: Container[str] = ()) -> None:
     """Bring the cluster's file up to date. A paused cluster has none, so no target is down."""
     path = config.data_dir / "prometheus-targets.json"
-    if config.fleet_dir:  # all in one directory: Prometheus takes a pattern for file names only
+    if not config.is_first:  # all in one directory: Prometheus takes a pattern for file names only
         path = config.data_dir.with_suffix(".json")
     groups = targets(config, started)
     if not groups:

@@ -5,7 +5,6 @@ The control planes hold the links. `ClusterConfig.links` adds what they do not k
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 
 from boreal.errors import BadUsage
@@ -20,21 +19,21 @@ def linked_fleets(fleet: Path) -> dict[str, ClusterConfig]:
     """
     own = cluster.load(fleet)
     found = {}
-    for region, directory in own.links.items():
+    for region, directory in own.fleet.links.items():
         other = recorded_fleet(own, region) if directory else None
-        if other and _is(other.links.get(own.region, ""), own.fleet):
+        if other and _is(other.fleet.links.get(own.fleet.region, ""), own.fleet.directory):
             found[region] = other
     return found
 
 
 def recorded_fleet(config: ClusterConfig, region: str) -> ClusterConfig | None:
     """The fleet in the directory that is recorded for a region, if it still is that region."""
-    directory = config.links.get(region)
+    directory = config.fleet.links.get(region)
     try:
         other = cluster.load(Path(directory)) if directory else None
     except BadUsage:  # deleted, or unreadable
         return None
-    return other if other and other.region == region else None
+    return other if other and other.fleet.region == region else None
 
 
 def _is(directory: str, fleet: Path) -> bool:
@@ -44,13 +43,13 @@ def _is(directory: str, fleet: Path) -> bool:
 def record_link(fleet: Path, region: str, directory: Path | None) -> None:
     """Note that a region is linked. Without a `directory`, one that is recorded stays."""
     with cluster.editing(fleet) as config:
-        where = str(directory.resolve()) if directory else config.links.get(region, "")
-        if config.links.get(region) != where:
-            replace(config, links={**config.links, region: where}).save()
+        where = str(directory.resolve()) if directory else config.fleet.links.get(region, "")
+        if config.fleet.links.get(region) != where:
+            config.with_fleet(links={**config.fleet.links, region: where}).save()
 
 
 def forget_link(fleet: Path, region: str) -> None:
     """Note that a region is no longer linked."""
     with cluster.editing(fleet) as config:
-        links = {name: where for name, where in config.links.items() if name != region}
-        replace(config, links=links).save()
+        links = {name: where for name, where in config.fleet.links.items() if name != region}
+        config.with_fleet(links=links).save()

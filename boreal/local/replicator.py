@@ -6,7 +6,6 @@ needed, and from then on is one of `ClusterConfig.names`.
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 
 from boreal.local import allocation, cluster
@@ -21,14 +20,19 @@ def configured(config: ClusterConfig, processes: LocalProcesses) -> ClusterConfi
     """For `boreal up`: with ports for the replicator if it has work, or if it runs."""
     if processes.status(REPLICATOR).state is not ProcessState.STOPPED:
         return allocation.with_region_port(config)
-    if config.links or config.archive_url or config.retention_days or has_local_archive(config):
+    if (
+        config.fleet.links
+        or config.fleet.archive_url
+        or config.fleet.retention_days
+        or has_local_archive(config)
+    ):
         return allocation.with_replicator(config)
-    return replace(config, replicator_port=0, replicator_metrics_port=0)
+    return config.with_fleet(replicator_port=0, replicator_metrics_port=0)
 
 
 def has_local_archive(config: ClusterConfig) -> bool:
     """Whether there are backups in the fleet's directory."""
-    return any(path.is_file() for path in config.local_archive.rglob("*"))
+    return any(path.is_file() for path in config.fleet.local_archive.rglob("*"))
 
 
 def ensure(fleet: Path) -> None:

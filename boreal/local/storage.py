@@ -17,8 +17,9 @@ from pathlib import Path
 
 from boreal.errors import BadUsage
 from boreal.local import allocation, cluster, process_record
-from boreal.local.cluster import ClusterConfig, StorageEntry
+from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import command_line
+from boreal.local.fleet import StorageEntry
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
 from boreal.names import CONTROL, is_storage_node
@@ -54,14 +55,14 @@ def add(
             grown = allocation.with_storage_node(config, zone, replaces=replaces, taken=taken)
             certify(grown)
             grown.save()
-            entry = grown.storage[-1]
+            entry = grown.fleet.storage[-1]
     start(fleet, entry.name)
     return entry
 
 
 def replacement_of(config: ClusterConfig, name: str) -> StorageEntry | None:
     """The node that was added to replace `name`."""
-    return next((entry for entry in config.storage if entry.replaces == name), None)
+    return next((entry for entry in config.fleet.storage if entry.replaces == name), None)
 
 
 def forget_replacement(fleet: Path, name: str) -> None:
@@ -74,7 +75,7 @@ def forget_replacement(fleet: Path, name: str) -> None:
 def start(fleet: Path, name: str) -> None:
     """Start a node, unless it runs or has been removed."""
     with cluster.editing(fleet) as config:
-        if name in config.storage_names:
+        if name in config.fleet.storage_names:
             LocalProcesses(fleet).start(name, command_line(config, name))
 
 
@@ -86,20 +87,20 @@ def remove(fleet: Path, name: str) -> None:
     if not is_storage_node(name):
         return  # it runs elsewhere, and its name could be any path
     with cluster.editing(fleet) as config:
-        if name in config.storage_names:
-            left = tuple(entry for entry in config.storage if entry.name != name)
+        if name in config.fleet.storage_names:
+            left = tuple(entry for entry in config.fleet.storage if entry.name != name)
             last = allocation.last_storage_number(config)
-            _unreserved(replace(config, storage=left, last_storage_number=last), name).save()
+            _unreserved(config.with_fleet(storage=left, last_storage_number=last), name).save()
     processes = LocalProcesses(fleet)
     if name in processes.names():
         processes.stop(name)
-    for directory in (config.tls_dir / name, fleet / name):
+    for directory in (config.fleet.tls_dir / name, fleet / name):
         _delete(directory)
 
 
 def _unreserved(config: ClusterConfig, name: str) -> ClusterConfig:
-    storage = (replace(e, replaces="") if e.replaces == name else e for e in config.storage)
-    return replace(config, storage=tuple(storage))
+    storage = (replace(e, replaces="") if e.replaces == name else e for e in config.fleet.storage)
+    return config.with_fleet(storage=tuple(storage))
 
 
 def _delete(directory: Path) -> None:

@@ -15,13 +15,13 @@ def certify(config: ClusterConfig, more: Sequence[str] = ()) -> None:
     Running processes keep the one they started with. Without ca.key any valid certificate is
     accepted, so that a restart does not fail merely because a renewal is due.
     """
-    if config.insecure:
+    if config.fleet.insecure:
         return
     from boreal.certificates import LOCAL_NAMES, issue  # takes a tenth of a second
 
     # Instances of the same name share a certificate, whatever their cluster.
-    networks = {0, config.network, *(load(path).network for path in others(config.fleet))}
+    networks = {0, config.network, *(load(path).network for path in others(config.fleet.directory))}
     addresses = [host for network in sorted(networks) for host in Hosts(network).every]
     hosts = tuple(dict.fromkeys((*LOCAL_NAMES, *addresses)))
     names = tuple(dict.fromkeys((COMMAND, *config.names, *more)))
-    issue(config.tls_dir, names, server_names=hosts, soon_is_good=True)
+    issue(config.fleet.tls_dir, names, server_names=hosts, soon_is_good=True)

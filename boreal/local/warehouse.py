@@ -74,7 +74,7 @@ def ensure(fleet: Path) -> str:
             store = processes.next_store(WAREHOUSE)  # the caller has no credentials of a store
             processes.start(WAREHOUSE, command_line(config, WAREHOUSE), store=store)
     wait_until(
-        lambda: accepts(config.warehouse_port),
+        lambda: accepts(config.fleet.warehouse_port),
         timeout_s=_LISTENS_BOUND_S,
         otherwise=lambda: processes.failure(WAREHOUSE, "does not listen"),
         poll_s=0.05,
@@ -83,4 +83,4 @@ def ensure(fleet: Path) -> str:
 
 
 def _address(config: ClusterConfig) -> str:
-    return f"{HOST}:{config.warehouse_port}" if config.warehouses else ""
+    return f"{HOST}:{config.fleet.warehouse_port}" if config.fleet.warehouses else ""

@@ -96,7 +96,9 @@ async def opened(place: Place | None, url: str, key_file: Path | None) -> AsyncI
     """
     if url or place is None:
         yield Direct(url, _keys(place, key_file))
-    elif isinstance(place, ClusterConfig) and not (place.replicators and control_plane_runs(place)):
+    elif isinstance(place, ClusterConfig) and not (
+        place.fleet.replicators and control_plane_runs(place)
+    ):
         yield Direct(url_of(place), _keys(place, key_file))
     else:
         async with connect(place) as control:
@@ -104,8 +106,12 @@ async def opened(place: Place | None, url: str, key_file: Path | None) -> AsyncI
 
 
 def _keys(place: Place | None, key_file: Path | None) -> Keys:
-    if key_file is None and isinstance(place, ClusterConfig) and place.master_key_file.exists():
-        return Keys(file=place.master_key_file)
+    if (
+        key_file is None
+        and isinstance(place, ClusterConfig)
+        and place.fleet.master_key_file.exists()
+    ):
+        return Keys(file=place.fleet.master_key_file)
     return Keys(key=read_key(key_file)) if key_file else Keys()
 
 
@@ -134,10 +140,12 @@ def fingerprint(key_file: Path) -> str:
 
 def url_of(config: ClusterConfig) -> str:
     """The URL of a local fleet's archive."""
-    return config.archive_url or directory_url(config.local_archive)
+    return config.fleet.archive_url or directory_url(config.fleet.local_archive)
 
 
 def is_in_data_dir(url: str, config: ClusterConfig) -> bool:
     """Whether that archive is within the fleet's directory."""
     scheme, _, path = parse_url(url)
-    return scheme == "file" and Path(path).resolve().is_relative_to(config.fleet.resolve())
+    return scheme == "file" and Path(path).resolve().is_relative_to(
+        config.fleet.directory.resolve()
+    )

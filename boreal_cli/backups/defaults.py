@@ -15,7 +15,7 @@ def default_retention(place: Place, asked: int | None) -> int:
     if asked is not None:
         return asked
     if isinstance(place, ClusterConfig):
-        return place.retention_days
+        return place.fleet.retention_days
     return DEFAULT_RETENTION_DAYS if asyncio.run(_has_archive_url(place)) else 0
 
 

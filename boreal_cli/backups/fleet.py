@@ -11,8 +11,9 @@ from boreal.client.control import connect
 from boreal.errors import BorealError
 from boreal.load_aware_timeout import stretched_s
 from boreal.local import environment, process_record
-from boreal.local.cluster import MASTER_KEY, ClusterConfig, editing, where_option
+from boreal.local.cluster import ClusterConfig, editing, where_option
 from boreal.local.command_lines import command_line
+from boreal.local.fleet import MASTER_KEY
 from boreal.local.processes import LocalProcesses
 from boreal.local.replicator import has_local_archive
 from boreal.names import REPLICATOR
@@ -44,7 +45,7 @@ async def apply_retention(config: ClusterConfig, asked: int | None) -> None:
 
     def apply(spec: ClusterSpec) -> None:
         if asked is not None or not spec.backup_retention_days:
-            spec.backup_retention_days = config.retention_days
+            spec.backup_retention_days = config.fleet.retention_days
 
     async with connect(config) as remote:
         await remote.catalog.update(config.name, apply)
@@ -55,7 +56,7 @@ async def apply_retention(config: ClusterConfig, asked: int | None) -> None:
 def check_archive(config: ClusterConfig, reporter: Reporter) -> None:
     """Tell the user if the archive cannot be written. The database serves all the same."""
     try:
-        asyncio.run(_write_probe(config.archive_url))
+        asyncio.run(_write_probe(config.fleet.archive_url))
     except BorealError as error:
         again = f"boreal up{where_option(config.data_dir)} --archive URL"
         reporter.notice(
@@ -77,11 +78,11 @@ def backups_lost_with(config: ClusterConfig) -> list[str]:
     """What the deletion of the fleet's directory does to backups."""
     warnings = []
     if has_local_archive(config):
-        warnings.append(f"the backups in {config.local_archive} are deleted too")
-    key = config.master_key_file
-    if config.archive_url and key.exists() and key == config.fleet / MASTER_KEY:
+        warnings.append(f"the backups in {config.fleet.local_archive} are deleted too")
+    key = config.fleet.master_key_file
+    if config.fleet.archive_url and key.exists() and key == config.fleet.directory / MASTER_KEY:
         warnings.append(
             f"the master key {key} is deleted too. Without a copy of it, the encrypted backups in "
-            f"{config.archive_url} can never be restored"
+            f"{config.fleet.archive_url} can never be restored"
         )
     return warnings

@@ -32,7 +32,9 @@ async def report(place: Place | None, url: str) -> Report:
         return Report(listing=listing, entries=entries)
     listing.in_data_dir = is_in_data_dir(listing.url, place)
     keys = {each.master_key for each in listing.backups} - {""}
-    at_hand = {fingerprint(place.master_key_file): place.master_key_file} if keys else {}
+    at_hand = (
+        {fingerprint(place.fleet.master_key_file): place.fleet.master_key_file} if keys else {}
+    )
     return Report(listing=listing, entries=entries, key_files=at_hand)
 
 
@@ -87,5 +89,5 @@ async def set_retention(place: Place, count: int) -> list[str]:
         name = (await of_control_plane(control.catalog.update(place.name, change), place)).spec.name
     if not count:
         return [f"{name} is no longer backed up; `boreal backups` shows what the archive still has"]
-    local = isinstance(place, ClusterConfig) and not place.archive_url
+    local = isinstance(place, ClusterConfig) and not place.fleet.archive_url
     return [f"{name} is backed up, {days(count)} back", *([IN_DATA_DIR] if local else [])]

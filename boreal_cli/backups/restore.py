@@ -135,7 +135,9 @@ def _in_own_archive(
     refusal = refusal or BadUsage(
         f"there is no cluster {name[:80]!r}; `boreal clusters` lists them"
     )
-    if isinstance(place, ClusterConfig) and not (place.archive_url or has_local_archive(place)):
+    if isinstance(place, ClusterConfig) and not (
+        place.fleet.archive_url or has_local_archive(place)
+    ):
         raise refusal
     try:
         listing = asyncio.run(_listing(place, ArchiveAccess()))
@@ -181,7 +183,7 @@ def _chosen(
 def _check_key(place: Place | None, backup: Backup, key_file: Path | None) -> None:
     """Refuse a wrong key before anything is made. A remote fleet's own key is not known here."""
     if key_file is None and isinstance(place, ClusterConfig):
-        key_file = place.master_key_file
+        key_file = place.fleet.master_key_file
     if not backup.master_key or (key_file is None and place is not None):
         return
     at_hand = fingerprint(key_file) if key_file else ""
@@ -244,9 +246,9 @@ def _what(backup: Backup, target: RecoveryTarget | None) -> str:
 
 
 def _not_backed_up(place: Place, name: str, url: str) -> str:
-    where = where_option(place.fleet) if isinstance(place, ClusterConfig) else ""
+    where = where_option(place.fleet.directory) if isinstance(place, ClusterConfig) else ""
     steps = f"`boreal backups retention 7{where} --cluster {name}`"
-    if isinstance(place, ClusterConfig) and not place.archive_url:
+    if isinstance(place, ClusterConfig) and not place.fleet.archive_url:
         steps = f"`boreal up{where} --archive {shlex.quote(url or 'URL')}` and {steps}"
     return f"{name} is not backed up; to change that, run {steps}"
 

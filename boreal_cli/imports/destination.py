@@ -128,11 +128,11 @@ class Destination:
     def _home(self) -> Path | None:
         if not isinstance(self.place, ClusterConfig):
             return None
-        return cluster.directory_of(self.place.fleet, self.name)
+        return cluster.directory_of(self.place.fleet.directory, self.name)
 
     def _target(self, entry: CatalogEntry) -> Target:
         placement = entry.state.placement
-        local = self.place.master_password if isinstance(self.place, ClusterConfig) else ""
+        local = self.place.fleet.master_password if isinstance(self.place, ClusterConfig) else ""
         return Target(
             host=placement.writer_host, port=placement.port, password=self.master_password or local
         )

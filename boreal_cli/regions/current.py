@@ -15,7 +15,7 @@ from boreal.local.cluster import ClusterConfig
 def load(data_dir: Path) -> ClusterConfig:
     """`cluster.load`, after the control plane was asked. If it is down, its last answer holds."""
     config = cluster.load(data_dir)
-    if not (config.links or config.secondary or config.foreign_password):
+    if not (config.fleet.links or config.secondary or config.foreign_password):
         return config
     import asyncio
 

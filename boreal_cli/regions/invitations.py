@@ -74,11 +74,15 @@ async def _move_port(
     host, port = _split(listen or address, "--listen")
     _check_bindable(before, host, port)
     wanted = host, port, address
-    config = cluster.load(before.fleet)
-    has_moved = (config.region_host, config.region_port, config.region_address) != wanted
+    config = cluster.load(before.fleet.directory)
+    has_moved = (
+        config.fleet.region_host,
+        config.fleet.region_port,
+        config.fleet.region_address,
+    ) != wanted
     link = await links.move_port(config, *wanted)
-    linked = regions.linked_fleets(config.fleet)
-    for region in config.links if has_moved else ():
+    linked = regions.linked_fleets(config.fleet.directory)
+    for region in config.fleet.links if has_moved else ():
         if region in linked and control_plane_runs(linked[region]):
             await links.accept(linked[region], link, None)
         else:
@@ -104,7 +108,7 @@ def _check_bindable(config: ClusterConfig, host: str, port: int) -> None:
                 f"{host} is not an address of this machine. If a router or a proxy forwards it "
                 f"here, add --listen 0.0.0.0:{port}"
             ) from None
-    is_own = port == config.region_port and config.links
+    is_own = port == config.fleet.region_port and config.fleet.links
     if not is_own and not ports.is_free(port, host):
         raise BadUsage(f"cannot listen on {host}:{port}: it is taken or privileged; choose another")
 

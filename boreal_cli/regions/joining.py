@@ -31,7 +31,7 @@ def prepare(options: UpOptions, reporter: Reporter) -> UpOptions:
         _check_repeated(before, options)
         return options
     other = cluster.load(options.secondary_of)
-    if other.fleet_dir:
+    if not other.is_first:
         raise BadUsage(
             "--secondary-of takes a fleet's directory, for its first cluster; `boreal global add` "
             "adds a secondary to any global cluster"
@@ -50,28 +50,28 @@ def prepare(options: UpOptions, reporter: Reporter) -> UpOptions:
         global_cluster=record.name,
         engine=other.engine,
         encrypt=options.encrypt or record.encrypted,
-        postgres=options.postgres or other.postgres,
-        mysql=options.mysql or other.mysql,
+        postgres=options.postgres or other.fleet.postgres,
+        mysql=options.mysql or other.fleet.mysql,
     )
 
 
 def _check_repeated(before: ClusterConfig, options: UpOptions) -> None:
     """The command that made a secondary also starts it again."""
     named = str(options.secondary_of and options.secondary_of.resolve())
-    if not before.secondary_of or named not in before.links.values():
-        where = where_option(before.fleet)
+    if not before.fleet.secondary_of or named not in before.fleet.links.values():
+        where = where_option(before.fleet.directory)
         raise BadUsage(
-            f"there is a fleet in {before.fleet} already, and its first cluster cannot become a "
-            f"secondary of {named}. Choose another --data-dir, or add a secondary beside that "
-            f"cluster with `boreal global link{where} {named}` and `boreal global add{where}`"
+            f"there is a fleet in {before.fleet.directory} already, and its first cluster cannot "
+            f"become a secondary of {named}. Choose another --data-dir, or add a secondary beside "
+            f"that cluster with `boreal global link{where} {named}` and `boreal global add{where}`"
         )
 
 
 def _check_options(options: UpOptions, other: ClusterConfig, region: str) -> None:
-    if region == other.region:
+    if region == other.fleet.region:
         raise BadUsage(
-            f"the fleet in {other.fleet} is the region {region}; give the new one another name "
-            "with --region"
+            f"the fleet in {other.fleet.directory} is the region {region}; give the new one "
+            "another name with --region"
         )
     if options.engine not in {None, other.engine}:
         raise BadUsage(
@@ -82,7 +82,7 @@ def _check_options(options: UpOptions, other: ClusterConfig, region: str) -> Non
     if options.settings:
         raise BadUsage(
             "a secondary has its primary's settings; change them with "
-            f"`boreal settings{where_option(other.fleet)}`"
+            f"`boreal settings{where_option(other.fleet.directory)}`"
         )
 
 
@@ -92,35 +92,38 @@ async def _global_cluster(other: ClusterConfig, region: str, reporter: Reporter)
         for linked in (await control.regions.links()).links:
             if linked.link.region == region:
                 raise BadUsage(
-                    f"{other.region} is linked to another fleet named {region}. Choose another "
-                    f"--region; or if that fleet is gone, remove it with `boreal global detach` "
-                    f"and `boreal global unlink{where_option(other.fleet)} {region}`"
+                    f"{other.fleet.region} is linked to another fleet named {region}. Choose "
+                    "another --region; or if that fleet is gone, remove it with "
+                    "`boreal global detach` and "
+                    f"`boreal global unlink{where_option(other.fleet.directory)} {region}`"
                 )
         if name := entry.state.membership.global_cluster:
             record = (await control.regions.get(name)).record
             _check_room(record, other, region)
             return record
-        member = Member(region=other.region, cluster=FIRST)
+        member = Member(region=other.fleet.region, cluster=FIRST)
         taken = {each.record.name for each in (await control.regions.listing()).clusters}
         name = default_name(FIRST)
-        name = f"{name}-{other.region}" if name in taken else name
+        name = f"{name}-{other.fleet.region}" if name in taken else name
         wanted = GlobalCluster(name=name, members=[member])
         _check_room(wanted, other, region)
         record = (await control.regions.create(wanted)).record
-        reporter.notice(f"{other.region} is now the primary of the global cluster {record.name}")
+        reporter.notice(
+            f"{other.fleet.region} is now the primary of the global cluster {record.name}"
+        )
         return record
 
 
 def _check_room(record: GlobalCluster, other: ClusterConfig, region: str) -> None:
     if len(record.members) > MAX_SECONDARIES:
         raise BadUsage(f"{record.name} has {MAX_SECONDARIES} secondaries, which is the limit")
-    local = linked_fleets(other.fleet)
+    local = linked_fleets(other.fleet.directory)
     for member in record.members:
         if region_number(member.region) == region_number(region):
             raise BadUsage(f"{region} cannot be told from {member.region}; choose another --region")
         if member.region in local:
             links.check_running(local[member.region])
-        elif member.region != other.region:
+        elif member.region != other.fleet.region:
             raise BadUsage(
                 f"a secondary must be linked with every member, and {member.region} is not on "
                 "this machine. Start the fleet without --secondary-of, link it by invitations, "
@@ -135,24 +138,26 @@ async def link_if_new(
 
     Once it has joined, only the round trip to the linked fleets that run is changed.
     """
-    if config.fleet_dir or not config.secondary_of:
+    if not config.is_first or not config.fleet.secondary_of:
         return
     state = (await control.catalog.get(FIRST)).state
     if state.HasField("membership") or state.volume_id:
         if round_trip_ms is not None:
-            running = filter(control_plane_runs, linked_fleets(config.fleet).values())
+            running = filter(control_plane_runs, linked_fleets(config.fleet.directory).values())
             for each in running:
                 await links.link_all([config, each], round_trip_ms, reporter)
         return
-    other = next(filter(None, (recorded_fleet(config, region) for region in config.links)), None)
+    other = next(
+        filter(None, (recorded_fleet(config, region) for region in config.fleet.links)), None
+    )
     if other is None or not control_plane_runs(other):
         raise BadUsage(
-            f"this fleet must be linked with {', '.join(config.links)}, which does not run. Start "
-            f"that, then run `boreal up{where_option(config.fleet)}` again"
+            f"this fleet must be linked with {', '.join(config.fleet.links)}, which does not run. "
+            f"Start that, then run `boreal up{where_option(config.fleet.directory)}` again"
         )
     async with connect(other) as theirs:
-        record = (await theirs.regions.get(config.secondary_of)).record
-    local = {other.region: other, **linked_fleets(other.fleet)}
+        record = (await theirs.regions.get(config.fleet.secondary_of)).record
+    local = {other.fleet.region: other, **linked_fleets(other.fleet.directory)}
     for member in record.members:
-        if member.region != config.region and member.region in local:
+        if member.region != config.fleet.region and member.region in local:
             await links.link_all([config, local[member.region]], round_trip_ms, reporter)

@@ -6,7 +6,6 @@ import asyncio
 import itertools
 import time
 from collections.abc import Collection, Sequence
-from dataclasses import replace
 from typing import Final
 
 from boreal.client.control import Place, command_identity, connect, of_control_plane
@@ -32,18 +31,18 @@ def check_running(place: Place) -> None:
     """BadUsage for a local fleet that is down."""
     if isinstance(place, ClusterConfig) and not control_plane_runs(place):
         raise BadUsage(
-            f"the region {place.region} in {place.fleet} is down; "
-            f"`boreal up{where_option(place.fleet)}` starts it"
+            f"the region {place.fleet.region} in {place.fleet.directory} is down; "
+            f"`boreal up{where_option(place.fleet.directory)}` starts it"
         )
 
 
 def check_secure(config: ClusterConfig) -> None:
     """BadUsage for a fleet without TLS."""
-    if config.insecure:
-        where = where_option(config.fleet)
+    if config.fleet.insecure:
+        where = where_option(config.fleet.directory)
         raise BadUsage(
-            f"linked regions know each other by their certificates, and {config.fleet} runs "
-            f"without TLS; run `boreal down{where}` and `boreal up{where} --secure`"
+            f"linked regions know each other by their certificates, and {config.fleet.directory} "
+            f"runs without TLS; run `boreal down{where}` and `boreal up{where} --secure`"
         )
 
 
@@ -52,10 +51,11 @@ async def link_all(
 ) -> None:
     """Link every pair of these local fleets, both ways. It can be repeated."""
     for one, other in itertools.combinations(fleets, 2):
-        if one.region == other.region:
+        if one.fleet.region == other.fleet.region:
             raise BadUsage(
-                f"{one.fleet} and {other.fleet} are both the region {one.region}. A fleet gets "
-                "its name at its first start: boreal up --region NAME --data-dir DIR"
+                f"{one.fleet.directory} and {other.fleet.directory} are both the region "
+                f"{one.fleet.region}. A fleet gets its name at its first start: "
+                "boreal up --region NAME --data-dir DIR"
             )
     for fleet in fleets:
         check_secure(fleet)
@@ -64,8 +64,8 @@ async def link_all(
     invitations = await asyncio.gather(*map(invite, fleets))
     for (one, _), (other, its) in itertools.permutations(zip(fleets, invitations, strict=True), 2):
         await accept(one, its, round_trip_ms)
-        regions.record_link(one.fleet, other.region, other.fleet)
-    names = [fleet.region for fleet in fleets]
+        regions.record_link(one.fleet.directory, other.fleet.region, other.fleet.directory)
+    names = [each.fleet.region for each in fleets]
     for problem in await asyncio.gather(*(unreachable(each, _WORKS_S, names) for each in fleets)):
         if problem:
             raise Failed(f"the regions trust each other, but cannot talk: {problem}")
@@ -94,33 +94,33 @@ async def invite(place: Place) -> Link:
 
     The replication port is closed until the first link, so another program may have taken it.
     """
-    config = cluster.load(place.fleet) if isinstance(place, ClusterConfig) else None
+    config = cluster.load(place.fleet.directory) if isinstance(place, ClusterConfig) else None
     if config is not None and await _has_lost_port(config):
         (port,) = ports.free_ports(1, avoid=allocation.ports_here(config))
-        return await move_port(config, config.region_host, port, "")
+        return await move_port(config, config.fleet.region_host, port, "")
     return await _invitation(place)
 
 
 async def move_port(fleet: ClusterConfig, host: str, port: int, address: str) -> Link:
     """Put the replication port at `host` and `port`; `address` is what others dial, if not that."""
-    processes = LocalProcesses(fleet.fleet)
-    with cluster.editing(fleet.fleet) as current:
-        config = replace(current, region_host=host, region_port=port, region_address=address)
+    processes = LocalProcesses(fleet.fleet.directory)
+    with cluster.editing(fleet.fleet.directory) as current:
+        config = current.with_fleet(region_host=host, region_port=port, region_address=address)
         config.save()
     if config != current and processes.status(REPLICATOR).state is not ProcessState.STOPPED:
         processes.restart(REPLICATOR, command_line(config, REPLICATOR))
     timeout = LoadAwareTimeout(_REPORTS_S)
     while (link := await _invitation(config)).address != (address or f"{host}:{port}"):
         if timeout.is_over():
-            logs = f"boreal logs{where_option(config.fleet)} {REPLICATOR}"
+            logs = f"boreal logs{where_option(config.fleet.directory)} {REPLICATOR}"
             raise NotNow(f"the replicator has not reported its new address; see `{logs}`")
         await asyncio.sleep(_POLL_S)
     return link
 
 
 async def _has_lost_port(config: ClusterConfig) -> bool:
-    host, port = config.region_host, config.region_port
-    if not port or config.region_address or ports.is_free(port, host):
+    host, port = config.fleet.region_host, config.fleet.region_port
+    if not port or config.fleet.region_address or ports.is_free(port, host):
         return False
     async with connect(config) as control:
         return not (await of_control_plane(control.regions.links(), config)).links
@@ -141,26 +141,26 @@ async def accept(place: Place, invitation: Link, round_trip_ms: int | None) -> N
         link.round_trip_ms = had.get(link.region, 0) if round_trip_ms is None else round_trip_ms
         await control.regions.add_link(link)
     if isinstance(place, ClusterConfig):
-        regions.record_link(place.fleet, link.region, None)
+        regions.record_link(place.fleet.directory, link.region, None)
 
 
 async def unlink(place: Place, region: str, reporter: Reporter) -> None:
     """Remove a link here, and at the other end if that runs on this machine."""
     check_running(place)
     config = place if isinstance(place, ClusterConfig) else None
-    other = regions.linked_fleets(config.fleet).get(region) if config else None
+    other = regions.linked_fleets(config.fleet.directory).get(region) if config else None
     began = time.monotonic()
     async with connect(place) as control:
         known = await of_control_plane(control.regions.links(), place)
     names = {each.link.region for each in known.links}
-    if region not in names | set(config.links if config else ()):
+    if region not in names | set(config.fleet.links if config else ()):
         there = ", ".join(sorted(names)) or "none"
         raise BadUsage(f"{known.region} is not linked with {region}; its links are: {there}")
     await remove(place, region)
     if other and control_plane_runs(other):
         await remove(other, known.region)
     else:
-        where = where_option(other.fleet) if other else ""
+        where = where_option(other.fleet.directory) if other else ""
         reporter.notice(
             f"if {region} still exists, run `boreal global unlink{where} {known.region}` there"
         )
@@ -174,7 +174,7 @@ async def remove(place: Place, region: str) -> None:
         if any(each.link.region == region for each in known):
             await control.regions.remove_link(region)
     if isinstance(place, ClusterConfig):
-        regions.forget_link(place.fleet, region)
+        regions.forget_link(place.fleet.directory, region)
 
 
 async def authorities(place: Place) -> bytes:
@@ -195,7 +195,7 @@ def running(place: Place, preferred: str = "") -> Place:
     """
     if not isinstance(place, ClusterConfig):
         return place
-    linked = regions.linked_fleets(place.fleet)
+    linked = regions.linked_fleets(place.fleet.directory)
     candidates = (linked.get(preferred), place, *linked.values())
     found = next((each for each in candidates if each and control_plane_runs(each)), place)
     check_running(found)

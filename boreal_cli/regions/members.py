@@ -83,7 +83,7 @@ def add(
     with on_interrupt(lambda: goes_on):
         if not isinstance(place, ClusterConfig):
             return asyncio.run(_await_remote(place, entry, reporter))
-        home = cluster.directory_of(place.fleet, spec.name)
+        home = cluster.directory_of(place.fleet.directory, spec.name)
         config = clusters.start(cluster.load(home), reporter)
     return config.reader_dsn if config.compute else f"{spec.name} is a headless secondary"
 
@@ -91,10 +91,10 @@ def add(
 def _prepare_fleet(config: ClusterConfig, record: GlobalCluster) -> None:
     if record.engine:
         installation = replace(config, engine=record.engine).installation
-        check_prerequisites(record.engine, installation, config.engine_dir)
+        check_prerequisites(record.engine, installation, config.fleet.engine_dir)
     if record.encrypted:
-        with cluster.locked(config.fleet):
-            ensure_master_key(config.master_key_file, config.fleet)
+        with cluster.locked(config.fleet.directory):
+            ensure_master_key(config.fleet.master_key_file, config.fleet.directory)
 
 
 async def _create_secondary(place: Place, spec: ClusterSpec, readers: int | None) -> CatalogEntry:
@@ -167,22 +167,22 @@ async def delete(place: Place, record: GlobalCluster) -> None:
 
 async def leave(config: ClusterConfig, reporter: Reporter) -> None:
     """Before a stopped fleet is deleted: take its secondaries and its links out of the others."""
-    linked = regions.linked_fleets(config.fleet)
-    for region, directory in config.links.items():
+    linked = regions.linked_fleets(config.fleet.directory)
+    for region, directory in config.fleet.links.items():
         other = linked.get(region)
         if directory and other is None:
             continue  # it is gone too
         problem = "it is down" if other else "it is on another machine"
         if other and control_plane_runs(other):
             try:
-                await _forget(other, config.region)
+                await _forget(other, config.fleet.region)
                 continue
             except BorealError as error:
                 problem = printable(error.message)
-        where = where_option(other.fleet) if other else ""
+        where = where_option(other.fleet.directory) if other else ""
         reporter.notice(
-            f"{region} still knows of {config.region}: {problem}. `boreal global status{where}` "
-            "there shows what is left"
+            f"{region} still knows of {config.fleet.region}: {problem}. "
+            f"`boreal global status{where}` there shows what is left"
         )
 
 

@@ -22,7 +22,7 @@ async def plan(
     """
     asked = links.running(place, preferred)
     answering, state = await chosen(asked, name)
-    here = place.region if isinstance(place, ClusterConfig) else answering
+    here = place.fleet.region if isinstance(place, ClusterConfig) else answering
     return asked, state, target_of(state, here, named)
 
 

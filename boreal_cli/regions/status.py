@@ -22,7 +22,7 @@ async def gather(place: Place, name: str) -> Json:
     """The links and the global clusters, or the named one, as one region knows them."""
     fleets = {}
     if isinstance(place, ClusterConfig):
-        fleets = {place.region: place, **linked_fleets(place.fleet)}
+        fleets = {place.fleet.region: place, **linked_fleets(place.fleet.directory)}
     async with connect(place) as control:
         listing = await of_control_plane(control.regions.listing(name), place)
         if name and not listing.clusters:
@@ -37,7 +37,7 @@ async def gather(place: Place, name: str) -> Json:
         known = (await control.regions.links()).links
     return {
         "region": listing.region,
-        "data_dir": str(place.fleet) if isinstance(place, ClusterConfig) else None,
+        "data_dir": str(place.fleet.directory) if isinstance(place, ClusterConfig) else None,
         "links": [_link(each, fleets.get(each.link.region)) for each in known],
         "global_clusters": found,
     }
@@ -50,7 +50,7 @@ def _link(state: LinkState, fleet: ClusterConfig | None) -> Json:
         "round_trip_ms": state.link.round_trip_ms,
         "reachable": state.reachable,
         "error": state.error or None,
-        "data_dir": str(fleet.fleet) if fleet else None,
+        "data_dir": str(fleet.fleet.directory) if fleet else None,
     }
 
 
@@ -101,7 +101,9 @@ def _member(member: Member, state: MemberState, primary: str) -> Json:
 
 
 async def _local_endpoints(fleet: ClusterConfig, member: Member) -> Json | None:
-    home = cluster.directory_of(fleet.fleet, "" if member.cluster == FIRST else member.cluster)
+    home = cluster.directory_of(
+        fleet.fleet.directory, "" if member.cluster == FIRST else member.cluster
+    )
     if not control_plane_runs(fleet) or not has_cluster(home):
         return None
     config = cluster.load(home)

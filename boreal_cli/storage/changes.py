@@ -13,7 +13,8 @@ from typing import Final
 from boreal.client.control import Place, RemoteCluster, connect, of_control_plane
 from boreal.errors import BadUsage, NotNow
 from boreal.local import cluster, storage
-from boreal.local.cluster import ClusterConfig, StorageEntry
+from boreal.local.cluster import ClusterConfig
+from boreal.local.fleet import StorageEntry
 from boreal.local.processes import LocalProcesses
 from boreal.names import is_storage_node
 from boreal.rpc.generated.fleet_pb2 import ListNodesResponse, NodeSummary
@@ -34,7 +35,7 @@ _START_ELSEWHERE: Final = (
 
 def where(place: Place) -> str:
     """The option that names this fleet in a command, after a space."""
-    return "" if isinstance(place, RemoteCluster) else cluster.where_option(place.fleet)
+    return "" if isinstance(place, RemoteCluster) else cluster.where_option(place.fleet.directory)
 
 
 async def add(place: Place, zone: str, reporter: Reporter, *, replaces: str = "") -> StorageEntry:
@@ -42,12 +43,14 @@ async def add(place: Place, zone: str, reporter: Reporter, *, replaces: str = ""
     if isinstance(place, RemoteCluster):
         raise BadUsage(f"{_START_ELSEWHERE}. See docs/storage.md")
     began = time.monotonic()
-    storage.check_control_plane(place.fleet)
+    storage.check_control_plane(place.fleet.directory)
     async with connect(place) as remote:
         taken = [node.name for node in (await listing.fetch(remote, place)).nodes]
-    entry = await asyncio.to_thread(storage.add, place.fleet, zone, replaces=replaces, taken=taken)
-    processes = LocalProcesses(place.fleet)
-    start = Start(cluster.load(place.fleet), processes, reporter)
+    entry = await asyncio.to_thread(
+        storage.add, place.fleet.directory, zone, replaces=replaces, taken=taken
+    )
+    processes = LocalProcesses(place.fleet.directory)
+    start = Start(cluster.load(place.fleet.directory), processes, reporter)
     await start.await_one(entry.name, processes.status(entry.name).pid or 0)
     kind = "" if entry.keeps_pages else ", without pages"
     reporter.phase(f"{entry.name} runs in zone {entry.zone}{kind}", time.monotonic() - began)
@@ -77,7 +80,7 @@ async def drain(place: Place, name: str, *, target: str = "", gone: bool = False
     async with connect(place) as remote:
         found = await listing.fetch(remote, place)
         if isinstance(place, ClusterConfig):
-            if name in place.storage_names and listing.find(found, name) is None:
+            if name in place.fleet.storage_names and listing.find(found, name) is None:
                 await asyncio.to_thread(_remove_unregistered, place, name)
                 return
             if gone:
@@ -97,7 +100,7 @@ async def cancel(place: Place, name: str) -> bool:
             )
         await of_control_plane(remote.storage.cancel_drain(name), place)
     if isinstance(place, ClusterConfig):
-        await asyncio.to_thread(storage.forget_replacement, place.fleet, name)
+        await asyncio.to_thread(storage.forget_replacement, place.fleet.directory, name)
     return node.state != NodeSummary.ACTIVE
 
 
@@ -116,9 +119,9 @@ async def await_removed(
                     raise NotNow(f"the drain of {name} was cancelled; the node stays")
                 show(*_progress(found, node))
                 obstacle.update(found, node)
-    if isinstance(place, ClusterConfig) and name in place.storage_names:
+    if isinstance(place, ClusterConfig) and name in place.fleet.storage_names:
         # The control plane does the same, but the caller expects it to be done now.
-        await asyncio.to_thread(storage.remove, place.fleet, name)
+        await asyncio.to_thread(storage.remove, place.fleet.directory, name)
         outcome = "is drained, stopped and deleted"
     else:
         outcome = "is drained" + (" and can be stopped" if node and node.alive else "")
@@ -167,8 +170,8 @@ def _check_gone(config: ClusterConfig, name: str) -> None:
     """A node that can be started again with its data must not be declared destroyed."""
     if not is_storage_node(name):
         return
-    directory = config.fleet / name
-    if LocalProcesses(config.fleet).status(name).alive or directory.exists():
+    directory = config.fleet.directory / name
+    if LocalProcesses(config.fleet.directory).status(name).alive or directory.exists():
         raise BadUsage(
             f"--gone is for a destroyed node, and {name} can still be started: try `boreal restart"
             f"{where(config)} {name}`, or leave out --gone. If its data is beyond use, kill it and "
@@ -178,9 +181,13 @@ def _check_gone(config: ClusterConfig, name: str) -> None:
 
 def _remove_unregistered(config: ClusterConfig, name: str) -> None:
     """Remove a node whose start failed or was interrupted before its first heartbeat."""
-    if LocalProcesses(config.fleet).status(name).alive or (config.fleet / name).exists():
+    if (
+        LocalProcesses(config.fleet.directory).status(name).alive
+        or (config.fleet.directory / name).exists()
+    ):
         raise NotNow(
             f"{name} has not reported to the control plane; see `boreal logs{where(config)} "
-            f"{name}`. If it never held data, kill it and remove {config.fleet / name} first"
+            f"{name}`. If it never held data, kill it and remove "
+            f"{config.fleet.directory / name} first"
         )
-    storage.remove(config.fleet, name)
+    storage.remove(config.fleet.directory, name)

@@ -39,7 +39,7 @@ async def change(
             engine = builds.engine_of(source)
             if not allow_untested:
                 check_tested(engine, source)
-            await asyncio.to_thread(builds.inspect, engine, source, place.engine_dir)
+            await asyncio.to_thread(builds.inspect, engine, source, place.fleet.engine_dir)
         return await control.catalog.change_builds(add=source, allow_untested=allow_untested)
 
 

@@ -47,16 +47,16 @@ def aws_env(data_dir: Path, strict: bool | None) -> None:
         raise BadUsage(f"the cluster in {data_dir} is down; `boreal up` starts it")
     service = serve(config)
     if strict is not None:
-        for each in (config, *aws.linked(config.fleet).values()):
-            if aws.port_of(each.fleet):
-                aws.set_strict(each.fleet, strict=strict)
-    is_strict = aws.is_strict(config.fleet)
+        for each in (config, *aws.linked(config.fleet.directory).values()):
+            if aws.port_of(each.fleet.directory):
+                aws.set_strict(each.fleet.directory, strict=strict)
+    is_strict = aws.is_strict(config.fleet.directory)
     # Only for people: scripts often evaluate both streams.
     if (is_strict or strict is not None) and sys.stderr.isatty():
         click.echo(_STRICT if is_strict else _LENIENT, err=True)
-    if sys.stderr.isatty() and _FIXED_ENDPOINT_REGION in {config.region, *config.links}:
+    if sys.stderr.isatty() and _FIXED_ENDPOINT_REGION in {config.fleet.region, *config.fleet.links}:
         click.echo(_FIXED_ENDPOINT, err=True)
-    click.echo(aws.exports(service.environment(config.region)), nl=False)
+    click.echo(aws.exports(service.environment(config.fleet.region)), nl=False)
 
 
 @click.command("aws-keys")

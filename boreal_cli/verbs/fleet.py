@@ -335,7 +335,7 @@ def delete(data_dir: Path, yes: bool) -> None:
 
     for warning in backups_lost_with(cluster.load(data_dir)):
         click.secho(f"warning: {warning}", fg="yellow", err=True)
-    if links := cluster.load(data_dir).links:
+    if links := cluster.load(data_dir).fleet.links:
         warning = (
             f"it is linked with {', '.join(links)}. Secondaries of its clusters stay there, "
             "read-only until `boreal global failover`"

@@ -150,13 +150,13 @@ def verify(
         sys.exit(verify_offline(data_dir, offline, master_key))
     config = current.load(data_dir)
     if config.secondary:
-        fleet, name = cluster.where_option(config.fleet), config.name or FIRST
+        fleet, name = cluster.where_option(config.fleet.directory), config.name or FIRST
         raise BadUsage(
             "a secondary has no writer to compare pages with. Verify a clone of it: `boreal clone"
             f"{fleet} check --from {name}`, then `boreal verify{fleet} --cluster check`"
         )
     for node in nodes:
-        config.storage_node(node)
+        config.fleet.storage_node(node)
 
     async def differs() -> bool:
         async with resumed(config):

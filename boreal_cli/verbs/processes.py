@@ -75,7 +75,7 @@ def kill(data_dir: Path, name: str | None, everything: bool) -> None:
     if (name is not None) == everything:
         raise BadUsage("name one process, or say --all")
     if name is None:
-        if config.fleet_dir:
+        if not config.is_first:
             raise BadUsage("--all kills the whole fleet; leave out --cluster")
         from boreal_cli.lifecycle import kill_all
 

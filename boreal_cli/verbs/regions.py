@@ -142,7 +142,7 @@ def link(data_dir: Path, others: tuple[Path, ...], round_trip_ms: int | None) ->
         if not isinstance(place, cluster.ClusterConfig):
             raise BadUsage("with --control, name the other region by its `boreal global invite`")
         asyncio.run(links.link_all([place, *fleets], round_trip_ms, Terminal()))
-        serve_if_used(cluster.load(place.fleet))
+        serve_if_used(cluster.load(place.fleet.directory))
     for invitation in received:
         for each in (place, *fleets):
             asyncio.run(links.accept(each, invitation, round_trip_ms))

@@ -48,7 +48,7 @@ def _target(
     if instance:
         config.instance(instance)
         # Only a connection to an endpoint resumes a paused cluster.
-        if config.fleet_dir or look(config.data_dir, instance).state is ProcessState.STOPPED:
+        if not config.is_first or look(config.data_dir, instance).state is ProcessState.STOPPED:
             from boreal_cli.pausing import resume
 
             resume(config)
@@ -88,7 +88,7 @@ def _exec_mysql_client(
     """The password is in an option file in memory. $MYSQL_PWD would lose against ~/.my.cnf."""
     from boreal.engines.mysql.installation import client_program
 
-    program = str(client_program(name, config.mysql))
+    program = str(client_program(name, config.fleet.mysql))
     password = config.password.replace("\\", "\\\\").replace('"', '\\"')
     options = (
         f'[client]\npassword="{password}"\n'

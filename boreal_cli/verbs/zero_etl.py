@@ -247,4 +247,4 @@ def limits(data_dir: Path, assignments: tuple[str, ...]) -> None:
     place = place_of(data_dir)
     if not isinstance(place, ClusterConfig):
         raise BadUsage("in containers the limits are variables, such as BOREAL_MEMORY_MIB")
-    run(place.fleet, assignments)
+    run(place.fleet.directory, assignments)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from pathlib import Path
 
 from boreal.errors import BadUsage
@@ -24,13 +24,13 @@ def run(fleet: Path, assignments: Sequence[str]) -> None:
     """Store the changes, restart a warehouse that runs with other limits, and show all."""
     changes = dict(map(_parse, assignments))
     with cluster.editing(fleet) as before:
-        merged = {**before.warehouse_limits, **changes}
+        merged = {**before.fleet.warehouse_limits, **changes}
         chosen = {name: value for name, value in merged.items() if value is not None}
-        config = replace(before, warehouse_limits=chosen)
+        config = before.with_fleet(warehouse_limits=chosen)
         if config != before:
             check_control_plane(fleet)
             config.save()
-    if config != before and config.warehouses and control_plane_runs(config):
+    if config != before and config.fleet.warehouses and control_plane_runs(config):
         restart(config, WAREHOUSE, Terminal())
     show(table(_COLUMNS, _rows(chosen), room()))
 

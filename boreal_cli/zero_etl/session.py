@@ -50,8 +50,10 @@ def connected(place: Place) -> Iterator[Session]:
     """A local fleet's AWS API is started if necessary."""
     where = ""
     if isinstance(place, ClusterConfig):
-        check_control_plane(place.fleet)  # its AWS API may be as old, and not know the calls
-        where = where_option(place.fleet)
+        check_control_plane(
+            place.fleet.directory
+        )  # its AWS API may be as old, and not know the calls
+        where = where_option(place.fleet.directory)
     with closing(AwsClient(environment(place))) as aws:
         try:
             yield Session(aws, where)

@@ -63,7 +63,7 @@ async def route(fleet: Fleet, cluster: str, given: Options, text: str) -> tuple[
 
 async def _in_its_role(fleet: Fleet, config: ClusterConfig) -> ClusterConfig:
     """A member's role and password can change. The last ones hold without the control plane."""
-    if config.links:
+    if config.fleet.links:
         with suppress(BorealError):
             entry = await fleet.control.catalog.get(config.name)
             password = await fleet.control.regions.master_password(entry.spec.name)

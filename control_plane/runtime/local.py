@@ -69,7 +69,7 @@ class LocalRuntime(Runtime):
             )
         first = cluster.load(self._fleet)
         names = [each.name for each in spec.instances if not each.external]
-        if not all((first.tls_dir / name).exists() for name in names):
+        if not all((first.fleet.tls_dir / name).exists() for name in names):
             certify(first, names)
 
     def pid_of(self, cluster: str, process: str) -> int | None:
@@ -101,11 +101,11 @@ class LocalRuntime(Runtime):
         if config.pending_capacity:
             set_range(spec, CapacityRange.parse(config.pending_capacity))
         placed = _placement(config).instances.values()
-        idle = config.fleet_dir is not None and placed and not any(each.started for each in placed)
+        idle = not config.is_first and placed and not any(each.started for each in placed)
         if not spec.generation:
             spec.pause_after_s, spec.encrypted = config.pause_after_s, config.encrypt
             spec.power = ClusterSpec.STOPPED if config.stopped else ClusterSpec.RUNNING
-            spec.backup_retention_days = 0 if config.fleet_dir else config.retention_days
+            spec.backup_retention_days = config.fleet.retention_days if config.is_first else 0
         was_stopped = not spec.generation or any(each.suspended for each in placed)
         if idle and was_stopped and spec.power == ClusterSpec.RUNNING:
             spec.power = ClusterSpec.PAUSED
@@ -118,11 +118,11 @@ class LocalRuntime(Runtime):
         placement = _placement(config)
         placement.error = error
         running = spec.power == ClusterSpec.RUNNING and not spec.deleting
-        services = () if config.fleet_dir else _SERVICES
+        services = _SERVICES if config.is_first else ()
         self._supervisor.watch(
             config.data_dir, (*services, *(placement.instances if running else ()))
         )
-        if config.fleet_dir:
+        if not config.is_first:
             started = [name for name, each in placement.instances.items() if each.started]
             prometheus.write_targets(config, started)
         return placement
@@ -146,7 +146,7 @@ class LocalRuntime(Runtime):
 
         def ensure() -> None:
             with cluster.editing(self._fleet) as first:
-                ensure_master_key(first.master_key_file, first.fleet)
+                ensure_master_key(first.fleet.master_key_file, first.fleet.directory)
 
         await self._in_thread(ensure)
         return True
@@ -200,7 +200,7 @@ class LocalRuntime(Runtime):
     def _create(self, spec: ClusterSpec) -> ClusterConfig:
         with cluster.editing(self._fleet) as first:
             if spec.encrypted:
-                ensure_master_key(first.master_key_file, first.fleet)
+                ensure_master_key(first.fleet.master_key_file, first.fleet.directory)
             config = allocation.another(
                 first, spec.name, spec.port or None, encrypt=spec.encrypted, engine=spec.engine
             )
@@ -218,7 +218,7 @@ class LocalRuntime(Runtime):
         if not self._fork_server_awaited:
             fork_server.await_ready(self._fleet)
             self._fork_server_awaited = True
-        if config.fleet_dir and not processes.names():
+        if not config.is_first and not processes.names():
             # Other programs may have taken its ports while it was paused.
             with cluster.editing(config.data_dir) as current:
                 config, moved = allocation.with_free_ports(current)

@@ -16,7 +16,8 @@ from boreal.engines.versions import check_tested
 from boreal.errors import BadUsage, BorealError
 from boreal.files import write_atomic
 from boreal.local import builds
-from boreal.local.cluster import ENGINE, ClusterConfig
+from boreal.local.cluster import ClusterConfig
+from boreal.local.fleet import ENGINE
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import EngineBuild
 from control_plane.runtime.builds import Builds, Default
@@ -48,7 +49,7 @@ class LocalBuilds(Builds):
 
     async def refresh(self, config: ClusterConfig) -> None:
         """Follow `boreal up`, and a package manager that replaces the files of a directory."""
-        for engine, chosen in ((POSTGRES, config.postgres), (MYSQL, config.mysql)):
+        for engine, chosen in ((POSTGRES, config.fleet.postgres), (MYSQL, config.fleet.mysql)):
             state = chosen, _changed_ns(chosen)
             if self._inspected.get(engine) != state:
                 build = await self._default_build(engine, chosen)

@@ -74,7 +74,9 @@ class LocalDeployment:
         """A zone includes its spare nodes and learners."""
         found = topology_of(self.status())
         others: dict[str, str] = {
-            node.name: node.zone for node in self.config.storage if node.name not in found.zones
+            node.name: node.zone
+            for node in self.config.fleet.storage
+            if node.name not in found.zones
         }
         return replace(found, other_zones=others)
 
@@ -89,7 +91,7 @@ class LocalDeployment:
     def check_offline(self) -> dict[str, list[str]]:
         """As `boreal verify --offline`, with one node stopped at a time."""
         found: dict[str, list[str]] = {}
-        for name in self.config.storage_names:
+        for name in self.config.fleet.storage_names:
             self.processes.stop(name)
             try:
                 output = boreal(self.state_dir, "verify", "--offline", name, also_good=1)
@@ -155,7 +157,7 @@ class LocalDeployment:
             bits.scrub(self.state_dir, damaged)
 
     def _was_drained(self, name: str) -> bool:
-        return is_storage_node(name) and name not in self.config.storage_names
+        return is_storage_node(name) and name not in self.config.fleet.storage_names
 
     def _start(self, name: str) -> int:
         return self.processes.start(name, network.command_line(self.config, name))

@@ -63,7 +63,7 @@ class GlobalDeployment:
         """Connection strings by REGION/INSTANCE, of one region or of all."""
         configs = map(self._config, (region,) if region else self.regions)
         return {
-            f"{config.region}/{name}": config.instance_dsn(name)
+            f"{config.fleet.region}/{name}": config.instance_dsn(name)
             for config in configs
             for name in config.instance_names
         }

@@ -53,7 +53,7 @@ class FleetChanges:
             return began_s, ()
         self._log(f"{kind} {name}")
         while not self._over.wait(_POLL_S):
-            if name not in self._deployment.config.storage_names:
+            if name not in self._deployment.config.fleet.storage_names:
                 self._log(f"  ended: {kind} {name}")
                 break
         return began_s, (name,)
@@ -84,7 +84,7 @@ class FleetChanges:
 
     def unfinished(self) -> list[str]:
         """The drains that have not ended, for a message."""
-        left = self._leaving.intersection(self._deployment.config.storage_names)
+        left = self._leaving.intersection(self._deployment.config.fleet.storage_names)
         return [f"the end of the drain of {name}" for name in sorted(left)]
 
     def _add(self, zone: str) -> tuple[float, tuple[str, ...]]:

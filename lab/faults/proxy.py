@@ -31,17 +31,17 @@ _POLL_S: Final = 0.02
 def hosts(config: ClusterConfig) -> dict[str, str]:
     """The address at which each process reaches the others, in the order of their start."""
     # The replicator is first, or the control plane would start one that avoids the proxy.
-    nodes = (node.name for node in config.storage)
-    names = (*config.replicators, CONTROL, ENDPOINTS, *nodes, *config.instance_names)
+    nodes = (node.name for node in config.fleet.storage)
+    names = (*config.fleet.replicators, CONTROL, ENDPOINTS, *nodes, *config.instance_names)
     return {name: f"127.0.77.{number}" for number, name in enumerate(names, 1)}
 
 
 def ports(config: ClusterConfig) -> dict[int, str]:
     """The process behind each port that is used within the cluster."""
-    found = {config.control_port: CONTROL}
-    if config.replicators:
-        found[config.replicator_port] = REPLICATOR
-    for node in config.storage:
+    found = {config.fleet.control_port: CONTROL}
+    if config.fleet.replicators:
+        found[config.fleet.replicator_port] = REPLICATOR
+    for node in config.fleet.storage:
         theirs = (node.log_port, node.frames_port, node.pages_port, node.page_frames_port)
         found |= dict.fromkeys(theirs, node.name)
     for entry in config.compute:

@@ -194,7 +194,7 @@ class LocalCluster:
     @property
     def engine(self) -> PostgresBinaries:
         """The PostgreSQL it runs."""
-        return find_binaries(self.config.engine_dir, self.config.postgres)
+        return find_binaries(self.config.fleet.engine_dir, self.config.fleet.postgres)
 
     def pid(self, name: str) -> int:
         """The pid of a process of the cluster."""

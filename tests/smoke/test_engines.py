@@ -46,7 +46,7 @@ def test_a_clone_a_backup_and_a_backtrack_have_the_earlier_state(postgres, clust
         assert cluster.query("select id from history") == [(2,)]
 
     await_restorable(postgres, name=name)
-    options = (source, before, f"--archive={postgres.config.local_archive}", "--retention=0")
+    options = (source, before, f"--archive={postgres.config.fleet.local_archive}", "--retention=0")
     with created(postgres, "restored", *options, verb="restore") as restored:
         assert restored.query("select id from history") == [(1,)]
 

@@ -40,7 +40,7 @@ class RegionalCluster(LocalCluster):
 
     @property
     def region(self):
-        return self.config.region
+        return self.config.fleet.region
 
     @property
     def name(self):
@@ -86,7 +86,13 @@ class RegionalCluster(LocalCluster):
     def global_(self, verb, *arguments, check=True):
         """Run `boreal global VERB` in this region; return what it printed."""
         done = subprocess.run(
-            [BOREAL, "global", verb, f"--data-dir={self.config.fleet}", *map(str, arguments)],
+            [
+                BOREAL,
+                "global",
+                verb,
+                f"--data-dir={self.config.fleet.directory}",
+                *map(str, arguments),
+            ],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -135,7 +141,7 @@ class RegionalCluster(LocalCluster):
         """Whether a storage node's file of the cluster or snapshot `name` contains `word`."""
         volume = self.catalog(lambda catalog: catalog.get(name)).state.volume_id
         found = []
-        for path in self.config.fleet.glob(f"sn-*/volumes/{volume}"):
+        for path in self.config.fleet.directory.glob(f"sn-*/volumes/{volume}"):
             for directory, _, files in os.walk(path):
                 for file in files:
                     with suppress(FileNotFoundError):  # a running node deletes files
@@ -148,20 +154,22 @@ class RegionalCluster(LocalCluster):
         fleet_logs.open_new()
         for name in names:
             if self.catalog(lambda catalog, name=name: catalog.find(name)):
-                asyncio.run(clusters.drop(cluster.load(self.config.fleet), name, Silent()))
+                asyncio.run(
+                    clusters.drop(cluster.load(self.config.fleet.directory), name, Silent())
+                )
 
     def kill_region(self):
         """kill -9 every process of its fleet, as `boreal kill --all` does."""
         expect("restart", "failover")
-        kill_all(self.config.fleet)
+        kill_all(self.config.fleet.directory)
 
     def revive_region(self):
         """`boreal up` of its fleet; return what that printed."""
-        return LocalCluster(self.config.fleet).boreal("up")
+        return LocalCluster(self.config.fleet.directory).boreal("up")
 
     def sibling(self, name):
         """Another cluster of its fleet."""
-        home = cluster.directory_of(self.config.fleet, name)
+        home = cluster.directory_of(self.config.fleet.directory, name)
         until((home / "cluster.json").exists, f"the directory of {name}")
         return cluster_at(home, cluster.load(home).engine)
 

@@ -103,7 +103,7 @@ def _binaries(major: int, account: Account, home: Scratch, place: Place) -> Post
     if major != MAJOR_VERSION:
         return PostgresBinaries(home=home_of(major), account=account)
     if isinstance(place, ClusterConfig):
-        return find_binaries(place.engine_dir, place.postgres)
+        return find_binaries(place.fleet.engine_dir, place.fleet.postgres)
     return find_binaries(home.path / "engine")
 
 

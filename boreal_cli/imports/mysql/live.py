@@ -35,7 +35,7 @@ class LiveMysql:
     def __init__(self, url: str, place: Place) -> None:
         self._address = address.parse(url)
         self._place = place
-        self._installation = place.mysql if isinstance(place, ClusterConfig) else None
+        self._installation = place.fleet.mysql if isinstance(place, ClusterConfig) else None
         self.address = str(self._address)
 
     def check(self) -> Sequence[Finding]:

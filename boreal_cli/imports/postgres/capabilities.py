@@ -31,14 +31,14 @@ class Capabilities:
     def of(cls, place: Place) -> Self:
         """Inspect the fleet's installation."""
         local = place if isinstance(place, ClusterConfig) else None
-        installed = obtain(local.postgres, local.engine_dir) if local else bundled()
+        installed = obtain(local.fleet.postgres, local.fleet.engine_dir) if local else bundled()
         controls = (installed.home / installed.share / "extension").glob("*.control")
         trusted = {
             path.stem
             for path in controls
             if _TRUSTED.search(extensions.control_file(path.stem, path.read_text()))
         }
-        own = local is not None and local.postgres != BUNDLED
+        own = local is not None and local.fleet.postgres != BUNDLED
         return cls(
             extensions=frozenset({*trusted, "vector"}),
             icu=own and b"ucol_open" in (installed.home / "bin" / "postgres").read_bytes(),

@@ -239,7 +239,7 @@ def lost(tmp_path_factory):
             fingerprint = backups_named(fleet, "kept")[0]["master_key"]
             assert f"fingerprint {fingerprint}" in fleet.boreal("backups")
             assert "can never be restored" in refused(fleet, "delete")
-            shutil.copy(fleet.config.master_key_file, key_file)
+            shutil.copy(fleet.config.fleet.master_key_file, key_file)
             spec = fleet.entry().spec
             run = lose_fleet(fleet, store)
         yield LostFleet(store.url, key_file, fingerprint, spec, run)
@@ -274,7 +274,7 @@ def test_a_snapshot_is_restored_under_the_new_fleets_key(lost, new_fleet):
     for path in wal[0].parents[1].rglob("*"):
         with suppress(FileNotFoundError):  # a running node deletes files
             assert not path.is_file() or b"zebrafinch" not in path.read_bytes(), path
-    assert new_fleet.config.master_key_file.read_text() != lost.key_file.read_text()
+    assert new_fleet.config.fleet.master_key_file.read_text() != lost.key_file.read_text()
 
 
 def test_a_new_fleet_restores_what_a_lost_one_archived(lost, new_fleet):
@@ -297,7 +297,7 @@ def test_another_fleets_password_is_replaced_once(fleet, archive, new_fleet):
     fleet.query("create role keeps login password 'its-own-password'")
     fleet.query("create table moved as select 1 as n")
     await_restorable(fleet)
-    theirs, ours = fleet.config.master_password, new_fleet.config.master_password
+    theirs, ours = fleet.config.fleet.master_password, new_fleet.config.fleet.master_password
     begin_restore(new_fleet, Backup(spec=fleet.entry().spec), "unserved", archive.as_uri())
     until(lambda: state_of(new_fleet, "unserved").volume_id, "the restore")
     new_fleet.boreal("clone", "early", "--from=unserved")

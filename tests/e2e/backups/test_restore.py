@@ -110,7 +110,12 @@ def restored(fleet, source, tmp_path_factory):
     """
     name, before, key = "restored", volumes(fleet), tmp_path_factory.mktemp("key") / "key"
     key.write_text("ab" * 32)
-    command = ("restore", name, f"--archive={fleet.config.archive_url}", f"--master-key={key}")
+    command = (
+        "restore",
+        name,
+        f"--archive={fleet.config.fleet.archive_url}",
+        f"--master-key={key}",
+    )
 
     def begun(other_than=frozenset()):
         copies = copies_since(fleet, before) - other_than
@@ -204,10 +209,13 @@ def test_mysql_on_another_fleet():
             lost.boreal("kill", lost.writer_name())
             lost.run("insert into t values (2)", "create user keeps identified by 'its-own'")
             await_restorable(lost)
-            theirs, ((uuid,),) = lost.config.master_password, lost.query("select @@server_uuid")
+            theirs, ((uuid,),) = (
+                lost.config.fleet.master_password,
+                lost.query("select @@server_uuid"),
+            )
         with local_cluster(*options, kind=MysqlCluster) as other:
             other.boreal("restore", "again", f"--archive={archive}")
-            again, ours = cluster_of(other, "again"), other.config.master_password
+            again, ours = cluster_of(other, "again"), other.config.fleet.master_password
             assert again.query("select sum(n), @@server_uuid = '" + uuid + "' from t") == [(3, 0)]
             with pytest.raises(pymysql.OperationalError, match="Access denied"):
                 again.connect(with_password(again.dsn, ours, theirs))

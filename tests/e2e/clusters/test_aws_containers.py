@@ -38,7 +38,7 @@ def account(cluster, directory):
     subprocess.run(
         [
             *(BOREAL, "aws-keys", directory, f"--url=https://localhost:{port}"),
-            f"--authority={config.tls_dir / 'ca.crt'}",
+            f"--authority={config.fleet.tls_dir / 'ca.crt'}",
         ],
         check=True,
         timeout=TIMEOUT_S,
@@ -49,12 +49,12 @@ def account(cluster, directory):
         "METRICS_PORT": metrics_port,
         "ACCESS_KEYS": directory / "access-keys.json",
         "CONTROL": config.control_address,
-        "TLS_DIR": config.command_tls_dir,
+        "TLS_DIR": config.fleet.command_tls_dir,
         "WRITER": "writer.example:5432",
         "READERS": "readers.example",
         "ENDPOINT": f"localhost:{config.postgres_port}",
         "PASSWORD_FILE": config.password_file,
-        "ENGINE_DIR": config.engine_dir,
+        "ENGINE_DIR": config.fleet.engine_dir,
     }
     variables = {f"BOREAL_{name}": str(value) for name, value in settings.items()}
     service = subprocess.Popen(
@@ -127,4 +127,4 @@ def test_rotation_changes_the_real_password_even_if_interrupted(cluster, directo
         secrets.rotate_secret(SecretId=arn)
         assert password() == "the-next-one"
     finally:
-        alter_role(cluster.config.master_password)
+        alter_role(cluster.config.fleet.master_password)

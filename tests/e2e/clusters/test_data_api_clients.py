@@ -31,7 +31,7 @@ def secret(cluster: LocalCluster) -> Iterator[str]:
     account = Account(cluster.boreal("aws-env"))
     account.client("rds").enable_http_endpoint(ResourceArn=ARN)
     secrets = account.client("secretsmanager")
-    value = json.dumps({"username": "boreal", "password": cluster.config.master_password})
+    value = json.dumps({"username": "boreal", "password": cluster.config.fleet.master_password})
     yield secrets.create_secret(Name="clients", SecretString=value)["ARN"]
     secrets.delete_secret(SecretId="clients", ForceDeleteWithoutRecovery=True)
     cluster.boreal("aws-env", "--no-strict")

@@ -53,7 +53,7 @@ def write_words(cluster: LocalCluster) -> None:
 def pages_are_stored(cluster: LocalCluster) -> bool:
     """Whether each node has made versions of them, and not only keeps their log."""
     pattern = f"volumes/{cluster.entry().state.volume_id}/**/index/*.images"
-    files = [(cluster.config.fleet / node).glob(pattern) for node in NODES]
+    files = [(cluster.config.fleet.directory / node).glob(pattern) for node in NODES]
     try:
         return all(sum(path.stat().st_size for path in each) > _STORED_BYTES for each in files)
     except FileNotFoundError:  # a running node deletes files
@@ -77,7 +77,7 @@ def test_a_plain_cluster_can_be_read_on_its_disks() -> None:
     with local_cluster("--postgres=bundled") as cluster:
         write_words(cluster)
         until(lambda: pages_are_stored(cluster), "pages to be stored")
-        assert not cluster.config.encrypted
+        assert not cluster.config.fleet.encrypted
         assert readable(cluster) == {"log", "pages/index", "bundles"}
         refused = cluster.boreal("up", "--encrypt", check=False)
         assert "that stays so" in refused
@@ -85,7 +85,7 @@ def test_a_plain_cluster_can_be_read_on_its_disks() -> None:
 
 def test_nothing_can_be_read_of_an_encrypted_one(encrypted: LocalCluster) -> None:
     until(lambda: pages_are_stored(encrypted), "pages to be stored")
-    assert encrypted.config.encrypted
+    assert encrypted.config.fleet.encrypted
     assert readable(encrypted) == set()
 
 
@@ -94,12 +94,12 @@ def test_it_starts_again_with_the_key_kept_elsewhere(
 ) -> None:
     encrypted.boreal("down")
     assert "0 damages" in encrypted.boreal("verify", "--offline=sn-1")
-    here, elsewhere = encrypted.config.master_key_file, tmp_path / "a key"
+    here, elsewhere = encrypted.config.fleet.master_key_file, tmp_path / "a key"
     refused = encrypted.boreal("up", f"--master-key={elsewhere}", check=False)
     assert "openssl rand -hex 32" in refused
     shutil.move(here, elsewhere)
     encrypted.up(f"--master-key={elsewhere}")
-    assert encrypted.config.master_key_file == elsewhere
+    assert encrypted.config.fleet.master_key_file == elsewhere
     assert not here.exists()
     assert encrypted.query("select count(*), min(word) from words") == [(20000, f"{WORD}1")]
     encrypted.query(f"update words set word = '{WORD}' || -n")
@@ -131,7 +131,7 @@ def test_a_lost_disk_is_filled_again(encrypted: LocalCluster) -> None:
 @pytest.mark.expects("traceback", matching="VolumeLocked")
 def test_a_node_without_the_right_key_says_so_and_touches_nothing(encrypted: LocalCluster) -> None:
     """The others have a quorum. With the key it is whole again at once."""
-    key = encrypted.config.master_key_file
+    key = encrypted.config.fleet.master_key_file
     right = key.read_text()
     encrypted.boreal("kill", "sn-5")
     try:

@@ -88,7 +88,7 @@ def connect(cluster, account, rds):
             password=login["password"],
             dbname=database,
             sslmode="verify-full",
-            sslrootcert=cluster.config.tls_dir / "ca.crt",
+            sslrootcert=cluster.config.fleet.tls_dir / "ca.crt",
             autocommit=True,
         )
 

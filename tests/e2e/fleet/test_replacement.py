@@ -81,7 +81,7 @@ def test_a_second_process_cannot_take_a_name(fleet: LocalCluster, tmp_path: Path
     config, before = fleet.config, nodes(fleet)["sn-6"]["id"]
     names = ("log_port", "frames_port", "pages_port", "page_frames_port", "metrics_port")
     ports = dict(zip((*names, "pages_metrics_port"), free_ports(6), strict=True))
-    twin = replace(config, storage=(replace(config.storage_node("sn-6"), **ports),))
+    twin = config.with_fleet(storage=(replace(config.fleet.storage_node("sn-6"), **ports),))
     command = [*command_line(twin, "sn-6"), f"--data-dir={tmp_path / 'node'}"]
     second = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert second.returncode == 1
@@ -135,7 +135,7 @@ def test_nothing_is_left_of_a_replaced_node(fleet: LocalCluster, replaced: Repla
     assert all(is_gone(fleet, name) for name in replaced.former_nodes)
     assert "removed before" in fleet.boreal("storage", "replace", replaced.former_nodes[0])
     assert members(fleet) == {f"sn-{n}" for n in range(1, 10)} - {*replaced.former_nodes}
-    assert len(fleet.config.storage) == 6
+    assert len(fleet.config.fleet.storage) == 6
 
 
 def test_branches_move_too_and_share_pages(fleet: LocalCluster, replaced: Replacement) -> None:
@@ -179,7 +179,7 @@ def drop_snapshots(fleet: LocalCluster) -> None:
 
 def test_a_silent_node_is_replaced_by_a_spare(fleet: LocalCluster) -> None:
     drop_snapshots(fleet)  # so that there is less to copy
-    (silent,) = [x.name for x in fleet.config.storage if x.zone == "b" and x.keeps_pages]
+    (silent,) = [x.name for x in fleet.config.fleet.storage if x.zone == "b" and x.keeps_pages]
     fleet.up("--replace-after=3s")
     fleet.boreal("restart", "control")
     fleet.boreal("kill", silent)

@@ -58,7 +58,7 @@ def logs_in(database, key, role=JANE, *, at="Endpoint", signed_for=None):
     )
     options = {"sslmode": "require"}
     if database.engine == "mysql":
-        authority = database.cluster.config.tls_dir / "ca.crt"
+        authority = database.cluster.config.fleet.tls_dir / "ca.crt"
         options = {"database": None, "ssl_ca": authority, "ssl_verify_identity": False}
     try:
         database.cluster.connect(host=host, port=port, user=role, password=token, **options).close()

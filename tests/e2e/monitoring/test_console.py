@@ -275,7 +275,7 @@ async def test_snapshot_restore_backtrack_and_a_paused_clone(page, fleet, past):
     assert await perform(page, "Restore console-kept", {"Name": "console-dev"}) == (
         "boreal restore console-dev --snapshot console-kept"
     )
-    assert fleet.config.master_password not in await page.content()
+    assert fleet.config.fleet.master_password not in await page.content()
 
     def pause_soon(spec):
         spec.pause_after_s = 1
@@ -349,7 +349,10 @@ def managed(account):
 
 async def test_with_only_the_apis(browser, fleet, account, managed):
     config = fleet.config
-    remote = (f"--control={config.control_address}", f"--tls-dir={config.command_tls_dir}")
+    remote = (
+        f"--control={config.control_address}",
+        f"--tls-dir={config.fleet.command_tls_dir}",
+    )
     with running_console(*remote, "console", **account.variables) as console:
         async with logged_in(browser, console) as page:
             await visit(page, f"/topology?cluster={managed}")

@@ -129,7 +129,7 @@ def test_boreal_logs_no_password_and_none_of_its_polling(database, configure, lo
         lambda: database.cluster.query("select 'all'") and search(logs, group(database), "'all'"),
         "every statement to be logged",
     )
-    password = database.cluster.config.master_password
+    password = database.cluster.config.fleet.master_password
     url = urlsplit(database.cluster.dsn)
     login = Login(
         host=url.hostname, port=url.port, user="boreal", password=password, authority=None

@@ -59,7 +59,7 @@ class MysqlCluster(LocalCluster):
     @property
     def engine(self):
         """The MySQL that it runs: `engine.tool("mysqldump")`."""
-        return find_binaries(self.config.engine_dir, self.config.mysql)
+        return find_binaries(self.config.fleet.engine_dir, self.config.fleet.mysql)
 
     def gtids(self, dsn=None, **options):
         """`gtid_executed`; without a `dsn`, the writer's."""
@@ -79,7 +79,7 @@ class MysqlCluster(LocalCluster):
     def stored_files_with(self, word):
         """The files of the fleet's storage nodes that contain `word` in the clear."""
         found = []
-        for volumes in self.config.fleet.glob("sn-*/volumes"):
+        for volumes in self.config.fleet.directory.glob("sn-*/volumes"):
             for directory, _, names in os.walk(volumes):
                 for path in (Path(directory, name) for name in names):
                     with suppress(FileNotFoundError):  # a running node deletes files
@@ -90,7 +90,7 @@ class MysqlCluster(LocalCluster):
     @contextmanager
     def another(self, verb, name, *options, kind=None):
         """Another cluster of the fleet, by `boreal create`, `clone` or `restore`; then dropped."""
-        home = directory_of(self.config.fleet, name)
+        home = directory_of(self.config.fleet.directory, name)
         try:
             self.boreal(verb, name, *options)
             yield (kind or MysqlCluster)(home)

@@ -116,7 +116,11 @@ def test_an_iam_token_logs_in_at_the_endpoint(cluster, shared_cluster):
             cluster.restart_with(name, f"--access-keys={keys}", f"--known-as={HOST}:{cluster.port}")
         settled(cluster)
         cluster.run("create user jane identified with AWSAuthenticationPlugin as 'RDS'")
-        login = {"user": "jane", "database": None, "ssl_ca": cluster.config.tls_dir / "ca.crt"}
+        login = {
+            "user": "jane",
+            "database": None,
+            "ssl_ca": cluster.config.fleet.tls_dir / "ca.crt",
+        }
         with cluster.connect(password=made(HOST, cluster.port, "jane"), **login) as session:
             assert rows(session, "select current_user()") == [("jane@%",)]
         with pytest.raises(pymysql.OperationalError, match="Access denied"):

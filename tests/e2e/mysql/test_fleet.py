@@ -40,7 +40,9 @@ def test_the_client_verbs_dump_and_load_without_showing_the_password(cluster, tm
     ) as client:
         process = psutil.Process(client.pid)
         until(lambda: process.name() == "mysql", "the client to start")
-        assert cluster.config.master_password not in f"{process.cmdline()} {process.environ()}"
+        assert (
+            cluster.config.fleet.master_password not in f"{process.cmdline()} {process.environ()}"
+        )
         client.communicate(dump, timeout=TIMEOUT_S)
     assert client.returncode == 0
     assert cluster.query("select * from ledger") == [("é😀", 1)]

@@ -75,7 +75,7 @@ def test_the_killed_writers_successor_is_found(
 
 
 def test_a_planned_failover_is_followed_and_every_server_checked(cluster: LocalCluster) -> None:
-    authority = str(cluster.config.tls_dir / "ca.crt")
+    authority = str(cluster.config.fleet.tls_dir / "ca.crt")
     with driver(cluster, sslmode="verify-full", sslrootcert=authority) as session:
         former = who(session)
         cluster.boreal("failover")

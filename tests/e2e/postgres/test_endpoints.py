@@ -81,7 +81,7 @@ def _answers(cluster: LocalCluster) -> bool:
 
 def test_they_ask_for_the_password(cluster: LocalCluster) -> None:
     for dsn in (cluster.dsn, cluster.reader_dsn):
-        password = cluster.config.master_password
+        password = cluster.config.fleet.master_password
         for wrong in (dsn.replace(password, "guess"), dsn.replace("//boreal:", "//boreal_admin:")):
             with pytest.raises(psycopg.OperationalError, match=r"reject|authentication"):
                 psycopg.connect(wrong, connect_timeout=10)

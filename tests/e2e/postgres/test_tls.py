@@ -96,9 +96,9 @@ _EVERY_SERVICE: Mapping[str, Call] = {
 
 def port_of(cluster: LocalCluster, service: str) -> int:
     config = cluster.config
-    node = config.storage[0]
+    node = config.fleet.storage[0]
     return {
-        "Control": config.control_port,
+        "Control": config.fleet.control_port,
         "Compute": config.compute[0].agent_port,
         "StorageLog": node.log_port,
         "Bundles": node.log_port,
@@ -129,7 +129,7 @@ def channel_of(
     address = f"{HOST}:{port}"
     if who is Intruder.PLAIN:
         return aio.insecure_channel(address)
-    own = Identity.load(cluster.config.command_tls_dir).channel_credentials()
+    own = Identity.load(cluster.config.fleet.command_tls_dir).channel_credentials()
     options = [("grpc.ssl_target_name_override", PEER_NAME)]
     shown = credentials(cluster, foreign, who) if who else own
     return aio.secure_channel(address, shown, options=options)
@@ -171,7 +171,7 @@ async def test_ours_do_not_answer_to_an_impostor(cluster: LocalCluster, foreign:
 
 def context_of(cluster: LocalCluster, foreign: Path, who: Intruder | None) -> ssl.SSLContext:
     if who is None:
-        return Identity.load(cluster.config.command_tls_dir).client_context()
+        return Identity.load(cluster.config.fleet.command_tls_dir).client_context()
     context = ssl.create_default_context(cafile=str(cluster.directory / "tls" / "ca.crt"))
     if who is not Intruder.NAMELESS:
         context.load_cert_chain(*shown_by(cluster, foreign, who))
@@ -196,7 +196,7 @@ def answer(port: int, request: bytes, context: ssl.SSLContext | None) -> bytes:
 
 
 def test_no_framed_stream_answers_an_intruder(cluster: LocalCluster, foreign: Path) -> None:
-    node = cluster.config.storage[0]
+    node = cluster.config.fleet.storage[0]
     volume = volume_ref(VolumeId("vol-nobodys"), 1)
     append = storage_pb2.AppendRequest(volume=volume, data=b"log")
     get = storage_pb2.GetPagesRequest(volume=volume, count=1)
@@ -247,7 +247,7 @@ def test_a_process_without_a_certificate_is_not_taken_in(
 
 def test_commits_go_on_beside_them(cluster: LocalCluster, foreign: Path) -> None:
     """Rejected peers do not delay commits."""
-    frames = [node.frames_port for node in cluster.config.storage]
+    frames = [node.frames_port for node in cluster.config.fleet.storage]
     with LedgerRun(cluster.dsn) as client:
         for port in frames * 5:
             answer(port, b"", context_of(cluster, foreign, Intruder.FOREIGN))
@@ -302,7 +302,7 @@ def test_it_is_turned_off_on_purpose_only(cluster: LocalCluster) -> None:
         assert not session.pgconn.ssl_in_use
         assert session.execute("select n from written_with_tls").fetchone() == (1,)
     cluster.up()
-    assert cluster.config.insecure
+    assert cluster.config.fleet.insecure
 
     async def asked() -> str:
         async with aio.insecure_channel(cluster.config.control_address) as channel:

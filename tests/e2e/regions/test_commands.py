@@ -27,7 +27,10 @@ def members(fleet, name="main-global"):
 def remotely(fleet, *arguments):
     """Run `boreal` as for a fleet in containers; return what it printed."""
     config = fleet.config
-    options = (f"--control={config.control_address}", f"--tls-dir={config.command_tls_dir}")
+    options = (
+        f"--control={config.control_address}",
+        f"--tls-dir={config.fleet.command_tls_dir}",
+    )
     return subprocess.check_output([BOREAL, *options, *arguments], text=True)
 
 
@@ -53,7 +56,7 @@ def test_a_region_answers_at_its_control_planes_address(west):
 
 def test_the_other_verbs_know_a_secondary(east, west):
     assert west.boreal("psql", "-Atc", "select pg_is_in_recovery()") == "t\n"
-    assert east.config.master_password in west.boreal("dsn")
+    assert east.config.fleet.master_password in west.boreal("dsn")
     assert west.boreal("wait") == f"the writer is in {EAST}; readers: db-1\n"
     assert f"{WEST} is a secondary of main-global" in west.boreal("status")
     assert f"in {EAST}" in west.boreal("clusters")
@@ -120,4 +123,4 @@ def test_a_secondary_starts_without_its_primary_and_is_forgotten_when_deleted(ma
     lifecycle.delete(other.directory)
     other.directory.mkdir()  # for the fixture, which removes it
     assert list(members(one)) == [EAST]
-    assert one.config.links == {}
+    assert one.config.fleet.links == {}

@@ -25,7 +25,7 @@ GET_PAGES = PageCall(call=1, get=GetPagesRequest(volume=VOLUME, count=1), within
 
 
 def tls_of(fleet, process=REPLICATOR):
-    return fleet.config.fleet / "tls" / process
+    return fleet.config.fleet.directory / "tls" / process
 
 
 def answers(fleet, port, directory, request=None, files=PEER):
@@ -46,8 +46,8 @@ def answers(fleet, port, directory, request=None, files=PEER):
 def other_ports(fleet):
     """Each port, with the request that it needs."""
     config = fleet.config
-    ports = dict.fromkeys((config.control_port, config.replicator_port))
-    for node in config.storage:
+    ports = dict.fromkeys((config.fleet.control_port, config.fleet.replicator_port))
+    for node in config.fleet.storage:
         ports |= {node.log_port: None, node.frames_port: APPEND}
         ports |= {node.pages_port: None, node.page_frames_port: GET_PAGES}
     return ports | dict.fromkeys(each.agent_port for each in config.compute)
@@ -55,7 +55,7 @@ def other_ports(fleet):
 
 def test_a_linked_regions_certificate_opens_the_replication_port_only(east, west):
     for fleet, linked in ((east, west), (west, east)):
-        assert answers(fleet, fleet.config.region_port, tls_of(linked))
+        assert answers(fleet, fleet.config.fleet.region_port, tls_of(linked))
         for port, request in other_ports(fleet).items():
             assert answers(fleet, port, tls_of(fleet), request)
             assert not answers(fleet, port, tls_of(linked), request)
@@ -63,7 +63,7 @@ def test_a_linked_regions_certificate_opens_the_replication_port_only(east, west
 
 def test_no_other_certificate_opens_the_replication_port(east, west, tmp_path):
     issue(tmp_path, [REPLICATOR])
-    port = east.config.region_port
+    port = east.config.fleet.region_port
     assert not answers(east, port, tmp_path / REPLICATOR)
     assert not answers(east, port, tls_of(east))
     assert not answers(east, port, tls_of(west, "db-1"), files=DATABASE)

@@ -79,7 +79,7 @@ def sides(fleets):
 
 def logs(member, **fields):
     """A condition: from now on, the control plane has logged a line with these fields."""
-    path = LocalProcesses(member.config.fleet).log_path(CONTROL)
+    path = LocalProcesses(member.config.fleet.directory).log_path(CONTROL)
     offset = path.stat().st_size
 
     def has_line():

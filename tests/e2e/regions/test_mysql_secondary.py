@@ -115,7 +115,7 @@ def stopped_within_a_commit(pair):
     primary.run("create table wide like seed", "flush binary logs")
     writer, reader = primary.writer_name(), reader_of(secondary)
     binlog = primary.directory / writer / "mysql" / binlogs(primary)[-1]
-    fleet = type(primary)(primary.config.fleet)
+    fleet = type(primary)(primary.config.fleet.directory)
     nodes = [psutil.Process(fleet.pid(name)) for name in NODES[:3]]
     with primary.connect() as session, ThreadPoolExecutor(1) as pool:
         rows(session, "begin")

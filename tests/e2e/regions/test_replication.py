@@ -21,7 +21,7 @@ SECRET = "only-in-the-copied-snapshot"
 
 def metric(fleet, name):
     """The replicator's value for the secondary of the first cluster."""
-    url = f"http://127.0.0.1:{fleet.config.replicator_metrics_port}/metrics"
+    url = f"http://127.0.0.1:{fleet.config.fleet.replicator_metrics_port}/metrics"
     with urllib.request.urlopen(url, timeout=TIMEOUT_S) as response:
         families = text_string_to_metric_families(response.read().decode())
         return next(

@@ -56,11 +56,11 @@ def test_the_url_and_the_users_are_shared_only_while_the_link_lasts(east, west):
     until(only_east_serves, "the port's return")
     assert main_in(account, EUROPE) == arn(EAST)  # without links any region's name will do
 
-    port = west.config.region_port
+    port = west.config.fleet.region_port
     until(lambda: is_free(port), "the replication port to close")
     with socket.create_server((HOST, port)):
         east.global_("link", west.directory)
-    assert west.config.region_port != port
+    assert west.config.fleet.region_port != port
 
     def west_serves_again():
         with suppress(ClientError):

@@ -164,7 +164,7 @@ async def _access(config):
         port=urlsplit(config.dsn).port,
         user=login.user,
         password=login.password,
-        authority=config.command_tls_dir / AUTHORITY_FILE,
+        authority=config.fleet.command_tls_dir / AUTHORITY_FILE,
         volume=login.volume_id,
     )
 

@@ -40,10 +40,10 @@ def another(config: ClusterConfig, name: str) -> ClusterConfig:
 def test_the_file_of_a_clone_says_only_what_is_its_own(config: ClusterConfig) -> None:
     dev = another(config, "dev")
     assert cluster.load(dev.data_dir) == dev
-    assert (dev.name, dev.fleet) == ("dev", config.data_dir)
-    assert dev.storage == config.storage
+    assert (dev.name, dev.fleet.directory) == ("dev", config.data_dir)
+    assert dev.fleet.storage == config.fleet.storage
     assert dev.names == ("db-1",)
-    own, first = json.loads((dev.data_dir / "cluster.json").read_text()), config.control_port
+    own, first = json.loads((dev.data_dir / "cluster.json").read_text()), config.fleet.control_port
     assert str(first) not in json.dumps(own)
     test = another(config, "test")
     ports = [

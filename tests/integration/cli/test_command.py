@@ -14,7 +14,6 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -46,7 +45,7 @@ def test_dsn_is_one_line(config: cluster.ClusterConfig) -> None:
     result = boreal(config.data_dir, "dsn")
     assert result.exit_code == 0
     assert result.output == config.dsn + "\n"
-    assert config.master_password in config.dsn
+    assert config.fleet.master_password in config.dsn
 
 
 @pytest.mark.parametrize(
@@ -150,7 +149,7 @@ def test_command_lines_carry_every_port_once(config: cluster.ClusterConfig) -> N
         words = " ".join(command_line(config, name))
         for port in ports_of(config, name):
             assert words.count(f"={port}") == 1
-        assert config.master_password not in words
+        assert config.fleet.master_password not in words
 
 
 def test_each_instance_is_told_its_tier_and_the_endpoints_theirs(
@@ -271,7 +270,7 @@ def test_status_without_a_control_plane_says_so(
     assert found["control"] == {
         "name": "control", "process": "stopped", "pid": None,
         "address": config.control_address, "answers": False, "host": None,
-        "metrics": f"127.0.0.1:{config.control_metrics_port}",
+        "metrics": f"127.0.0.1:{config.fleet.control_metrics_port}",
     }  # fmt: skip
     assert found["storage"][0]["process"] == "running"
     assert found["storage"][0]["pid"] == processes.status("sn-1").pid
@@ -294,9 +293,9 @@ def test_the_log_to_retain_reaches_the_storage_nodes(config: cluster.ClusterConf
         return command_line(cluster.load(config.data_dir), "sn-3")
 
     assert not any("retain" in word for word in words())
-    replace(config, retain_log_mib=48).save()
+    config.with_fleet(retain_log_mib=48).save()
     assert "--retain-log-mib=48" in words()
-    replace(config, history_bytes=0).save()
+    config.with_fleet(history_bytes=0).save()
     assert "--history-mib=0" in words()
 
 
@@ -348,13 +347,13 @@ def test_up_adds_readers_and_takes_none_away(
 def test_tls_is_turned_off_and_on_only_when_nothing_runs(
     config: cluster.ClusterConfig, settled: Callable[..., cluster.ClusterConfig]
 ) -> None:
-    assert settled().insecure  # as it was
-    assert not settled(insecure=False).insecure
-    assert not settled().insecure
+    assert settled().fleet.insecure  # as it was
+    assert not settled(insecure=False).fleet.insecure
+    assert not settled().fleet.insecure
     processes = LocalProcesses(config.data_dir)
     processes.start("sn-1", ("sleep", "600"))
     for insecure in (None, False):
-        assert not settled(insecure=insecure).insecure
+        assert not settled(insecure=insecure).fleet.insecure
     with pytest.raises(BadUsage, match="boreal down"):
         settled(insecure=True)
 
@@ -362,18 +361,18 @@ def test_tls_is_turned_off_and_on_only_when_nothing_runs(
 def test_postgresql_is_exchanged_only_when_no_instance_runs(
     config: cluster.ClusterConfig, settled: Callable[..., cluster.ClusterConfig]
 ) -> None:
-    assert settled().postgres == BUNDLED  # as before there was a choice
+    assert settled().fleet.postgres == BUNDLED  # as before there was a choice
     named = str(bundled().home)
-    assert settled(postgres=named).postgres == settled().postgres == named
+    assert settled(postgres=named).fleet.postgres == settled().fleet.postgres == named
     assert f"--postgres={named}" in command_line(cluster.load(config.data_dir), "db-1")
     LocalProcesses(config.data_dir).start("db-1", SLEEPER)
-    assert settled(postgres=named).postgres == named
+    assert settled(postgres=named).fleet.postgres == named
     with pytest.raises(BadUsage, match="boreal down"):
         settled(postgres=BUNDLED)
 
 
 def test_a_cluster_without_certificates_is_told_of(config: cluster.ClusterConfig) -> None:
-    replace(config, insecure=False).save()
+    config.with_fleet(insecure=False).save()
     result = boreal(config.data_dir, "status")
     assert result.exit_code == 2
     assert "boreal up" in result.output
@@ -421,7 +420,7 @@ def test_up_with_a_port_of_a_missing_process_taken(
     config: cluster.ClusterConfig, processes: LocalProcesses
 ) -> None:
     with (
-        socket.create_server((HOST, config.storage[3].frames_port)),
+        socket.create_server((HOST, config.fleet.storage[3].frames_port)),
         pytest.raises(BadUsage, match="which sn-4 needs"),
     ):
         bring_up(UpOptions(data_dir=config.data_dir))

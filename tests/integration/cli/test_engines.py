@@ -42,7 +42,7 @@ def test_each_cluster_of_a_fleet_has_its_own_engine(config):
     shop.save()
     assert boreal(config.data_dir, "dsn").output.startswith("postgresql://")
     assert boreal(config.data_dir, "dsn", "--cluster=shop").output == (
-        f"mysql://boreal:{config.master_password}@127.0.0.1:{shop.postgres_port}/boreal\n"
+        f"mysql://boreal:{config.fleet.master_password}@127.0.0.1:{shop.postgres_port}/boreal\n"
     )
 
 
@@ -59,5 +59,5 @@ def test_a_mysql_cluster_needs_no_download_of_postgres(config, tmp_path, monkeyp
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     replace(config, engine="mysql").save()
     options = UpOptions(data_dir=config.data_dir, mysql=home)
-    assert prepare_config(options, LocalProcesses(config.data_dir), Silent()).mysql == home
+    assert prepare_config(options, LocalProcesses(config.data_dir), Silent()).fleet.mysql == home
     assert not list(tmp_path.iterdir())

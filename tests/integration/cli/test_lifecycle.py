@@ -11,7 +11,6 @@ import shutil
 import signal
 import subprocess
 import sys
-from dataclasses import replace
 from pathlib import Path
 
 import psutil
@@ -21,6 +20,7 @@ from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.command_lines import command_line
 from boreal.local.data_dir import delete_files
+from boreal.local.fleet import MASTER_KEY
 from boreal.local.process_tree import exists
 from boreal.local.processes import LocalProcesses
 from boreal.waiting import wait_until
@@ -130,7 +130,7 @@ def test_delete_asks_and_removes_what_is_boreals(
 
 
 def test_delete_removes_the_directory(config: cluster.ClusterConfig, directory: Path) -> None:
-    (directory / cluster.MASTER_KEY).write_text("5a" * 32)
+    (directory / MASTER_KEY).write_text("5a" * 32)
     (directory / "aws").mkdir()
     assert delete(directory) == []
     assert not directory.exists()
@@ -159,7 +159,7 @@ def test_a_delete_that_was_interrupted_is_repeated(
 def test_down_without_a_cluster_file_still_stops_what_is_recorded(
     config: cluster.ClusterConfig, directory: Path
 ) -> None:
-    replace(config, insecure=True).save()
+    config.with_fleet(insecure=True).save()
     process = psutil.Process(LocalProcesses(directory).start("sn-1", ("sleep", "600")))
     (directory / "cluster.json").unlink()
     assert take_down(directory)

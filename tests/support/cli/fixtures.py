@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 import tempfile
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -29,6 +28,6 @@ def config(directory: Path) -> cluster.ClusterConfig:
     """A cluster of which nothing was ever started."""
     (port,) = ports.free_ports(1)
     # What the tests put in the place of its processes has no certificates.
-    config = replace(allocation.create(directory, postgres_port=port), insecure=True)
+    config = allocation.create(directory, postgres_port=port).with_fleet(insecure=True)
     config.save()
     return config

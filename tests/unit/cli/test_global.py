@@ -38,7 +38,7 @@ def fleet(directory, region):
     directory.mkdir()
     port, reader_port = free_ports(2)
     config = allocation.create(directory, postgres_port=port, reader_port=reader_port)
-    replace(config, region=region).save()
+    config.with_fleet(region=region).save()
     return directory
 
 
@@ -135,8 +135,8 @@ def test_another_file_is_no_invitation(tmp_path, content):
 
 def test_a_new_fleet_in_a_linked_directory_is_not_linked(linked):
     east, west = linked
-    assert regions.linked_fleets(east)[WEST].fleet == west
-    replace(cluster.load(west), links={}).save()
+    assert regions.linked_fleets(east)[WEST].fleet.directory == west
+    cluster.load(west).with_fleet(links={}).save()
     assert regions.linked_fleets(east) == {}
     (west / "cluster.json").unlink()
     assert regions.linked_fleets(east) == {}
@@ -145,19 +145,21 @@ def test_a_new_fleet_in_a_linked_directory_is_not_linked(linked):
 def test_a_cluster_avoids_the_addresses_of_a_linked_fleet_that_is_down(linked):
     east, west = map(cluster.load, linked)
     assert allocation.another(west, "dev", east.postgres_port).network != 0
-    assert east.control_port in allocation.ports_here(west)
+    assert east.fleet.control_port in allocation.ports_here(west)
 
 
 def test_a_cluster_of_an_earlier_release_does_not_inherit_the_first_ones_role(linked):
     first = replace(cluster.load(linked[1]), secondary=True, foreign_password="theirs")
     first.save()
-    home = cluster.directory_of(first.fleet, "dev")
+    home = cluster.directory_of(first.fleet.directory, "dev")
     home.mkdir(parents=True)
-    (home / "cluster.json").write_text('{"name": "dev", "compute": []}')
+    (home / "cluster.json").write_text(
+        '{"name": "dev", "postgres_port": 1, "reader_port": 2, "compute": []}'
+    )
     assert "theirs" in first.reader_dsn
-    assert first.password_file.read_text().strip() == first.master_password
+    assert first.password_file.read_text().strip() == first.fleet.master_password
     assert not cluster.load(home).secondary
-    assert cluster.load(home).password == first.master_password
+    assert cluster.load(home).password == first.fleet.master_password
 
 
 @pytest.mark.parametrize(

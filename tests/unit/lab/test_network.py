@@ -159,4 +159,4 @@ def test_the_replicator_is_routed_and_starts_before_the_control_plane(tmp_path: 
     assert "replicator" not in {*hosts(config), *ports(config).values()}
     config = allocation.with_replicator(config)
     assert list(hosts(config))[:2] == ["replicator", "control"]
-    assert ports(config)[config.replicator_port] == "replicator"
+    assert ports(config)[config.fleet.replicator_port] == "replicator"

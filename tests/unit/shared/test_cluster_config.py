@@ -37,7 +37,7 @@ def taken() -> Iterator[int]:
 def test_what_was_saved_is_loaded(config: cluster.ClusterConfig) -> None:
     config.save()
     assert cluster.load(config.data_dir) == config
-    assert config.password_file.read_text().strip() == config.master_password
+    assert config.password_file.read_text().strip() == config.fleet.master_password
     for path in (config.data_dir / "cluster.json", config.password_file):
         assert stat.S_IMODE(path.stat().st_mode) == 0o600
 
@@ -45,7 +45,7 @@ def test_what_was_saved_is_loaded(config: cluster.ClusterConfig) -> None:
 def test_a_directory_may_be_moved(config: cluster.ClusterConfig, tmp_path: Path) -> None:
     config.save()
     moved = shutil.copytree(config.data_dir, tmp_path / "moved")
-    assert cluster.load(moved) == replace(config, data_dir=moved)
+    assert cluster.load(moved) == replace(config, data_dir=moved).with_fleet(directory=moved)
 
 
 def test_every_port_and_password_is_its_own(config: cluster.ClusterConfig) -> None:
@@ -53,11 +53,11 @@ def test_every_port_and_password_is_its_own(config: cluster.ClusterConfig) -> No
     assert len(ports) == len(set(ports)) == 42
     ephemeral_from = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
     assert max(ports) < max(ephemeral_from, 11_000)
-    assert [(entry.name, entry.zone) for entry in config.storage] == list(ZONES.items())
+    assert [(entry.name, entry.zone) for entry in config.fleet.storage] == list(ZONES.items())
     assert {config.postgres_port, config.reader_port}.isdisjoint(ports)
     other = allocation.create(config.data_dir, postgres_port=5)
-    assert other.master_password != config.master_password
-    assert len(config.master_password) >= 20
+    assert other.fleet.master_password != config.fleet.master_password
+    assert len(config.fleet.master_password) >= 20
 
 
 @pytest.mark.parametrize("content", ["", "[]", "{}", '{"storage": [{"name": 1}]}'])
@@ -91,12 +91,12 @@ def test_no_cluster_says_how_to_get_one(tmp_path: Path) -> None:
 
 
 def test_only_taken_ports_move(config: cluster.ClusterConfig, taken: int) -> None:
-    first = replace(config.storage[0], pages_port=taken)
-    config = replace(config, storage=(first, *config.storage[1:]))
+    first = replace(config.fleet.storage[0], pages_port=taken)
+    config = config.with_fleet(storage=(first, *config.fleet.storage[1:]))
     fresh, moved = allocation.with_free_ports(config)
     assert list(moved) == [taken]
-    assert fresh.storage[0] == replace(first, pages_port=moved[taken])
-    assert replace(fresh, storage=config.storage) == config
+    assert fresh.fleet.storage[0] == replace(first, pages_port=moved[taken])
+    assert fresh.with_fleet(storage=config.fleet.storage) == config
     assert len(set(allocation.internal_ports(fresh))) == 42
 
 

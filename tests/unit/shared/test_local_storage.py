@@ -6,7 +6,6 @@ Method: cluster.json and directories in a temporary directory; no node is starte
 from __future__ import annotations
 
 import json
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -19,15 +18,15 @@ from boreal.names import MAX_LOCAL_STORAGE_NODES
 
 def fleet(directory: Path, nodes: int = 6, page_copies: int = 6) -> cluster.ClusterConfig:
     config = allocation.create(directory, postgres_port=5, page_copies=page_copies)
-    config = replace(allocation.with_storage_nodes(config, nodes), insecure=True)
+    config = allocation.with_storage_nodes(config, nodes).with_fleet(insecure=True)
     config.save()
     return config
 
 
 def test_further_nodes_fill_the_zones_in_turn(tmp_path: Path) -> None:
     config = fleet(tmp_path, 12)
-    assert config.storage_names[6:] == tuple(f"sn-{n}" for n in range(7, 13))
-    assert [each.zone for each in config.storage[6:]] == list("abcabc")
+    assert config.fleet.storage_names[6:] == tuple(f"sn-{n}" for n in range(7, 13))
+    assert [each.zone for each in config.fleet.storage[6:]] == list("abcabc")
     ports = allocation.internal_ports(config)
     assert len(set(ports)) == len(ports)
     assert not is_instance("sn-12")
@@ -37,9 +36,9 @@ def test_further_nodes_fill_the_zones_in_turn(tmp_path: Path) -> None:
 
 def test_with_three_page_copies_each_zone_gets_both_kinds(tmp_path: Path) -> None:
     config = fleet(tmp_path, 12, page_copies=3)
-    assert [each.keeps_pages for each in config.storage[6:]] == [True] * 3 + [False] * 3
-    assert config.page_copies == 3
-    new = allocation.with_storage_node(config, replaces="sn-4").storage[-1]
+    assert [each.keeps_pages for each in config.fleet.storage[6:]] == [True] * 3 + [False] * 3
+    assert config.fleet.page_copies == 3
+    new = allocation.with_storage_node(config, replaces="sn-4").fleet.storage[-1]
     assert (new.zone, new.keeps_pages, new.replaces) == ("b", False, "sn-4")
 
 
@@ -49,7 +48,7 @@ def test_what_cannot_be_added_is_refused(tmp_path: Path) -> None:
         allocation.with_storage_node(config, "d")
     with pytest.raises(BadUsage, match="sn-9 is no storage node"):
         allocation.with_storage_node(config, replaces="sn-9")
-    full = replace(config, storage=config.storage[:1] * MAX_LOCAL_STORAGE_NODES)
+    full = config.with_fleet(storage=config.fleet.storage[:1] * MAX_LOCAL_STORAGE_NODES)
     with pytest.raises(BadUsage, match="at most"):
         allocation.with_storage_node(full)
 
@@ -59,7 +58,7 @@ def test_an_earlier_release_can_read_a_fleet_of_six(tmp_path: Path) -> None:
     text = (tmp_path / "cluster.json").read_text()
     assert not {"last_storage_number", "replace_after_s"} & json.loads(text).keys()
     assert "replaces" not in text
-    replace(config, replace_after_s=0, scrub_interval_s=0).save()  # 0 is not the default
+    config.with_fleet(replace_after_s=0, scrub_interval_s=0).save()  # 0 is not the default
     assert "--replace-after=0" in command_line(cluster.load(tmp_path), "control")
     assert "--scrub-interval=0" in command_line(cluster.load(tmp_path), "sn-1")
 
@@ -74,9 +73,9 @@ def test_a_removed_node_is_not_started_and_its_name_is_not_reused(tmp_path: Path
     assert "sn-7" not in config.names
     assert not (tmp_path / "sn-7").exists()
     assert not (tmp_path / "run" / "sn-7.json").exists()
-    assert allocation.with_storage_node(config).storage_names[-1] == "sn-8"
+    assert allocation.with_storage_node(config).fleet.storage_names[-1] == "sn-8"
     elsewhere = allocation.with_storage_node(config, taken=["sn-20", "rack-4"])
-    assert elsewhere.storage_names[-1] == "sn-21"
+    assert elsewhere.fleet.storage_names[-1] == "sn-21"
 
 
 @pytest.mark.parametrize("name", ["", ".", "control", "sn-1/..", "../sn-1"])

@@ -1,0 +1,211 @@
+"""The configuration that all clusters of a local fleet share: ports, paths and process options."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field, fields
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from boreal.engines.postgres.installation import BUNDLED
+from boreal.errors import BadUsage
+from boreal.names import COMMAND, CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE
+from boreal.regions import DEFAULT_REGION
+from boreal.types import NodeName
+
+if TYPE_CHECKING:
+    from _typeshed import DataclassInstance
+
+MASTER_KEY = "master-key"
+"""The file of the master key, made for the first encrypted volume."""
+ENGINE = "engine"
+"""The directory of the server binaries that all instances run."""
+
+_OPTIONAL = (
+    "warehouse_port",
+    "warehouse_metrics_port",
+    "warehouse_limits",
+    "last_storage_number",
+    "replace_after_s",
+    "scrub_interval_s",
+)
+"""Fields that are written only if set, so that a release without them can still read the file."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StorageEntry:
+    """One storage node: its name, its zone and its ports."""
+
+    name: NodeName
+    zone: str
+    log_port: int
+    frames_port: int
+    pages_port: int
+    page_frames_port: int
+    metrics_port: int
+    pages_metrics_port: int
+    keeps_pages: bool = True
+    """False: it stores only WAL."""
+    replaces: str = ""
+    """The node that `boreal storage replace` added it for, until that one is removed."""
+
+    @property
+    def ports(self) -> tuple[int, ...]:
+        """All ports that it listens on."""
+        return tuple(getattr(self, name) for name in port_names(self))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FleetConfig:
+    """The control plane, the storage nodes and the other shared processes of a local fleet.
+
+    It is stored in the first cluster's `cluster.json`, by `ClusterConfig.save`.
+    """
+
+    directory: Path
+    """Where the shared processes run; also the first cluster's directory."""
+    control_port: int
+    control_metrics_port: int
+    endpoints_metrics_port: int
+    storage: tuple[StorageEntry, ...]
+    master_password: str
+    last_storage_number: int = 0
+    """The highest number that a storage node had when one was last removed. No name is reused."""
+    replace_after_s: int | None = None
+    """How long a storage node is silent before it is replaced; 0: never; None: the default."""
+    scrub_interval_s: int | None = None
+    """How often a storage node scrubs its copies; 0: only on request; None: the default."""
+    retain_log_mib: int | None = None
+    """WAL that each storage node keeps below the GC horizon; None: the nodes' default."""
+    history_bytes: int | None = None
+    """WAL that each storage node keeps for point-in-time restore; None: the nodes' default."""
+    history_s: int = 0
+    """The maximum age of that WAL; 0: no limit."""
+    cache_bytes: int = 0
+    """Bound on the pages a compute node keeps locally; 0: none."""
+    insecure: bool = False
+    """Whether its processes talk without TLS and without authentication."""
+    postgres: str = BUNDLED
+    """The fleet's PostgreSQL 16: a directory, or the bundled one."""
+    mysql: str = BUNDLED
+    """The fleet's MySQL 8.4, likewise."""
+    master_key: str = ""
+    """The master key file for encryption at rest, relative to the fleet's directory. Empty: only
+    volumes that require it are encrypted.
+    """
+    archive_url: str = ""
+    """The fleet's archive; empty: backups go into `local_archive`."""
+    retention_days: int = 0
+    """The backup retention period of new clusters; 0: they are not backed up."""
+    archive_timeout_s: float = 0
+    """How long durable WAL may wait for its upload; 0: the replicator's default."""
+    backup_wal_bytes: int = 0
+    """The most WAL that a storage node keeps for a backup that lags; 0: the nodes' default."""
+    replicator_port: int = 0
+    replicator_metrics_port: int = 0
+    """Both are 0 while the fleet needs no replicator."""
+    warehouse_port: int = 0
+    warehouse_metrics_port: int = 0
+    """Both are 0 until the fleet's first integration or warehouse statement."""
+    warehouse_limits: Mapping[str, int] = field(default_factory=dict)
+    """Those that `boreal warehouse limits` has set."""
+    region: str = DEFAULT_REGION
+    secondary_of: str = ""
+    """The global cluster that the fleet's first cluster joined when it was created."""
+    links: Mapping[str, str] = field(default_factory=dict)
+    """The directory of each linked region; empty for one on another machine."""
+    region_host: str = HOST
+    region_port: int = 0
+    """Where the replication port listens. Linked regions have stored it, so it does not move."""
+    region_address: str = ""
+    """HOST:PORT at which other regions reach that port; empty: where it listens."""
+
+    @property
+    def encrypted(self) -> bool:
+        """Whether its storage nodes encrypt every volume."""
+        return bool(self.master_key)
+
+    @property
+    def master_key_file(self) -> Path:
+        """The file of the master key. It need not exist while no volume is encrypted."""
+        return self.directory / (self.master_key or MASTER_KEY)
+
+    @property
+    def local_archive(self) -> Path:
+        """The archive of a fleet without an archive URL."""
+        return self.directory / REPLICATOR / "archive"
+
+    @property
+    def replicators(self) -> tuple[str, ...]:
+        """The replicator's name, if the fleet has one."""
+        return (REPLICATOR,) if self.replicator_port else ()
+
+    @property
+    def warehouses(self) -> tuple[str, ...]:
+        """The warehouse's name, if the fleet has one."""
+        return (WAREHOUSE,) if self.warehouse_port else ()
+
+    @property
+    def services(self) -> tuple[str, ...]:
+        """The processes that all clusters of the fleet share, in display order."""
+        return (CONTROL, ENDPOINTS, *self.storage_names, *self.replicators, *self.warehouses)
+
+    @property
+    def storage_names(self) -> tuple[NodeName, ...]:
+        """Every storage node of the fleet."""
+        return tuple(entry.name for entry in self.storage)
+
+    def storage_node(self, name: str) -> StorageEntry:
+        """The storage node of that name; BadUsage, with the names there are, if there is none."""
+        for entry in self.storage:
+            if entry.name == name:
+                return entry
+        raise BadUsage(f"{name} is no storage node; they are {', '.join(self.storage_names)}")
+
+    @property
+    def page_copies(self) -> int:
+        """How many of a volume's six storage nodes materialize pages."""
+        return 6 if all(entry.keeps_pages for entry in self.storage) else 3
+
+    @property
+    def tls_dir(self) -> Path:
+        """The authority's certificate, and a directory for each process's own."""
+        return self.directory / "tls"
+
+    @property
+    def command_tls_dir(self) -> Path:
+        """The certificate of the `boreal` command."""
+        return self.tls_dir / COMMAND
+
+    @property
+    def control_address(self) -> str:
+        """The control plane's gRPC address."""
+        return f"{HOST}:{self.control_port}"
+
+    @property
+    def engine_dir(self) -> Path:
+        """The page shim and the server binaries that all instances run."""
+        return self.directory / ENGINE
+
+    def to_json(self) -> dict[str, Any]:
+        """The fleet's part of `cluster.json`."""
+        content = asdict(self)
+        del content["directory"]  # it is where the file is
+        for each in fields(self):
+            if each.name in _OPTIONAL and content[each.name] in (each.default, {}):
+                del content[each.name]
+        for entry in content["storage"]:
+            if not entry["replaces"]:
+                del entry["replaces"]
+        return content
+
+    @classmethod
+    def from_json(cls, directory: Path, content: Mapping[str, Any]) -> FleetConfig:
+        """The inverse of `to_json`. KeyError or TypeError if a field is missing."""
+        storage = tuple(StorageEntry(**entry) for entry in content["storage"])
+        return cls(directory=directory, **{**content, "storage": storage})
+
+
+def port_names(entry: DataclassInstance) -> list[str]:
+    """The fields of an entry that are ports."""
+    return [each.name for each in fields(entry) if each.name.endswith("_port")]
