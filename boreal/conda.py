@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
+import json
 import os
 import shutil
 from collections.abc import Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from fnmatch import fnmatch
 from pathlib import Path
 
 import rattler
@@ -14,7 +17,7 @@ from rattler import exceptions
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, TaskID
 
-from boreal import locks
+from boreal import cached_files, locks
 from boreal.errors import BadUsage
 
 CHANNEL_VARIABLE = "BOREAL_CONDA_CHANNEL"
@@ -36,13 +39,13 @@ _DOWNLOAD_ERRORS = (
 def install(
     specs: Sequence[str], prefix: Path, *, remedy: str = "", unused: Sequence[str] = ()
 ) -> None:
-    """Install packages and their dependencies into `prefix`, unless it exists.
+    """Install packages and their dependencies into `prefix`, unless it is there and intact.
 
     `prefix` appears complete or not at all, and concurrent callers wait for the first. Progress
     goes to stderr. Raises BadUsage; its message ends with `remedy` if the download failed.
     `unused` holds glob patterns, relative to `prefix`, of files and directories to leave out.
     """
-    if prefix.exists():
+    if not cached_files.needs_check(prefix):
         return
     what, channel = ", ".join(specs), os.environ.get(CHANNEL_VARIABLE) or "conda-forge"
     console = Console(stderr=True, markup=False, highlight=False, soft_wrap=True)
@@ -55,8 +58,14 @@ def install(
             tell=lambda pid: console.print(f"  waiting for another process ({pid}) to download it"),
             otherwise=lambda pid: BadUsage(f"process {pid} is still downloading {what}; end it"),
         ):
-            if prefix.exists():
+            if not cached_files.needs_check(prefix):
                 return
+            if prefix.exists():
+                damaged = _damaged_file(prefix, (*_UNUSED, *unused))
+                if damaged is None:
+                    cached_files.mark_checked(prefix)
+                    return
+                console.print(f"  {damaged} is damaged")
             console.print(f"  downloading {what} from {channel} into {prefix}")
             shutil.rmtree(scratch, ignore_errors=True)  # left by a killed process
             try:
@@ -66,8 +75,9 @@ def install(
                 shutil.rmtree(scratch, ignore_errors=True)
     except _DOWNLOAD_ERRORS as error:
         cause = " ".join(str(error).split()) or f"not finished after {_TIMEOUT_S} s"
+        state = "damaged" if prefix.exists() else "not"
         raise BadUsage(
-            f"{what} is not in {prefix} and cannot be downloaded from {channel}: {cause}\n"
+            f"{what} is {state} in {prefix} and cannot be downloaded from {channel}: {cause}\n"
             f"Connect to the network and try again, or set {CHANNEL_VARIABLE} to a mirror. {remedy}"
         ) from error
     except (OSError, exceptions.IoError) as error:
@@ -75,6 +85,35 @@ def install(
             f"cannot install {what} into {prefix}: {error}. Set XDG_CACHE_HOME to a writable "
             "directory with 400 MB free"
         ) from error
+
+
+def _damaged_file(prefix: Path, unused: Sequence[str]) -> Path | None:
+    """A file that differs from conda's record of its package, or a record that is unreadable."""
+    left_out = [*unused, *(f"{pattern}/*" for pattern in unused)]
+    for record in prefix.glob("conda-meta/*.json"):
+        try:
+            checksums = {
+                file["_path"]: file.get("sha256_in_prefix") or file.get("sha256")
+                for file in json.loads(record.read_bytes())["paths_data"]["paths"]
+            }
+        except (OSError, ValueError, LookupError, TypeError):
+            return record
+        for name, sha256 in checksums.items():
+            is_used = not any(fnmatch(name, pattern) for pattern in left_out)
+            if is_used and not _has_checksum(prefix / name, sha256):
+                return prefix / name
+    # A directory with other content is not one of ours, and must not be replaced.
+    return None if any(prefix.iterdir()) else prefix
+
+
+def _has_checksum(path: Path, sha256: str | None) -> bool:
+    if sha256 is None or path.is_symlink():
+        return os.path.lexists(path)
+    try:
+        with path.open("rb") as file:
+            return hashlib.file_digest(file, "sha256").hexdigest() == sha256
+    except OSError:
+        return False
 
 
 def _run(download: Coroutine[None, None, None]) -> None:
@@ -117,7 +156,10 @@ def _publish(staged: Path, prefix: Path, unused: Sequence[str]) -> None:
         else:
             path.unlink(missing_ok=True)
     os.sync()  # after a power loss, `prefix` must not exist with empty files
+    if prefix.exists():
+        prefix.rename(staged.with_name("damaged"))
     staged.rename(prefix)
+    cached_files.mark_checked(prefix)
 
 
 class _ByteCounter(rattler.InstallerReporter):

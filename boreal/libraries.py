@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import ctypes
 import hashlib
-import os
-import tempfile
 from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
 
+from boreal.cached_files import ensure_file
 from boreal.errors import BadUsage
 
 _DIRECTORY = "boreal_libraries"
@@ -39,16 +38,9 @@ def install(name: str, into: Path) -> Path:
 
     PostgreSQL may run under an account that cannot reach site-packages (a venv under /root). The
     copy is named after its content, so an upgrade does not change the file of a running server.
+    A damaged copy is replaced.
     """
     content = path(name).read_bytes()
     copy = into / f"{name}-{hashlib.sha256(content).hexdigest()[:16]}.so"
-    if not copy.exists():
-        into.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=into, prefix=".") as scratch:
-            with Path(scratch, name).open("wb") as file:
-                file.write(content)
-                file.flush()
-                os.fchmod(file.fileno(), 0o755)
-                os.fsync(file.fileno())
-            Path(scratch, name).replace(copy)
+    ensure_file(copy, content, executable=True)
     return copy

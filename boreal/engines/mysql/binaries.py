@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import hashlib
 import os
-import shutil
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from boreal import cached_files
 from boreal.accounts import Account
 from boreal.engines.mysql.installation import BUNDLED, Installation, OutOfReach, locate, obtain
 from boreal.errors import BadUsage
@@ -81,8 +81,9 @@ def _copy_for(account: Account, installed: Installation, into: Path) -> Installa
     server = (installed.home / installed.server).stat()
     identity = repr((installed.home, installed.version, server.st_size, server.st_mtime_ns))
     directory = into / f"mysql-{hashlib.sha256(identity.encode()).hexdigest()[:16]}"
-    if not directory.exists():
+    if cached_files.needs_check(directory):
         _copy(installed, directory)
+        cached_files.mark_checked(directory)
     try:
         return locate(directory, account)
     except OutOfReach as error:
@@ -93,23 +94,14 @@ def _copy_for(account: Account, installed: Installation, into: Path) -> Installa
 
 
 def _copy(installed: Installation, directory: Path) -> None:
-    """Copy an installation atomically, readable by all."""
-    scratch = directory.with_name(f"{directory.name}.{os.getpid()}")
-    shutil.rmtree(scratch, ignore_errors=True)  # left by a killed process with this pid
+    """Copy those files of an installation that are missing or wrong in `directory`."""
     parts = {"bin", "lib", *(Path(each).parts[0] for each in (installed.server, installed.plugins))}
     try:
         for part in (*parts, installed.share):
             if (installed.home / part).is_dir():
-                shutil.copytree(installed.home / part, scratch / part, symlinks=True)
-        for path in (scratch, *scratch.rglob("*")):
-            if not path.is_symlink():
-                path.chmod(0o755 if path.stat().st_mode & 0o100 else 0o644)  # whatever the umask
-        scratch.rename(directory)
+                cached_files.ensure_copy(directory / part, installed.home / part, keep_links=True)
     except OSError as error:
-        if not directory.exists():  # else another process was first, with an identical copy
-            raise BadUsage(
-                f"cannot copy the MySQL in {installed.home} to {directory}: {str(error)[:300]}. "
-                "Make room there, or move MySQL to a directory that every account can read"
-            ) from error
-    finally:
-        shutil.rmtree(scratch, ignore_errors=True)
+        raise BadUsage(
+            f"cannot copy the MySQL in {installed.home} to {directory}: {str(error)[:300]}. "
+            "Make room there, or move MySQL to a directory that every account can read"
+        ) from error

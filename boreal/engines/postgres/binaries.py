@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import hashlib
 import os
-import shutil
 import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from boreal import cached_files
 from boreal.accounts import Account
 from boreal.engines.postgres.installation import (
     BUNDLED,
@@ -100,7 +100,7 @@ class PostgresBinaries:
 
 
 def find_binaries(into: Path, postgres: str = BUNDLED) -> PostgresBinaries:
-    """Build the link tree of installation `postgres` below `into`, unless it exists.
+    """Build the link tree of installation `postgres` below `into`, or repair it.
 
     BadUsage if it is not PostgreSQL 16, cannot be downloaded, or is out of its account's reach.
     """
@@ -117,8 +117,9 @@ def find_binaries(into: Path, postgres: str = BUNDLED) -> PostgresBinaries:
         content += str(into.absolute())  # the path is patched into its programs
     digest = hashlib.sha256(content.encode()).hexdigest()
     directory = into.absolute() / f"postgresql-{digest[:16]}"
-    if not directory.exists():
-        _make(directory, installed, files, linked=linked)
+    if cached_files.needs_check(directory):
+        _ensure_tree(directory / HOME, installed, files, linked=linked)
+        cached_files.mark_checked(directory)
     home = directory / HOME
     if not _may_run(home, account):
         raise BadUsage(
@@ -151,33 +152,18 @@ def _may_run(home: Path, account: Account) -> bool:
     return bool(done.returncode == 0)
 
 
-def _make(
-    directory: Path, installed: Installation, files: Mapping[str, Content], *, linked: bool
+def _ensure_tree(
+    home: Path, installed: Installation, files: Mapping[str, Content], *, linked: bool
 ) -> None:
-    """Create the link tree atomically."""
-    directory.parent.mkdir(parents=True, exist_ok=True)
-    scratch = directory.with_name(f"{directory.name}.{os.getpid()}")
-    shutil.rmtree(scratch, ignore_errors=True)  # left by a killed process with this pid
+    """Write those files of the link tree that are missing or wrong."""
     copied = ("bin/postgres", "bin/initdb") if installed.padded else ("bin/postgres",)
     for place, content in files.items():
-        path = Path(os.path.normpath(scratch / HOME / place))
-        path.parent.mkdir(parents=True, exist_ok=True)
+        path = Path(os.path.normpath(home / place))
         if isinstance(content, str):
-            path.write_text(content)
+            cached_files.ensure_file(path, content.encode())
         elif linked and place not in copied:
-            path.symlink_to(content)
+            cached_files.ensure_link(path, content)
         elif place.startswith("bin/"):
-            path.write_bytes(installed.relocated(directory / HOME, content))
-            path.chmod(0o755)
-        elif content.is_dir():
-            shutil.copytree(content, path)
+            cached_files.ensure_file(path, installed.relocated(home, content), executable=True)
         else:
-            shutil.copyfile(content, path)
-            path.chmod(0o755 if os.access(content, os.X_OK) else 0o644)
-    for path in (scratch, *scratch.rglob("*")):
-        if path.is_dir() and not path.is_symlink():
-            path.chmod(0o755)  # whatever the umask
-    try:
-        scratch.rename(directory)
-    except OSError:  # another process was first; its tree is identical
-        shutil.rmtree(scratch)
+            cached_files.ensure_copy(path, content)

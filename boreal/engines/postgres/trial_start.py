@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import io
 import json
-import os
 import re
 import subprocess
 import tempfile
 import threading
 import zipfile
+import zlib
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -22,9 +22,9 @@ from functools import cache, lru_cache
 from pathlib import Path
 from typing import Final
 
+from boreal.cached_files import ensure_file
 from boreal.engines.postgres.binaries import TOOL_TIMEOUT_S, PostgresBinaries
 from boreal.errors import BadUsage, ProcessFailed
-from boreal.files import sync_directory
 from boreal.memory import memory_limit_bytes
 from boreal.observability import logs
 
@@ -167,7 +167,7 @@ def _data_directory(engine: PostgresBinaries) -> Iterator[Path]:
 @cache
 def _template(engine: PostgresBinaries) -> bytes:
     path = engine.home / _TEMPLATE
-    if path.exists():
+    if _is_intact(path):
         return path.read_bytes()
     packed = io.BytesIO()
     with _scratch(engine) as directory:
@@ -178,18 +178,15 @@ def _template(engine: PostgresBinaries) -> bytes:
                 if not (name := str(each.relative_to(directory))).startswith(_UNUSED):
                     archive.write(each, name)
     try:
-        _store(path, packed.getvalue())
+        ensure_file(path, packed.getvalue())
     except OSError as error:  # in a container's image, for example
         _log.debug("each process runs initdb to check settings", why=str(error))
     return packed.getvalue()
 
 
-def _store(path: Path, content: bytes) -> None:
-    """Atomically: several processes share the engine's directory."""
-    with tempfile.NamedTemporaryFile(dir=path.parent, prefix=".") as draft:
-        draft.write(content)
-        draft.flush()
-        os.fchmod(draft.fileno(), 0o644)
-        os.fsync(draft.fileno())
-        path.hardlink_to(draft.name)
-    sync_directory(path.parent)
+def _is_intact(template: Path) -> bool:
+    try:
+        with zipfile.ZipFile(template) as archive:
+            return archive.testzip() is None
+    except (OSError, EOFError, ValueError, RuntimeError, zipfile.BadZipFile, zlib.error):
+        return False

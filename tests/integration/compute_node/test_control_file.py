@@ -17,7 +17,7 @@ import google_crc32c
 import pytest
 
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
-from boreal.errors import CorruptData, Internal
+from boreal.errors import CorruptData
 from boreal.types import Lsn, format_lsn, parse_lsn
 from compute_node.engines.postgres.server import control_file
 
@@ -114,9 +114,9 @@ def test_another_version_is_none_of_ours(cluster: Cluster, version: int) -> None
     other = bytearray(cluster.original)
     struct.pack_into("<I", other, 8, version)
     content = with_right_checksum(other)
-    with pytest.raises(Internal, match=str(version)):
+    with pytest.raises(CorruptData, match=str(version)):
         control_file.redo_of(content)
-    with pytest.raises(Internal, match=str(version)):
+    with pytest.raises(CorruptData, match=str(version)):
         control_file.as_standby(content, CONSISTENT)
 
 

@@ -19,6 +19,7 @@ from boreal.engines.postgres import binaries
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.installation import locate
 from boreal.errors import BadUsage, ProcessFailed
+from tests.support.file_damage import DAMAGES
 from tests.support.services import needs_root
 
 
@@ -102,6 +103,19 @@ def test_it_is_made_once_and_again_when_the_installation_changes(open_directory:
     second = find_binaries(open_directory / "ours", str(home))
     assert second.home != first.home
     assert second.extensions == ("postgis", "vector")
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
+@pytest.mark.parametrize("mode", [0o755, 0o700], ids=["linked", "copied"])
+def test_any_damaged_file_is_made_again(open_directory: Path, mode: int, damage) -> None:
+    home, ours = put_postgres(open_directory / "installed"), open_directory / "ours"
+    (home / "bin" / "postgres").chmod(mode)
+    found = find_binaries(ours, str(home))
+    files = {path: path.read_bytes() for path in found.home.rglob("*") if path.is_file()}
+    for path in filter(Path.is_file, list(ours.rglob("*"))):
+        (Path.unlink if path.is_symlink() else damage)(path)
+        assert find_binaries(ours, str(home)) == found
+        assert {each: each.read_bytes() for each in files} == files
 
 
 @needs_root

@@ -19,6 +19,7 @@ import pytest
 from boreal import conda
 from boreal.engines.postgres import installation
 from boreal.errors import BadUsage
+from tests.support.file_damage import DAMAGES
 from tests.support.waiting import TIMEOUT_S
 
 PACKAGE = "postgresql-16.14-0.tar.bz2"
@@ -99,6 +100,25 @@ async def test_it_works_inside_an_event_loop(channel, tmp_path):
     channel.released.set()
     installation.download(tmp_path / "home")
     assert (tmp_path / "home" / "bin" / "postgres").exists()
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_a_damaged_download_is_replaced_and_an_intact_one_is_kept(
+    channel, tmp_path, monkeypatch, damage
+):
+    monkeypatch.setattr(os, "sync", lambda: None)  # it would wait for other tests' files
+    channel.released.set()
+    program = tmp_path / "home" / "bin" / "postgres"
+    installation.download(tmp_path / "home")
+    damage(program)
+    installation.download(tmp_path / "home")
+    assert program.read_text() == "x"
+    channel.package.unlink()
+    damage(tmp_path / "home" / ".verified")  # earlier releases wrote none
+    installation.download(tmp_path / "home")
+    damage(program)
+    with pytest.raises(BadUsage, match=r"is damaged in .* cannot be downloaded"):
+        installation.download(tmp_path / "home")
 
 
 def test_a_damaged_package_installs_nothing(channel, tmp_path):

@@ -67,6 +67,20 @@ def test_the_layout_of_a_debian_package_is_accepted(tmp_path: Path) -> None:
     assert resolve(home) == home
 
 
+@needs_root
+def test_a_damaged_copy_is_repaired(tmp_path: Path) -> None:
+    tmp_path.chmod(0o700)
+    files = ("bin/mysqld", "lib/plugin/auth_socket.so", "share/mysql/english/errmsg.sys")
+    home = _installation(tmp_path, "echo $0 Ver 8.4.3 for Linux", *files)
+    with tempfile.TemporaryDirectory() as into:
+        Path(into).chmod(0o755)
+        copied = find_binaries(Path(into), home)
+        for name in files:
+            (copied.home / name).write_bytes(bytes(9))
+            assert find_binaries(Path(into), home) == copied
+            assert (copied.home / name).read_bytes() == Path(home, name).read_bytes()
+
+
 @pytest.mark.long
 @needs_root
 def test_an_installation_out_of_reach_is_copied(tmp_path: Path) -> None:

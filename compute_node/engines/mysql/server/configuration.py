@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import zlib
 from collections.abc import Mapping
 from pathlib import Path
@@ -18,6 +19,7 @@ BINLOG = "binlog"
 SOURCE_SILENCE_S = 10
 """A replica connects again if its source sends nothing for this long."""
 _RSA_KEYS = ("rsa_private.pem", "rsa_public.pem")
+_PEM = re.compile(rb"-----BEGIN (\w+ KEY)-----\n[\w+/=\n]+-----END \1-----\n")
 
 VOLUME_SETTINGS = {
     # Asynchronous I/O would bypass the shim.
@@ -164,7 +166,7 @@ def write_for(binaries: MysqlBinaries, path: Path, content: bytes) -> None:
 def _ensure_rsa_keys(config: ComputeConfig, binaries: MysqlBinaries) -> None:
     """A client without TLS encrypts its password with these. They are slow to make, so kept."""
     private, public = (config.data_dir / name for name in _RSA_KEYS)
-    if public.exists():
+    if all(path.exists() and _PEM.fullmatch(path.read_bytes()) for path in (private, public)):
         return
     # Imported late: only an instance's first start needs it.
     from cryptography.hazmat.primitives import serialization as pem
@@ -173,6 +175,7 @@ def _ensure_rsa_keys(config: ComputeConfig, binaries: MysqlBinaries) -> None:
     key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
     secret = key.private_bytes(pem.Encoding.PEM, pem.PrivateFormat.PKCS8, pem.NoEncryption())
     shown = key.public_key().public_bytes(pem.Encoding.PEM, pem.PublicFormat.SubjectPublicKeyInfo)
+    public.unlink(missing_ok=True)  # or a crash could leave halves of two pairs
     for path, content in ((private, secret), (public, shown)):
         write_atomic(path, content.decode(), mode=0o600)
         binaries.account.own(path)

@@ -107,6 +107,8 @@ def _is_worth_keeping(pgdata: Path, file: RelationFile) -> bool:
     status = (pgdata / file.path).stat()
     if file.fork.fork is not Fork.MAIN or status.st_size <= PAGE_BYTES or not status.st_blocks:
         return False
+    if status.st_size % PAGE_BYTES:  # truncated within a page
+        return False
     return not (pgdata / relation_path(file.fork._replace(fork=Fork.INIT), 0)).exists()
 
 

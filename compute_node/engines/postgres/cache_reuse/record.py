@@ -52,13 +52,16 @@ def claim(config: ComputeConfig, volume: VolumeId) -> Span:
     if identity != _identity(config, volume) or not began.isdecimal():
         raise CorruptData("it belongs to another volume, directory or boot of the machine")
     unfinished, max_lsn = _WRITES.unpack(writes) if len(writes) == _WRITES.size else (1, 0)
-    if unfinished or ended_evicting(config.page_socket):
+    try:
+        evicting, durable = ended_evicting(config.page_socket), last_durable(config.page_socket)
+    except (IndexError, TypeError) as error:
+        raise CorruptData("a file of counters is truncated") from error
+    if unfinished or evicting:
         raise CorruptData("a write was interrupted")
     checkpoint, _ = control_file.redo_of((config.pgdata / control_file.PATH).read_bytes())
     # The checkpoint of a subtransaction preamble precedes the replayed WAL.
     complete = Lsn(max(checkpoint, int(began)))
     max_lsn = record_end_before(max(max_lsn, complete))
-    durable = last_durable(config.page_socket)
     if durable is not None and max_lsn > durable:
         raise CorruptData("it may depend on WAL that never became durable")
     return Span(complete=complete, max_lsn=max_lsn)

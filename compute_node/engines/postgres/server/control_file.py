@@ -9,7 +9,7 @@ import struct
 
 import google_crc32c
 
-from boreal.errors import CorruptData, Internal
+from boreal.errors import CorruptData
 from boreal.types import Lsn, Timeline
 
 PATH = "global/pg_control"
@@ -131,6 +131,6 @@ def _check(content: bytes) -> None:
         raise CorruptData(f"a control file of {len(content)} bytes is too short")
     (version,) = struct.unpack_from("<I", content, _VERSION_AT)
     if version != _VERSION:
-        raise Internal(f"control file version {version}; this is made for {_VERSION}")
+        raise CorruptData(f"control file version {version}; this is made for {_VERSION}")
     if _CRC.unpack_from(content, _CRC_AT)[0] != google_crc32c.value(content[:_CRC_AT]):
         raise CorruptData("the control file's checksum does not hold")

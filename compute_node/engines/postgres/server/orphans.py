@@ -28,7 +28,7 @@ def _remove_shared_memory(pgdata: Path) -> None:
     columns of /proc/sysvipc/shm are: key shmid perms size cpid lpid nattch ... (proc(5)).
     """
     try:
-        postmaster = (pgdata / "postmaster.pid").read_text().split(maxsplit=1)[0]
+        postmaster = (pgdata / "postmaster.pid").read_text(errors="replace").split(maxsplit=1)[0]
     except (FileNotFoundError, IndexError):
         return
     for line in Path("/proc/sysvipc/shm").read_text().splitlines()[1:]:

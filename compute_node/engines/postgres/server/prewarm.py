@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -23,6 +24,7 @@ SETTINGS: Final = {
     "pg_prewarm.autoprewarm_interval": "60s",
 }
 _PIPE_BYTES = 64 * 1024
+_LIST = re.compile(rb"<<(\d{1,10})>>\n[\d,\n]*")
 
 
 def is_leader(pid: int) -> bool:
@@ -42,6 +44,11 @@ def put_aside(config: ComputeConfig) -> None:
     dump = config.pgdata / WARM_BLOCKS
     if dump.is_file():
         dump.replace(config.data_dir / WARM_BLOCKS)
+
+
+def _is_whole(dump: bytes) -> bool:
+    found = _LIST.fullmatch(dump)
+    return found is not None and dump.count(b"\n") == int(found[1]) + 1
 
 
 def shortened(dump: bytes, pages: int) -> bytes:
@@ -67,6 +74,8 @@ class AutoPrewarm:
         self._pipe = -1
         with suppress(FileNotFoundError):
             dump = (config.data_dir / WARM_BLOCKS).read_bytes()
+            if not _is_whole(dump):  # pg_prewarm would exit, and never write a new list
+                return
             # The final character ends pg_prewarm's scan for whitespace.
             self._unsent = (dump if most_pages is None else shortened(dump, most_pages)) + b"."
             os.mkfifo(self._dump, 0o600)
