@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final
 
+from boreal.engines.mysql.tokens import TableName
 from warehouse.interfaces import Includes
 from warehouse.model import Column, Kind, Table, TableId
 from warehouse.sources.mysql.charsets import BINARY, Charsets
@@ -34,11 +35,10 @@ _CASCADES: Final = """SELECT * FROM (SELECT constraint_schema AS table_schema, t
     ) AS cascades WHERE {} ORDER BY constraint_name"""
 
 
-class Name(NamedTuple):
+class Name(TableName):
     """A table's name. MySQL has no lasting id for a table, so this is its identity."""
 
-    schema: str
-    table: str
+    __slots__ = ()
 
     @property
     def id(self) -> TableId:

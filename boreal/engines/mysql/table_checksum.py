@@ -1,0 +1,40 @@
+"""The queries for a checksum of a table's rows, by which two MySQL servers are compared.
+
+It hashes each row and adds the hashes, so it needs no key or order and counts duplicates. Unlike
+CHECKSUM TABLE, it does not depend on the row format or the server's version. Nor does it depend on
+the session's time zone or character set. Both sessions must have the same SQL mode.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from boreal.engines.mysql.tokens import TableName, quote_name
+
+COLUMNS: Final = """SELECT column_name, CAST(data_type AS CHAR) FROM information_schema.columns
+    WHERE table_schema = %s AND table_name = %s AND extra NOT LIKE '%%VIRTUAL GENERATED%%'
+    ORDER BY ordinal_position"""
+"""The name and type of each stored column, given a `TableName` as the arguments."""
+
+_AS_TEXT: Final = {
+    **dict.fromkeys(("tinyint", "smallint", "mediumint", "int", "bigint", "decimal"), "{}"),
+    **dict.fromkeys(("date", "time", "datetime", "year"), "{}"),
+    "bit": "{} + 0",
+    "float": "{} + 0e0",  # by itself it prints only six digits
+    "double": "{} + 0e0",
+    "timestamp": "UNIX_TIMESTAMP({})",
+}
+"""Any other type is hashed first, so that no row's text exceeds max_allowed_packet."""
+
+
+def row_hash(columns: Iterable[tuple[str, str]]) -> str:
+    """An expression for a 60-bit hash of these columns, each a row of `COLUMNS`."""
+    texts = (_AS_TEXT.get(kind, "MD5({})").format(quote_name(name)) for name, kind in columns)
+    values = "".join(f", IFNULL(CAST({text} AS BINARY), 'null')" for text in texts)
+    return f"CAST(CONV(LEFT(MD5(CONCAT_WS(',', ''{values})), 15), 16, 10) AS UNSIGNED)"
+
+
+def checksum_query(table: TableName, columns: Iterable[tuple[str, str]]) -> str:
+    """A query, without arguments, for one row: the number of rows and the sum of their hashes."""
+    return f"SELECT COUNT(*), IFNULL(SUM({row_hash(columns)}), 0) FROM {table.quoted}"  # noqa: S608
