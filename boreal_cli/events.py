@@ -43,6 +43,8 @@ _STYLES = {
     control_pb2.Event.STORAGE_REPAIRED: "yellow",
     control_pb2.Event.STORAGE_DAMAGED: "bold red",
     control_pb2.Event.STORAGE_EVICTED: "red",
+    control_pb2.Event.STORAGE_FULL: "bold red",
+    control_pb2.Event.STORAGE_AVAILABLE: "green",
     control_pb2.Event.STORAGE_REPLACEMENT_STARTED: "yellow",
     control_pb2.Event.STORAGE_REPLACEMENT_COMPLETED: "bold green",
 }

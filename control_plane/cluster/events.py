@@ -64,6 +64,8 @@ class EventKind(Enum):
     STORAGE_EVICTED = "storage evicted"
     STORAGE_REPLACEMENT_STARTED = "storage replacement started"
     STORAGE_REPLACEMENT_COMPLETED = "storage replacement completed"
+    STORAGE_FULL = "storage full"
+    STORAGE_AVAILABLE = "storage available"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

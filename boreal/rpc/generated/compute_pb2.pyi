@@ -740,6 +740,7 @@ class LinkStatus(_message.Message):
     ACK_P50_US_FIELD_NUMBER: _builtins.int
     ACK_P99_US_FIELD_NUMBER: _builtins.int
     EVICTED_FIELD_NUMBER: _builtins.int
+    DISK_FULL_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     state: _builtins.str
     """connecting, adopting, catching-up, streaming"""
@@ -751,6 +752,7 @@ class LinkStatus(_message.Message):
     ack_p99_us: _builtins.int
     evicted: _builtins.bool
     """it is so far behind that no WAL is kept for it"""
+    disk_full: _builtins.bool
     def __init__(
         self,
         *,
@@ -761,10 +763,11 @@ class LinkStatus(_message.Message):
         ack_p50_us: _builtins.int = ...,
         ack_p99_us: _builtins.int = ...,
         evicted: _builtins.bool = ...,
+        disk_full: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_latency_us", b"ack_latency_us", "ack_p50_us", b"ack_p50_us", "ack_p99_us", b"ack_p99_us", "evicted", b"evicted", "node", b"node", "scl", b"scl", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_latency_us", b"ack_latency_us", "ack_p50_us", b"ack_p50_us", "ack_p99_us", b"ack_p99_us", "disk_full", b"disk_full", "evicted", b"evicted", "node", b"node", "scl", b"scl", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1127,6 +1127,7 @@ class StorageNodeStatus(_message.Message):
     SILENT_MS_FIELD_NUMBER: _builtins.int
     PID_FIELD_NUMBER: _builtins.int
     SEGMENTS_FIELD_NUMBER: _builtins.int
+    DISK_FIELD_NUMBER: _builtins.int
     alive: _builtins.bool
     silent_ms: _builtins.int
     """since its last heartbeat"""
@@ -1135,6 +1136,8 @@ class StorageNodeStatus(_message.Message):
     def node(self) -> Global___StorageNode: ...
     @_builtins.property
     def segments(self) -> _containers.RepeatedCompositeFieldContainer[Global___SegmentReport]: ...
+    @_builtins.property
+    def disk(self) -> _fleet_pb2.DiskSpace: ...
     def __init__(
         self,
         *,
@@ -1143,10 +1146,11 @@ class StorageNodeStatus(_message.Message):
         silent_ms: _builtins.int = ...,
         pid: _builtins.int = ...,
         segments: _abc.Iterable[Global___SegmentReport] | None = ...,
+        disk: _fleet_pb2.DiskSpace | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["node", b"node"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "node", b"node"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alive", b"alive", "node", b"node", "pid", b"pid", "segments", b"segments", "silent_ms", b"silent_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alive", b"alive", "disk", b"disk", "node", b"node", "pid", b"pid", "segments", b"segments", "silent_ms", b"silent_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1698,6 +1702,9 @@ class Event(_message.Message):
         STORAGE_EVICTED: Event._Kind.ValueType  # 35
         STORAGE_REPLACEMENT_STARTED: Event._Kind.ValueType  # 36
         STORAGE_REPLACEMENT_COMPLETED: Event._Kind.ValueType  # 37
+        STORAGE_FULL: Event._Kind.ValueType  # 38
+        STORAGE_AVAILABLE: Event._Kind.ValueType  # 39
+        """no member's disk is full any more"""
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     KIND_UNSPECIFIED: Event.Kind.ValueType  # 0
@@ -1746,6 +1753,9 @@ class Event(_message.Message):
     STORAGE_EVICTED: Event.Kind.ValueType  # 35
     STORAGE_REPLACEMENT_STARTED: Event.Kind.ValueType  # 36
     STORAGE_REPLACEMENT_COMPLETED: Event.Kind.ValueType  # 37
+    STORAGE_FULL: Event.Kind.ValueType  # 38
+    STORAGE_AVAILABLE: Event.Kind.ValueType  # 39
+    """no member's disk is full any more"""
 
     ID_FIELD_NUMBER: _builtins.int
     UNIX_MS_FIELD_NUMBER: _builtins.int

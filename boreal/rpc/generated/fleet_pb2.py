@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n boreal/rpc/generated/fleet.proto\x12\x06\x62oreal\"\xe7\x01\n\x0fProtectionGroup\x12\n\n\x02id\x18\x01 \x01(\t\x12\x12\n\nvolume_ids\x18\x02 \x03(\t\x12$\n\x07members\x18\x03 \x03(\x0b\x32\x13.boreal.GroupMember\x12\x0f\n\x07learner\x18\x04 \x01(\t\x12\x16\n\x0e\x65nforced_epoch\x18\x05 \x01(\x04\x12\x35\n\x07parents\x18\x06 \x03(\x0b\x32$.boreal.ProtectionGroup.ParentsEntry\x1a.\n\x0cParentsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"C\n\x0bGroupMember\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0bsince_epoch\x18\x02 \x01(\x04\x12\x11\n\treplacing\x18\x03 \x01(\x08\"H\n\tDiskSpace\x12\x13\n\x0btotal_bytes\x18\x01 \x01(\x04\x12\x12\n\nfree_bytes\x18\x02 \x01(\x04\x12\x12\n\nused_bytes\x18\x03 \x01(\x04\"L\n\x0c\x43opyProgress\x12\x14\n\x0c\x63opied_bytes\x18\x01 \x01(\x04\x12\x13\n\x0btotal_bytes\x18\x02 \x01(\x04\x12\x11\n\tcaught_up\x18\x03 \x01(\x08\"\xa0\x01\n\x0bScrubReport\x12\x19\n\x11\x63ompleted_request\x18\x01 \x01(\x04\x12\x0f\n\x07running\x18\x02 \x01(\x08\x12\x15\n\rchecked_bytes\x18\x03 \x01(\x04\x12\x13\n\x0btotal_bytes\x18\x04 \x01(\x04\x12\x18\n\x10\x66inished_unix_ms\x18\x05 \x01(\x04\x12\x1f\n\x07\x64\x61mages\x18\x06 \x03(\x0b\x32\x0e.boreal.Damage\"{\n\x06\x44\x61mage\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x11\n\tvolume_id\x18\x02 \x01(\t\x12\x0c\n\x04kind\x18\x03 \x01(\t\x12\x0c\n\x04what\x18\x04 \x01(\t\x12\x10\n\x08repaired\x18\x05 \x01(\x08\x12\x0f\n\x07why_not\x18\x06 \x01(\t\x12\x0f\n\x07unix_ms\x18\x07 \x01(\x04\"\x12\n\x10ListNodesRequest\"b\n\x11ListNodesResponse\x12\"\n\x05nodes\x18\x01 \x03(\x0b\x32\x13.boreal.NodeSummary\x12)\n\x07\x63hanges\x18\x02 \x03(\x0b\x32\x18.boreal.MembershipChange\"\xef\x02\n\x0bNodeSummary\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04zone\x18\x02 \x01(\t\x12\n\n\x02id\x18\x03 \x01(\t\x12(\n\x05state\x18\x04 \x01(\x0e\x32\x19.boreal.NodeSummary.State\x12\r\n\x05\x61live\x18\x05 \x01(\x08\x12\x11\n\tsilent_ms\x18\x06 \x01(\x04\x12\x13\n\x0bkeeps_pages\x18\x07 \x01(\x08\x12\x0e\n\x06groups\x18\x08 \x01(\r\x12\x0f\n\x07volumes\x18\t \x01(\r\x12\x19\n\x11unhealthy_volumes\x18\n \x01(\r\x12\x1f\n\x04\x64isk\x18\x0b \x01(\x0b\x32\x11.boreal.DiskSpace\x12\"\n\x05scrub\x18\x0c \x01(\x0b\x32\x13.boreal.ScrubReport\x12\x0f\n\x07\x62locked\x18\r \x01(\t\"E\n\x05State\x12\x15\n\x11STATE_UNSPECIFIED\x10\x00\x12\n\n\x06\x41\x43TIVE\x10\x01\x12\x0c\n\x08\x44RAINING\x10\x02\x12\x0b\n\x07REMOVED\x10\x03\"\xf7\x01\n\x10MembershipChange\x12\x10\n\x08\x63lusters\x18\x01 \x03(\t\x12\x0f\n\x07leaving\x18\x02 \x01(\t\x12\x0f\n\x07joining\x18\x03 \x01(\t\x12+\n\x04step\x18\x04 \x01(\x0e\x32\x1d.boreal.MembershipChange.Step\x12&\n\x08progress\x18\x05 \x01(\x0b\x32\x14.boreal.CopyProgress\x12\x13\n\x0bwaiting_for\x18\x06 \x01(\t\"E\n\x04Step\x12\x14\n\x10STEP_UNSPECIFIED\x10\x00\x12\x0b\n\x07\x43OPYING\x10\x01\x12\r\n\tANNOUNCED\x10\x02\x12\x0b\n\x07JOINING\x10\x03\"N\n\x10\x44rainNodeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06target\x18\x02 \x01(\t\x12\x0c\n\x04gone\x18\x03 \x01(\x08\x12\x0e\n\x06\x63\x61ncel\x18\x04 \x01(\x08\"\x13\n\x11\x44rainNodeResponse\"\x1d\n\x0cScrubRequest\x12\r\n\x05nodes\x18\x01 \x03(\t\" \n\rScrubResponse\x12\x0f\n\x07request\x18\x01 \x01(\x04\x32\xc8\x01\n\x0cStorageFleet\x12@\n\tListNodes\x12\x18.boreal.ListNodesRequest\x1a\x19.boreal.ListNodesResponse\x12@\n\tDrainNode\x12\x18.boreal.DrainNodeRequest\x1a\x19.boreal.DrainNodeResponse\x12\x34\n\x05Scrub\x12\x14.boreal.ScrubRequest\x1a\x15.boreal.ScrubResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n boreal/rpc/generated/fleet.proto\x12\x06\x62oreal\"\xe7\x01\n\x0fProtectionGroup\x12\n\n\x02id\x18\x01 \x01(\t\x12\x12\n\nvolume_ids\x18\x02 \x03(\t\x12$\n\x07members\x18\x03 \x03(\x0b\x32\x13.boreal.GroupMember\x12\x0f\n\x07learner\x18\x04 \x01(\t\x12\x16\n\x0e\x65nforced_epoch\x18\x05 \x01(\x04\x12\x35\n\x07parents\x18\x06 \x03(\x0b\x32$.boreal.ProtectionGroup.ParentsEntry\x1a.\n\x0cParentsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"C\n\x0bGroupMember\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0bsince_epoch\x18\x02 \x01(\x04\x12\x11\n\treplacing\x18\x03 \x01(\x08\"V\n\tDiskSpace\x12\x13\n\x0btotal_bytes\x18\x01 \x01(\x04\x12\x12\n\nfree_bytes\x18\x02 \x01(\x04\x12\x12\n\nused_bytes\x18\x03 \x01(\x04\x12\x0c\n\x04\x66ull\x18\x04 \x01(\x08\"L\n\x0c\x43opyProgress\x12\x14\n\x0c\x63opied_bytes\x18\x01 \x01(\x04\x12\x13\n\x0btotal_bytes\x18\x02 \x01(\x04\x12\x11\n\tcaught_up\x18\x03 \x01(\x08\"\xa0\x01\n\x0bScrubReport\x12\x19\n\x11\x63ompleted_request\x18\x01 \x01(\x04\x12\x0f\n\x07running\x18\x02 \x01(\x08\x12\x15\n\rchecked_bytes\x18\x03 \x01(\x04\x12\x13\n\x0btotal_bytes\x18\x04 \x01(\x04\x12\x18\n\x10\x66inished_unix_ms\x18\x05 \x01(\x04\x12\x1f\n\x07\x64\x61mages\x18\x06 \x03(\x0b\x32\x0e.boreal.Damage\"{\n\x06\x44\x61mage\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x11\n\tvolume_id\x18\x02 \x01(\t\x12\x0c\n\x04kind\x18\x03 \x01(\t\x12\x0c\n\x04what\x18\x04 \x01(\t\x12\x10\n\x08repaired\x18\x05 \x01(\x08\x12\x0f\n\x07why_not\x18\x06 \x01(\t\x12\x0f\n\x07unix_ms\x18\x07 \x01(\x04\"\x12\n\x10ListNodesRequest\"b\n\x11ListNodesResponse\x12\"\n\x05nodes\x18\x01 \x03(\x0b\x32\x13.boreal.NodeSummary\x12)\n\x07\x63hanges\x18\x02 \x03(\x0b\x32\x18.boreal.MembershipChange\"\xef\x02\n\x0bNodeSummary\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04zone\x18\x02 \x01(\t\x12\n\n\x02id\x18\x03 \x01(\t\x12(\n\x05state\x18\x04 \x01(\x0e\x32\x19.boreal.NodeSummary.State\x12\r\n\x05\x61live\x18\x05 \x01(\x08\x12\x11\n\tsilent_ms\x18\x06 \x01(\x04\x12\x13\n\x0bkeeps_pages\x18\x07 \x01(\x08\x12\x0e\n\x06groups\x18\x08 \x01(\r\x12\x0f\n\x07volumes\x18\t \x01(\r\x12\x19\n\x11unhealthy_volumes\x18\n \x01(\r\x12\x1f\n\x04\x64isk\x18\x0b \x01(\x0b\x32\x11.boreal.DiskSpace\x12\"\n\x05scrub\x18\x0c \x01(\x0b\x32\x13.boreal.ScrubReport\x12\x0f\n\x07\x62locked\x18\r \x01(\t\"E\n\x05State\x12\x15\n\x11STATE_UNSPECIFIED\x10\x00\x12\n\n\x06\x41\x43TIVE\x10\x01\x12\x0c\n\x08\x44RAINING\x10\x02\x12\x0b\n\x07REMOVED\x10\x03\"\xf7\x01\n\x10MembershipChange\x12\x10\n\x08\x63lusters\x18\x01 \x03(\t\x12\x0f\n\x07leaving\x18\x02 \x01(\t\x12\x0f\n\x07joining\x18\x03 \x01(\t\x12+\n\x04step\x18\x04 \x01(\x0e\x32\x1d.boreal.MembershipChange.Step\x12&\n\x08progress\x18\x05 \x01(\x0b\x32\x14.boreal.CopyProgress\x12\x13\n\x0bwaiting_for\x18\x06 \x01(\t\"E\n\x04Step\x12\x14\n\x10STEP_UNSPECIFIED\x10\x00\x12\x0b\n\x07\x43OPYING\x10\x01\x12\r\n\tANNOUNCED\x10\x02\x12\x0b\n\x07JOINING\x10\x03\"N\n\x10\x44rainNodeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06target\x18\x02 \x01(\t\x12\x0c\n\x04gone\x18\x03 \x01(\x08\x12\x0e\n\x06\x63\x61ncel\x18\x04 \x01(\x08\"\x13\n\x11\x44rainNodeResponse\"\x1d\n\x0cScrubRequest\x12\r\n\x05nodes\x18\x01 \x03(\t\" \n\rScrubResponse\x12\x0f\n\x07request\x18\x01 \x01(\x04\x32\xc8\x01\n\x0cStorageFleet\x12@\n\tListNodes\x12\x18.boreal.ListNodesRequest\x1a\x19.boreal.ListNodesResponse\x12@\n\tDrainNode\x12\x18.boreal.DrainNodeRequest\x1a\x19.boreal.DrainNodeResponse\x12\x34\n\x05Scrub\x12\x14.boreal.ScrubRequest\x1a\x15.boreal.ScrubResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -40,33 +40,33 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GROUPMEMBER']._serialized_start=278
   _globals['_GROUPMEMBER']._serialized_end=345
   _globals['_DISKSPACE']._serialized_start=347
-  _globals['_DISKSPACE']._serialized_end=419
-  _globals['_COPYPROGRESS']._serialized_start=421
-  _globals['_COPYPROGRESS']._serialized_end=497
-  _globals['_SCRUBREPORT']._serialized_start=500
-  _globals['_SCRUBREPORT']._serialized_end=660
-  _globals['_DAMAGE']._serialized_start=662
-  _globals['_DAMAGE']._serialized_end=785
-  _globals['_LISTNODESREQUEST']._serialized_start=787
-  _globals['_LISTNODESREQUEST']._serialized_end=805
-  _globals['_LISTNODESRESPONSE']._serialized_start=807
-  _globals['_LISTNODESRESPONSE']._serialized_end=905
-  _globals['_NODESUMMARY']._serialized_start=908
-  _globals['_NODESUMMARY']._serialized_end=1275
-  _globals['_NODESUMMARY_STATE']._serialized_start=1206
-  _globals['_NODESUMMARY_STATE']._serialized_end=1275
-  _globals['_MEMBERSHIPCHANGE']._serialized_start=1278
-  _globals['_MEMBERSHIPCHANGE']._serialized_end=1525
-  _globals['_MEMBERSHIPCHANGE_STEP']._serialized_start=1456
-  _globals['_MEMBERSHIPCHANGE_STEP']._serialized_end=1525
-  _globals['_DRAINNODEREQUEST']._serialized_start=1527
-  _globals['_DRAINNODEREQUEST']._serialized_end=1605
-  _globals['_DRAINNODERESPONSE']._serialized_start=1607
-  _globals['_DRAINNODERESPONSE']._serialized_end=1626
-  _globals['_SCRUBREQUEST']._serialized_start=1628
-  _globals['_SCRUBREQUEST']._serialized_end=1657
-  _globals['_SCRUBRESPONSE']._serialized_start=1659
-  _globals['_SCRUBRESPONSE']._serialized_end=1691
-  _globals['_STORAGEFLEET']._serialized_start=1694
-  _globals['_STORAGEFLEET']._serialized_end=1894
+  _globals['_DISKSPACE']._serialized_end=433
+  _globals['_COPYPROGRESS']._serialized_start=435
+  _globals['_COPYPROGRESS']._serialized_end=511
+  _globals['_SCRUBREPORT']._serialized_start=514
+  _globals['_SCRUBREPORT']._serialized_end=674
+  _globals['_DAMAGE']._serialized_start=676
+  _globals['_DAMAGE']._serialized_end=799
+  _globals['_LISTNODESREQUEST']._serialized_start=801
+  _globals['_LISTNODESREQUEST']._serialized_end=819
+  _globals['_LISTNODESRESPONSE']._serialized_start=821
+  _globals['_LISTNODESRESPONSE']._serialized_end=919
+  _globals['_NODESUMMARY']._serialized_start=922
+  _globals['_NODESUMMARY']._serialized_end=1289
+  _globals['_NODESUMMARY_STATE']._serialized_start=1220
+  _globals['_NODESUMMARY_STATE']._serialized_end=1289
+  _globals['_MEMBERSHIPCHANGE']._serialized_start=1292
+  _globals['_MEMBERSHIPCHANGE']._serialized_end=1539
+  _globals['_MEMBERSHIPCHANGE_STEP']._serialized_start=1470
+  _globals['_MEMBERSHIPCHANGE_STEP']._serialized_end=1539
+  _globals['_DRAINNODEREQUEST']._serialized_start=1541
+  _globals['_DRAINNODEREQUEST']._serialized_end=1619
+  _globals['_DRAINNODERESPONSE']._serialized_start=1621
+  _globals['_DRAINNODERESPONSE']._serialized_end=1640
+  _globals['_SCRUBREQUEST']._serialized_start=1642
+  _globals['_SCRUBREQUEST']._serialized_end=1671
+  _globals['_SCRUBRESPONSE']._serialized_start=1673
+  _globals['_SCRUBRESPONSE']._serialized_end=1705
+  _globals['_STORAGEFLEET']._serialized_start=1708
+  _globals['_STORAGEFLEET']._serialized_end=1908
 # @@protoc_insertion_point(module_scope)

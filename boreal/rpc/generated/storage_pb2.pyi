@@ -314,6 +314,7 @@ class AppendRequest(_message.Message):
     DATA_FIELD_NUMBER: _builtins.int
     VDL_FIELD_NUMBER: _builtins.int
     PGMRPL_FIELD_NUMBER: _builtins.int
+    RECLAIM_LSN_FIELD_NUMBER: _builtins.int
     start_lsn: _builtins.int
     """of data[0]; at most the SCL. Bytes the node holds already are skipped"""
     data: _builtins.bytes
@@ -323,6 +324,10 @@ class AppendRequest(_message.Message):
     pgmrpl: _builtins.int
     """A durable record end that every node holds. No instance reads a page below it, and no needed
     bundle is replayed from below it (0: unknown).
+    """
+    reclaim_lsn: _builtins.int
+    """The user has dropped data below this LSN to make room on a full disk. The node gives up the
+    states before it, and collects their garbage at once (0: no request).
     """
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
@@ -334,10 +339,11 @@ class AppendRequest(_message.Message):
         data: _builtins.bytes = ...,
         vdl: _builtins.int = ...,
         pgmrpl: _builtins.int = ...,
+        reclaim_lsn: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "pgmrpl", b"pgmrpl", "start_lsn", b"start_lsn", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "pgmrpl", b"pgmrpl", "reclaim_lsn", b"reclaim_lsn", "start_lsn", b"start_lsn", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -376,15 +382,19 @@ class AppendAck(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     SCL_FIELD_NUMBER: _builtins.int
+    DISK_FULL_FIELD_NUMBER: _builtins.int
     scl: _builtins.int
+    disk_full: _builtins.bool
+    """as DiskSpace.full"""
     def __init__(
         self,
         *,
         scl: _builtins.int = ...,
+        disk_full: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["scl", b"scl"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk_full", b"disk_full", "scl", b"scl"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
