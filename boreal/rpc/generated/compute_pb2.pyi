@@ -124,6 +124,10 @@ class ControlImportRequest(_message.Message):
         """follow again, also after an error"""
         REMOVE: ControlImportRequest._Action.ValueType  # 4
         """delete the channel and the credentials"""
+        CATCH_UP: ControlImportRequest._Action.ValueType  # 5
+        """Apply the changes up to the position in `source`, also over rows that differ, and stop there.
+        The state is SUSPENDED, but no client can write.
+        """
 
     class Action(_Action, metaclass=_ActionEnumTypeWrapper): ...
     DESCRIBE: ControlImportRequest.Action.ValueType  # 0
@@ -135,6 +139,10 @@ class ControlImportRequest(_message.Message):
     """follow again, also after an error"""
     REMOVE: ControlImportRequest.Action.ValueType  # 4
     """delete the channel and the credentials"""
+    CATCH_UP: ControlImportRequest.Action.ValueType  # 5
+    """Apply the changes up to the position in `source`, also over rows that differ, and stop there.
+    The state is SUSPENDED, but no client can write.
+    """
 
     ACTION_FIELD_NUMBER: _builtins.int
     SOURCE_FIELD_NUMBER: _builtins.int
