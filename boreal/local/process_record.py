@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 from dataclasses import asdict, dataclass
 from enum import Enum
-from functools import cache
 from pathlib import Path
 
 FORMAT = 2
@@ -109,7 +108,6 @@ def look(directory: Path, name: str) -> ProcessStatus:
 # --- the kernel ----------------------------------------------------------------------------------
 
 
-@cache
 def _boot_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
