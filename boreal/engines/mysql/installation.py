@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from boreal.accounts import Account
+from boreal.cached_files import needs_check
 from boreal.engines import MYSQL
 from boreal.engines.downloads import cached_download
 from boreal.engines.versions import check_major, is_version
@@ -91,9 +92,9 @@ def obtain(mysql: str | None, account: Account | None = None) -> Installation:
         return locate(Path(name), account)
     check_major(MYSQL, name, exact=True)
     home = _bundled_home() if name == BUNDLED_VERSION else cached_download(f"mysql-{name}")
-    if not home.exists():
+    if home != _PREINSTALLED and needs_check(home):
         download(home, name)
-    elif not has_server(home):
+    if not has_server(home):
         raise BadUsage(f"the MySQL in {home} is damaged. Delete that directory and try again")
     return locate(home, account)
 
@@ -173,7 +174,7 @@ def _version_of(program: Path, account: Account | None) -> str:
 
 
 def download(home: Path, version: str = BUNDLED_VERSION) -> None:
-    """Install conda-forge's build into `home`, unless that exists."""
+    """Install conda-forge's build into `home`, unless it is there and intact."""
     from boreal import conda  # slow to import, and needed once
 
     conda.install(

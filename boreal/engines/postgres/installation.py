@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from importlib import util
 from pathlib import Path
 
+from boreal.cached_files import needs_check
 from boreal.engines import POSTGRES
 from boreal.engines.downloads import cached_download
 from boreal.engines.postgres import extensions
@@ -188,15 +189,15 @@ def _of_version(version: str) -> Installation:
     check_major(POSTGRES, version, exact=True)
     is_bundled = version == BUNDLED_VERSION
     home = _bundled_home() if is_bundled else cached_download(f"postgresql-{version}")
-    if not home.exists():
+    if home not in _PREINSTALLED and needs_check(home):
         download(home, version)
-    elif not _has_server(home):
+    if not _has_server(home):
         raise BadUsage(f"the PostgreSQL in {home} is damaged. Delete that directory and try again")
     return locate(home)
 
 
 def download(home: Path, version: str = BUNDLED_VERSION) -> None:
-    """Install conda-forge's build into `home`, unless that exists."""
+    """Install conda-forge's build into `home`, unless it is there and intact."""
     from boreal import conda  # slow to import, and needed once
 
     remedy = (
