@@ -92,7 +92,7 @@ def _damaged_file(prefix: Path, unused: Sequence[str]) -> Path | None:
     left_out = [*unused, *(f"{pattern}/*" for pattern in unused)]
     for record in prefix.glob("conda-meta/*.json"):
         try:
-            checksums = {
+            checksums: dict[str, str | None] = {
                 file["_path"]: file.get("sha256_in_prefix") or file.get("sha256")
                 for file in json.loads(record.read_bytes())["paths_data"]["paths"]
             }

@@ -19,6 +19,7 @@ from lab.deployment_options import AGAINST, DeploymentOptions, deployment_option
 from lab.deployments import containers
 from lab.deployments.regions import GlobalDeployment
 from lab.display import Display
+from lab.faults import disk_image
 from lab.result import VerdictStatus
 
 _RESULTS = Path("lab-results")
@@ -126,7 +127,9 @@ def list_(against: str, engine: str | None) -> None:
     for each in map(builtin_experiments.read, builtin_experiments.names()):
         if engine and runner.unsupported(each, engine):
             continue
-        if against == "local" or not containers.unsupported(each):
+        if against == "local" and each.needs_disk_image and (lacking := disk_image.unavailable()):
+            click.echo(f"{each.name:<28}(needs {lacking})", err=True)
+        elif against == "local" or not containers.unsupported(each):
             click.echo(f"{each.name:<28}{each.description}")
 
 

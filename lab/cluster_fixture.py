@@ -16,23 +16,30 @@ from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.data_dir import delete_files
+from boreal.local.fleet import ENGINE
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL
 from boreal_cli.lifecycle import bring_up, take_down
 from boreal_cli.prepare import UpOptions
+from lab.backup_check import archive_of
 from lab.deployments import regions_setup
 from lab.deployments.deployment import Deployment
 from lab.deployments.local import LocalDeployment
+from lab.deployments.machine import MachineDeployment
 from lab.deployments.regions import GlobalDeployment
 from lab.display import Display
-from lab.experiment import Experiment
+from lab.experiment import BACKUP_RESTORES, Experiment
 from lab.faults import network
+from lab.faults.clock import WallClock
+from lab.faults.disk_image import DiskImage
 from lab.faults.journal import Journal
+from lab.faults_spec import FaultKind
 from lab.regions_spec import RegionsSpec
 
 _PARENT_DIR = Path("/var/tmp")  # noqa: S108 - each directory in it is made by mkdtemp
 """On a real disk, unlike /tmp on many machines, and accessible to the servers' account."""
+_ARCHIVE_TIMEOUT_S = 1.0
 _PREFIX = "boreal-lab-"
 _LOCK = Path("run/experiment.lock")
 
@@ -40,22 +47,37 @@ _LOCK = Path("run/experiment.lock")
 @contextmanager
 def temporary(experiment: Experiment, display: Display) -> Iterator[Deployment]:
     """A new cluster that is deleted afterwards."""
-    with _temporary_directory(display) as directory:
-        (port,) = free_ports(1)
-        parse = lookup(experiment.engine or POSTGRES).settings.parse
+    with _temporary_directory(display) as directory, ExitStack() as stack:
+        disk = clock = None
+        if experiment.needs_disk_image:
+            disk = DiskImage(directory)
+            stack.enter_context(disk.mounted())
+        if FaultKind.WRONG_CLOCK in experiment.fleet_faults:
+            clock = WallClock(directory / ENGINE)
+            stack.enter_context(clock.for_children())
         with display.waiting("starting a temporary cluster ..."):
-            options = UpOptions(
-                data_dir=directory,
-                postgres_port=port,
-                readers=experiment.readers,
-                engine=experiment.engine,
-                capacity=experiment.capacity,
-                cache_bytes=experiment.cache_bytes,
-                settings=parse(_settings(experiment)),
-            )
-            config = bring_up(options)
-        with _local(config, experiment, display) as deployment:
+            config = bring_up(_up_options(experiment, disk.data_dir if disk else directory))
+        with _local(MachineDeployment(config, disk, clock), experiment, display) as deployment:
             yield deployment
+
+
+def _up_options(experiment: Experiment, data_dir: Path) -> UpOptions:
+    (port,) = free_ports(1)
+    backs_up = experiment.expects(BACKUP_RESTORES)
+    return UpOptions(
+        data_dir=data_dir,
+        postgres_port=port,
+        readers=experiment.readers,
+        engine=experiment.engine,
+        capacity=experiment.capacity,
+        cache_bytes=experiment.cache_bytes,
+        history_bytes=experiment.history_bytes,
+        retain_log_mib=experiment.history_bytes and experiment.history_bytes // 2**20,
+        archive_url=archive_of(data_dir) if backs_up else None,
+        archive_timeout_s=_ARCHIVE_TIMEOUT_S if backs_up else None,
+        retention_days=1 if backs_up else None,
+        settings=lookup(experiment.engine or POSTGRES).settings.parse(_settings(experiment)),
+    )
 
 
 @contextmanager
@@ -100,7 +122,7 @@ def existing(data_dir: Path, experiment: Experiment, display: Display) -> Iterat
     with _exclusive(data_dir):
         _undo_local(config)
         try:
-            with _local(config, experiment, display) as deployment:
+            with _local(LocalDeployment(config), experiment, display) as deployment:
                 yield deployment
         finally:
             network.end(config)
@@ -119,11 +141,12 @@ def in_containers(deployment: Deployment, experiment: Experiment) -> Iterator[De
 
 
 @contextmanager
-def _local(config: ClusterConfig, experiment: Experiment, display: Display) -> Iterator[Deployment]:
+def _local(
+    deployment: LocalDeployment, experiment: Experiment, display: Display
+) -> Iterator[Deployment]:
     if experiment.needs_proxy:
         with display.waiting("restarting the processes behind the fault proxy ..."):
-            network.begin(config)
-    deployment = LocalDeployment(config)
+            network.begin(deployment.config)
     with deployment.connected():
         yield deployment
 
@@ -201,6 +224,7 @@ def discard(directory: Path) -> None:
     """Kill all processes, frozen or not, and delete the directory, with the regions in it."""
     for region in regions_setup.directories(directory):
         discard(region)
+    DiskImage(directory).kill_processes()  # its mount ends with them
     processes = LocalProcesses(directory)
     # The control plane first: it would restart the others.
     for name in sorted(processes.names(), key=lambda name: name != CONTROL):
@@ -208,5 +232,5 @@ def discard(directory: Path) -> None:
             processes.kill(name)
     take_down(directory)
     delete_files(directory)  # removes the lock last, so an interrupted removal is found again
-    if directory.exists():  # left by a killed `up`
+    if directory.exists():  # a disk image, an archive, or what a killed `up` has left
         shutil.rmtree(directory)

@@ -22,6 +22,7 @@ from lab.deployments.kubernetes import KIND_CONTEXT, KIND_ENDPOINT, Kubernetes
 from lab.deployments.regions import GlobalDeployment
 from lab.display import Display
 from lab.experiment import Experiment
+from lab.faults import disk_image
 
 AGAINST = click.Choice(("local", "compose", "kubernetes"))
 
@@ -62,12 +63,22 @@ class DeploymentOptions:
     def check(self, experiment: Experiment) -> None:
         """BadUsage if the experiment cannot run there."""
         if self.against == "local" and not self.data_dir:
+            if experiment.needs_disk_image and (lacking := disk_image.unavailable()):
+                raise BadUsage(
+                    f"{experiment.name} mounts a disk image, in order to cut its power or fill it. "
+                    f"That needs {lacking}"
+                )
             return
         option = "--data-dir" if self.data_dir else "--against"
         if experiment.regions:
             raise BadUsage(
                 f"{experiment.name} has `regions`: the lab makes their fleets and links itself, on "
                 f"this machine, in order to kill and cut them. Run it without {option}"
+            )
+        if own := experiment.own_fleet_features:
+            raise BadUsage(
+                f"{experiment.name} has `{own[0]}`, and the lab does not touch the disk, the clock "
+                f"or the backups of your fleet. Run it without {option}"
             )
         if experiment.capacity:
             raise BadUsage(

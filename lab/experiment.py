@@ -44,14 +44,15 @@ MAX_CLIENTS = 200
 _MAX_WORKLOADS = 10
 _MIN_CACHE_MIB = 16
 _T = TypeVar("_T")
-_CLUSTER_FIELDS = ("engine", "readers", "capacity", "cache-size", "settings")
+_CLUSTER_FIELDS = ("engine", "readers", "capacity", "cache-size", "history-size", "settings")
 WHOLE_AGAIN, PAGES_AGREE, TABLES_ARE_INTACT = "whole-again", "pages-agree", "tables-are-intact"
 NO_SERVER_CRASHED, STORAGE_IS_INTACT = "no-server-crashed", "storage-is-intact"
+NO_FAILOVER, BACKUP_RESTORES = "no-failover", "backup-restores"
 _OF_CAPACITY = (scaling.CAPACITY_SCALES, scaling.NO_OSCILLATION)
 _SECONDS = "seconds"
 CLUSTER_EXPECTATIONS = {
     WHOLE_AGAIN: _SECONDS,
-    STORAGE_IS_INTACT: "",
+    **dict.fromkeys((STORAGE_IS_INTACT, NO_FAILOVER, BACKUP_RESTORES), ""),
     **dict.fromkeys((PAGES_AGREE, TABLES_ARE_INTACT, NO_SERVER_CRASHED, recovery_point.NAME), ""),
     **dict.fromkeys((scaling.NO_SESSION_DROPPED, *_OF_CAPACITY), ""),
 }
@@ -101,6 +102,8 @@ class Experiment:
     """None: the instances of a temporary cluster are unlimited."""
     cache_bytes: int | None = None
     """The bound on the local pages of a temporary cluster's instances."""
+    history_bytes: int | None = None
+    """The WAL that a temporary cluster keeps. With little, garbage collection is at work."""
     regions: RegionsSpec | None = None
     """`engine`, `readers` and `settings` are those of its first primary."""
 
@@ -127,6 +130,26 @@ class Experiment:
     def fault_kinds(self) -> frozenset[FaultKind]:
         """Every kind of fault that it may inject."""
         return frozenset(action.kind for each in self.triggers for action in each.choices)
+
+    @property
+    def fleet_faults(self) -> frozenset[FaultKind]:
+        """The kinds of fault that it may inject into the whole fleet."""
+        actions = (action for each in self.triggers for action in each.choices)
+        return frozenset(action.kind for action in actions if action.on_fleet)
+
+    @property
+    def needs_disk_image(self) -> bool:
+        """Whether it cuts the fleet's power or fills its disk."""
+        return bool(self.fleet_faults - {FaultKind.WRONG_CLOCK})
+
+    @property
+    def own_fleet_features(self) -> list[str]:
+        """What it uses that needs a single fleet of the lab's own making."""
+        return [
+            *(f"{kind}: fleet" for kind in sorted(self.fleet_faults)),
+            *([BACKUP_RESTORES] if self.expects(BACKUP_RESTORES) else []),
+            *(["history-size"] if self.history_bytes else []),
+        ]
 
     @property
     def needs_proxy(self) -> bool:
@@ -172,15 +195,17 @@ def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experime
         expectations=_expectations(fields["expectations"], vocabulary.expectations, loads),
         settings=settings,
         capacity=_capacity(cluster["capacity"]) if "capacity" in cluster else None,
-        cache_bytes=_cache_bytes(cluster["cache-size"]) if "cache-size" in cluster else None,
+        cache_bytes=_size_bytes(cluster.get("cache-size"), "cache", _MIN_CACHE_MIB),
+        history_bytes=_size_bytes(cluster.get("history-size"), "history", 1),
         regions=regions,
     )
     if regions and (experiment.capacity or any(map(experiment.expects, _OF_CAPACITY))):
         fields["regions"].refuse("capacity is not recorded with `regions`; leave one out")
-    if regions and experiment.expects(NO_SERVER_CRASHED):
-        fields["regions"].refuse(
-            f"{NO_SERVER_CRASHED} is not checked with `regions`; leave one out"
-        )
+    for check in (NO_SERVER_CRASHED, NO_FAILOVER):
+        if regions and experiment.expects(check):
+            fields["regions"].refuse(f"{check} is not checked with `regions`; leave one out")
+    if regions and (own := experiment.own_fleet_features):
+        fields["regions"].refuse(f"`{own[0]}` cannot be combined with `regions`; leave one out")
     if experiment.expects(recovery_point.NAME) and not regions:
         fields["expectations"].refuse(f"{recovery_point.NAME} {NO_REGIONS}")
     if experiment.triggers:
@@ -196,6 +221,13 @@ def _check_faults(experiment: Experiment, faults: Value) -> None:
             faults.refuse(f"`{kind}` cannot be combined with `regions`; leave one out")
         if experiment.needs_proxy:
             faults.refuse(f"`{kind}` cannot be combined with network faults; leave one out")
+    if experiment.needs_disk_image and (others := kinds & {*NETWORK_FAULTS, *FLEET_CHANGES}):
+        faults.refuse(
+            f"`{min(others)}` cannot be combined with a power cut or a full disk of the fleet; "
+            "leave one out"
+        )
+    if experiment.needs_proxy and experiment.expects(BACKUP_RESTORES):
+        faults.refuse(f"{BACKUP_RESTORES} cannot be combined with network faults; leave one out")
     if FaultKind.CLONE in kinds and all(load.kind != "ledger" for load in experiment.loads):
         faults.refuse("`clone` is checked by reading a `ledger` workload; add one")
     actions = (action for each in experiment.triggers for action in each.choices)
@@ -222,13 +254,15 @@ def _capacity(value: Value) -> CapacityRange:
     return found
 
 
-def _cache_bytes(value: Value) -> int:
+def _size_bytes(value: Value | None, what: str, least_mib: int) -> int | None:
+    if value is None:
+        return None
     try:
         found = parse_bytes(value.text())
     except ValueError as error:
         value.refuse(f"this is not a size: {error}; write 16MB or 2GB")
-    if found < _MIN_CACHE_MIB * 2**20:
-        value.refuse(f"the cache is too small; {_MIN_CACHE_MIB}MB is the least")
+    if found < least_mib * 2**20:
+        value.refuse(f"the {what} is too small; {least_mib}MB is the least")
     return found
 
 

@@ -20,6 +20,8 @@ _NO_READER = "there is no reader; add `cluster: {readers: 1}` at the top"
 NO_REGIONS = "needs a global cluster; add `regions: {secondaries: {us-east-2: }}` at the top"
 
 WRITER, READER, STORAGE_NODE, ZONE = "writer", "reader", "storage-node", "zone"
+FLEET = "fleet"
+"""All processes of a temporary fleet, as if they had a machine to themselves."""
 NEW_NODE = "new-node"
 """The storage node that is taking a member's place."""
 ZONE_NAMES = {f"zone-{zone}": zone for zone in sorted(set(ZONES.values()))}
@@ -34,6 +36,8 @@ class FaultKind(StrEnum):
 
     KILL = "kill"
     FREEZE = "freeze"
+    SLOW_PROCESS = "slow-process"
+    POWER_CUT = "power-cut"
     RESTART = "restart"
     KILL_AGENT = "kill-agent"
     FREEZE_AGENT = "freeze-agent"
@@ -84,9 +88,12 @@ DISK_FAULTS = {
     FaultKind.FULL_DISK: "full",
     FaultKind.WRONG_CLOCK: "clock",
 }
-"""Faults that disk.c implements, with its names for them."""
+"""Faults for which a storage node preloads a library, with disks.py's names for them."""
 _STORAGE_FAULTS = {*DISK_FAULTS, FaultKind.FLIPPED_BITS}
-"""Faults that apply only to storage nodes."""
+"""Faults that apply to no other single process than a storage node."""
+_FLEET_FAULTS = frozenset({FaultKind.POWER_CUT, FaultKind.FULL_DISK, FaultKind.WRONG_CLOCK})
+"""Faults whose target may be `fleet`."""
+_WITHOUT_PAUSE = frozenset({FaultKind.RESTART, FaultKind.FAILOVER, FaultKind.POWER_CUT})
 NETWORK_FAULTS = frozenset(
     {
         FaultKind.CUT_OFF,
@@ -108,12 +115,17 @@ _NOT_UNDONE = frozenset({FaultKind.FAILOVER, FaultKind.CLONE, *ROLE_CHANGES, *FL
 _DEFAULT_DELAY_S = 0.1
 _MAX_DELAY_S = 10.0
 _DEFAULT_LOSS_PERCENT = 5.0
-_NETWORK_FIELDS = {
+_DEFAULT_SHIFT_S = 3600.0
+_MAX_SHIFT_S = 3650 * 86400.0
+_DEFAULT_STOPPED_S, _DEFAULT_RUNNING_S = 0.28, 0.02
+_PARAMETERS = {
+    **dict.fromkeys(("ahead", "behind"), frozenset({FaultKind.WRONG_CLOCK})),
+    **dict.fromkeys(("stopped", "running"), frozenset({FaultKind.SLOW_PROCESS})),
     "towards": NETWORK_FAULTS,
     "by": frozenset({FaultKind.SLOW_NETWORK}),
     "percent": frozenset({FaultKind.LOSSY_NETWORK}),
 }
-_ACTION_FIELDS = ("for", "in", "while", *_NETWORK_FIELDS, *_FAULT_WORDS)
+_ACTION_FIELDS = ("for", "in", "while", *_PARAMETERS, *_FAULT_WORDS)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,7 +140,11 @@ class Action:
     towards: tuple[str, ...] = ()
     """The other end of a network fault; empty: all other processes."""
     by_s: float = 0.0
-    """The mean added latency."""
+    """The mean added latency, or how far a clock is ahead."""
+    stopped_s: float = 0.0
+    """How long a slow process is stopped in each cycle."""
+    running_s: float = 0.0
+    """How long a slow process runs in each cycle."""
     share: float = 0.0
     """The fraction of packets lost."""
     on_regions: bool = False
@@ -137,6 +153,16 @@ class Action:
     """The region, or its role, whose processes the targets are; empty: the primary."""
     awaits: str = ""
     """The step of a membership change at which it begins; empty: at once."""
+
+    @property
+    def on_fleet(self) -> bool:
+        """Whether its target is the whole fleet."""
+        return self.targets == (FLEET,)
+
+    @property
+    def is_exclusive(self) -> bool:
+        """Whether it takes away the fleet's disk, which other faults need in order to be undone."""
+        return self.on_fleet and self.kind is not FaultKind.WRONG_CLOCK
 
     def __str__(self) -> str:
         joined = ", ".join(self.targets)
@@ -209,14 +235,20 @@ def _action(value: Value, fields: Mapping[str, Value], scope: Scope) -> Action:
     kind, named = _FAULT_WORDS[words[0]], fields[words[0]]
     if kind in _NOT_UNDONE and "for" in fields:
         fields["for"].refuse(f"a {kind} is not undone; leave out `for`")
-    default_s = 0.0 if kind in (FaultKind.RESTART, FaultKind.FAILOVER) else _DEFAULT_FAULT_S
+    default_s = 0.0 if kind in _WITHOUT_PAUSE else _DEFAULT_FAULT_S
     for_s = fields["for"].duration_s(0, MAX_DURATION_S) if "for" in fields else default_s
-    action = replace(_network_action(kind, fields), for_s=for_s)
+    action = replace(_with_parameters(kind, fields), for_s=for_s)
     if "while" in fields:
         if kind is FaultKind.CLONE:
             fields["while"].refuse("a clone pauses the schedule, so it cannot wait; use `at` alone")
         step = fields["while"].word((COPYING, JOINING), "step of a membership change")
         action = replace(action, awaits=step)
+    if kind is FaultKind.POWER_CUT or (not named.is_list and named.text() == FLEET):
+        if kind not in _FLEET_FAULTS:
+            named.refuse(f"the fleet can be the target of {', '.join(sorted(_FLEET_FAULTS))} only")
+        if scope.regions or "in" in fields:
+            named.refuse(f"`{FLEET}` cannot be combined with `regions` or `in`; leave one out")
+        return replace(action, targets=(named.word((FLEET,), "target of a power cut"),))
     if _names_regions(kind, named, scope):
         return _on_regions(
             action, named, fields, required_regions(scope.regions, named, "this fault")
@@ -224,23 +256,42 @@ def _action(value: Value, fields: Mapping[str, Value], scope: Scope) -> Action:
     return _on_processes(action, named, fields, scope)
 
 
-def _network_action(kind: FaultKind, fields: Mapping[str, Value]) -> Action:
-    """Parse `by` and `percent`. Only network faults may have them, or `towards`."""
+def _with_parameters(kind: FaultKind, fields: Mapping[str, Value]) -> Action:
+    """Parse the fields that only some kinds of fault have."""
     found = Action(kind=kind, targets=(), for_s=0.0)
-    for word, fault_kinds in _NETWORK_FIELDS.items():
+    for word, fault_kinds in _PARAMETERS.items():
         if word in fields and kind not in fault_kinds:
             fields[word].refuse(
                 f"`{word}` goes with {', '.join(sorted(fault_kinds))}, not with {kind}"
             )
+
+    def delay_s(word: str, default_s: float) -> float:
+        return fields[word].duration_s(0.001, _MAX_DELAY_S) if word in fields else default_s
+
+    if kind is FaultKind.SLOW_PROCESS:
+        found = replace(
+            found,
+            stopped_s=delay_s("stopped", _DEFAULT_STOPPED_S),
+            running_s=delay_s("running", _DEFAULT_RUNNING_S),
+        )
+    if kind is FaultKind.WRONG_CLOCK:
+        found = replace(found, by_s=_shift_s(fields))
     if kind is FaultKind.SLOW_NETWORK:
-        by_s = fields["by"].duration_s(0.001, _MAX_DELAY_S) if "by" in fields else _DEFAULT_DELAY_S
-        found = replace(found, by_s=by_s)
+        found = replace(found, by_s=delay_s("by", _DEFAULT_DELAY_S))
     if kind is FaultKind.LOSSY_NETWORK:
         percent = (
             fields["percent"].number(0.1, 90) if "percent" in fields else _DEFAULT_LOSS_PERCENT
         )
         found = replace(found, share=percent / 100)
     return found
+
+
+def _shift_s(fields: Mapping[str, Value]) -> float:
+    if "behind" in fields:
+        if "ahead" in fields:
+            fields["behind"].refuse("a clock is either `ahead` or `behind`; leave one out")
+        return -fields["behind"].duration_s(1, _MAX_SHIFT_S)
+    return fields["ahead"].duration_s(1, _MAX_SHIFT_S) if "ahead" in fields else _DEFAULT_SHIFT_S
 
 
 def _named(value: Value, what: str) -> list[Value]:

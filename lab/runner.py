@@ -5,8 +5,8 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from typing import TypeVar
@@ -15,10 +15,13 @@ from boreal.errors import BadUsage, BorealError, ProcessFailed
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.names import ENGINE_TITLES
 from lab import verdicts
+from lab.backup_check import BackupCheck
 from lab.checkers import EXPECTATIONS
 from lab.deployments.deployment import Deployment
 from lab.display import Display
 from lab.experiment import (
+    BACKUP_RESTORES,
+    NO_FAILOVER,
     NO_SERVER_CRASHED,
     PAGES_AGREE,
     STORAGE_IS_INTACT,
@@ -30,7 +33,7 @@ from lab.experiment import (
 from lab.faults.injector import Injector
 from lab.faults.region_injector import RegionInjector
 from lab.faults.schedule import plan
-from lab.faults_spec import FaultKind
+from lab.faults_spec import Action, FaultKind
 from lab.result import Fault, Result, Verdict, VerdictStatus
 from lab.roles import WRITER, by_instance, capacities, roles, spans, unhealthy
 from lab.server_crashes import crashes
@@ -89,13 +92,17 @@ def run(
     loads = WorkloadGroup(experiment, seed, lambda _: dsn, deployment.instance_dsns, clock)
     with display.waiting("creating the tables ..."):
         loads.prepare()  # before the clock starts, or a fault could come before the load
+    backup = BackupCheck(deployment.state_dir) if experiment.expects(BACKUP_RESTORES) else None
+    first_status = deployment.status()
     began_at, began = datetime.now().astimezone(), time.monotonic()
     over = threading.Event()
     injector = Injector(deployment, clock, over, lambda text: display.log(text, clock()))
     with sampled(_InstanceSampler(deployment, display, clock), clock) as changes, loads:
         faults = run_faults(experiment, seed, injector, over, loads, display, clock)
         whole = recovery_verdict(
-            experiment, lambda: lacking() or ", ".join(injector.unfinished()), display
+            experiment,
+            lambda: ", ".join(filter(None, (lacking(), *injector.unfinished()))),
+            display,
         )
         with display.waiting("reading the final state ..."):
             loads.stop()
@@ -106,6 +113,13 @@ def run(
         duration_s = clock()
         cluster_verdicts = {WHOLE_AGAIN: whole, **verdicts.faults_verdict(faults)}
         cluster_verdicts |= verdicts.scaling_verdicts(experiment, operations, faults, acus)
+        if experiment.expects(NO_FAILOVER):
+            cluster_verdicts[NO_FAILOVER] = verdicts.failover_verdict(
+                first_status, deployment.status()
+            )
+        if backup:
+            with display.waiting("restoring from the archive ..."):
+                cluster_verdicts[BACKUP_RESTORES] = backup.verdict(dsn, loads.workloads)
         cluster_verdicts |= data_verdicts(experiment, deployment, display)
         if experiment.expects(NO_SERVER_CRASHED):
             crashed = crashes(deployment.state_dir)
@@ -179,14 +193,16 @@ def run_faults(
 ) -> list[Fault]:
     """Run the fault schedule for the experiment's duration, then set `over` and undo all faults."""
     pending = deque(plan(experiment.triggers, experiment.duration_s, seed))
-    under_way: list[Future[Fault]] = []
-    clones: list[Fault] = []
+    under_way: dict[Future[Fault], Action] = {}
+    done: list[Fault] = []
+    paused_s = 0.0
     try:
         with ThreadPoolExecutor(_MAX_CONCURRENT_FAULTS) as pool:
             try:
                 with display.load(experiment.duration_s) as show:
-                    # The schedule pauses during a clone, which needs the control plane.
-                    while (now_s := clock() - _duration_s(clones)) < experiment.duration_s:
+                    # The schedule pauses during a clone, which needs the control plane, and
+                    # during an exclusive fault.
+                    while (now_s := clock() - paused_s) < experiment.duration_s:
                         if not pending or pending[0].at_s > now_s:
                             show(now_s, loads.progress)
                             time.sleep(_POLL_S)
@@ -194,19 +210,20 @@ def run_faults(
                         due = pending.popleft()
                         if due.action.kind is FaultKind.CLONE and isinstance(injector, Injector):
                             fault, reads = injector.clone(loads.ledgers)
-                            clones.append(fault)
+                            done.append(fault)
                             loads.history += reads
+                        elif due.action.is_exclusive:
+                            wait([each for each, its in under_way.items() if not its.on_fleet])
+                            done.append(injector.execute(due))
                         else:
-                            under_way.append(pool.submit(injector.execute, due))
+                            under_way[pool.submit(injector.execute, due)] = due.action
+                            continue
+                        paused_s = clock() - now_s
             finally:
                 over.set()
-        return clones + [each.result() for each in under_way]
+        return done + [each.result() for each in under_way]
     finally:
         injector.undo()
-
-
-def _duration_s(faults: Sequence[Fault]) -> float:
-    return sum(each.ended_s - each.began_s for each in faults)
 
 
 # --- checks of the cluster ------------------------------------------------------------------------

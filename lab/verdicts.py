@@ -8,6 +8,7 @@ from boreal.rpc.generated import compute_pb2
 from lab.checkers import EXPECTATIONS, scaling
 from lab.checkers.expectation import Findings
 from lab.experiment import (
+    NO_FAILOVER,
     NO_SERVER_CRASHED,
     PAGES_AGREE,
     STORAGE_IS_INTACT,
@@ -19,6 +20,7 @@ from lab.experiment import (
 from lab.history import Operation
 from lab.rates import between
 from lab.result import Fault, Samples, Verdict, VerdictStatus
+from lab.roles import Status
 
 FAULTS_HIT = "faults-hit"
 ENOUGH_HAPPENED = "enough-happened"
@@ -121,6 +123,16 @@ def crashes_verdict(before: set[str] | None, after: set[str] | None) -> Verdict:
     summary = f"{len(found)} log lines report a crash"
     return Findings(judged=1, minimum=1, summary=summary, violations=found).verdict(
         NO_SERVER_CRASHED
+    )
+
+
+def failover_verdict(before: Status, after: Status) -> Verdict:
+    """`no-failover`: each start of a writer takes a new epoch."""
+    first, last = before["volume"]["epoch"], after["volume"]["epoch"]
+    return Verdict(
+        expectation=NO_FAILOVER,
+        holds=VerdictStatus.PASSED if first == last else VerdictStatus.FAILED,
+        summary=f"the writer's epoch was {first} at the start and {last} at the end",
     )
 
 

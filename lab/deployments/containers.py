@@ -55,6 +55,7 @@ def unsupported(experiment: Experiment) -> list[str]:
     sections = [name for name in ("regions", "settings", "capacity") if getattr(experiment, name)]
     sections += ["cache-size"] if experiment.cache_bytes else []
     sections += [STORAGE_IS_INTACT] if experiment.expects(STORAGE_IS_INTACT) else []
+    sections += experiment.own_fleet_features
     return [*sorted(experiment.fault_kinds - FAULT_KINDS), *options, *sections]
 
 

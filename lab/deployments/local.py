@@ -1,4 +1,4 @@
-"""A cluster of local processes, which supports every kind of fault."""
+"""A cluster of local processes."""
 
 from __future__ import annotations
 
@@ -114,11 +114,14 @@ class LocalDeployment:
         kind = scheduled.action.kind
         if kind in NETWORK_FAULTS:
             return self._add_network_rules(scheduled, names)
-        if kind in DISK_FAULTS:
+        if kind is FaultKind.WRONG_CLOCK:
+            for name in names:
+                disks.clock_of(self.config, name).shift(scheduled.action.by_s)
+        elif kind in DISK_FAULTS:
             disks.enable_fault(self.config, names)
         elif kind is FaultKind.RESTART:
             self.processes.stop(*names)
-        elif kind is FaultKind.FREEZE:
+        elif kind in (FaultKind.FREEZE, FaultKind.SLOW_PROCESS):
             names = signal_living(self.processes.pause, names)
         elif kind in INSTANCE_FAULTS:
             names = signal_living(

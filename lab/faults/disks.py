@@ -1,4 +1,4 @@
-"""Disk and clock faults of storage nodes, through a preloaded library (disk.c)."""
+"""Disk and clock faults of storage nodes, through preloaded libraries (disk.c, clock.c)."""
 
 from __future__ import annotations
 
@@ -8,14 +8,20 @@ from pathlib import Path
 from boreal import libraries
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
+from lab.faults.clock import PRELOAD, WallClock, preloading
 from lab.faults.network import command_line
 
 
 def restart_with_preload(config: ClusterConfig, name: str, fault: str) -> int:
     """Restart a node with the library, its fault still disabled. Returns the pid."""
-    library = libraries.path("boreal_disk_faults")
+    if fault == "clock":
+        clock = clock_of(config, name)
+        clock.shift(0)
+        library = clock.library
+    else:
+        library = libraries.path("boreal_disk_faults")
     variables = {
-        "LD_PRELOAD": library,
+        PRELOAD: preloading(library),
         "LAB_DISK": config.data_dir / name,
         "LAB_DISK_FAULT": fault,
         "LAB_DISK_WHILE": _flag(config, name),
@@ -23,6 +29,11 @@ def restart_with_preload(config: ClusterConfig, name: str, fault: str) -> int:
     settings = (f"{variable}={value}" for variable, value in variables.items())
     command = ("env", *settings, *command_line(config, name))
     return LocalProcesses(config.data_dir).restart(name, command)
+
+
+def clock_of(config: ClusterConfig, name: str) -> WallClock:
+    """The clock of a node that was restarted for the fault `clock`."""
+    return WallClock(config.data_dir / "run" / f"{name}.clock")
 
 
 def enable_fault(config: ClusterConfig, names: Iterable[str]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 import threading
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 
 from boreal.errors import BorealError, Internal, ProcessFailed, Refused, Unreachable
@@ -13,13 +14,15 @@ from boreal.names import CONTROL
 from boreal.waiting import wait_until
 from lab.deployments.deployment import Deployment
 from lab.deployments.local import LocalDeployment
-from lab.faults import clone
+from lab.deployments.machine import MachineDeployment
+from lab.faults import clone, slow_process
 from lab.faults.fleet_changes import FleetChanges
 from lab.faults.journal import Journal, UndoAction
 from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import Topology, choose
 from lab.faults_spec import (
     DISK_FAULTS,
+    FLEET,
     FLEET_CHANGES,
     NETWORK_FAULTS,
     NEW_NODE,
@@ -34,7 +37,7 @@ from lab.workloads import Workload
 _FREEZES = {FaultKind.FREEZE, FaultKind.FREEZE_AGENT, FaultKind.FREEZE_SERVER}
 _UNDO_ACTIONS = {
     **dict.fromkeys(FaultKind, UndoAction.START),
-    **dict.fromkeys(_FREEZES, UndoAction.RESUME),
+    **dict.fromkeys((*_FREEZES, FaultKind.SLOW_PROCESS), UndoAction.RESUME),
     FaultKind.FLIPPED_BITS: UndoAction.SCRUB,
     **dict.fromkeys(DISK_FAULTS, UndoAction.RESTORE),
     **dict.fromkeys(NETWORK_FAULTS, UndoAction.REACH),
@@ -54,7 +57,8 @@ _POLL_S = 0.1
 class Injector:
     """The fault driver. Thread-safe; setting `over` ends all faults early.
 
-    Invariant: a process has at most one fault at a time, and the journal lists it.
+    Invariant: a process has at most one fault at a time, and the journal lists it. Faults of the
+    whole fleet need no journal, because that fleet is temporary.
     """
 
     def __init__(
@@ -70,6 +74,7 @@ class Injector:
         self._log = log
         self._journal = Journal(deployment.state_dir)
         self._lock = threading.Lock()
+        self._fleet_clock = threading.Lock()
         self._fleet_changes = (
             FleetChanges(deployment, clock, over, log)
             if isinstance(deployment, LocalDeployment)
@@ -83,7 +88,9 @@ class Injector:
         return self._fleet_changes
 
     def unfinished(self) -> list[str]:
-        """What the drains that it began still lack."""
+        """What the drains that it began still lack, or the start after a power cut."""
+        if isinstance(self._deployment, MachineDeployment) and self._deployment.start_failure:
+            return [f"a start after the power cut: {self._deployment.start_failure}"]
         return self._fleet_changes.unfinished() if self._fleet_changes else []
 
     def execute(self, scheduled: ScheduledFault) -> Fault:
@@ -93,6 +100,8 @@ class Injector:
         recent = self._fleet.await_step(action.awaits) if action.awaits else None
         if action.awaits and recent is None:
             began_s, hit = self._clock(), ()
+        elif action.on_fleet:
+            began_s, hit = self._hit_fleet(action)
         elif action.kind in FLEET_CHANGES:
             began_s, hit = self._fleet.execute(scheduled)
         elif action.kind is FaultKind.FAILOVER:
@@ -130,6 +139,20 @@ class Injector:
             self._deployment.undo(undo_actions)
             self._journal.close(undo_actions)
 
+    def _hit_fleet(self, action: Action) -> tuple[float, tuple[str, ...]]:
+        machine = self._deployment
+        if not isinstance(machine, MachineDeployment):
+            raise Internal("only a temporary fleet can be the target of a fault")
+        with nullcontext() if action.is_exclusive else self._fleet_clock:
+            began_s = self._clock()
+            if machine.start_failure or self._over.is_set():
+                return began_s, ()
+            with machine.fleet_fault(action):
+                self._log(str(action))
+                self._over.wait(action.for_s)
+        self._log(f"  ended: {action}")
+        return began_s, (FLEET,)
+
     def _inject(
         self, scheduled: ScheduledFault, recent: Topology | None
     ) -> tuple[float, tuple[str, ...]]:
@@ -153,6 +176,9 @@ class Injector:
 
         The control plane restarts instances and endpoints earlier.
         """
+        if action.kind is FaultKind.SLOW_PROCESS and isinstance(self._deployment, LocalDeployment):
+            slow_process.hold(self._deployment.processes, names, action, self._over)
+            return list(names)
         left, end_s = list(names), self._clock() + action.for_s
         while left and (rest_s := end_s - self._clock()) > 0:
             if self._over.wait(min(rest_s, _POLL_S)):

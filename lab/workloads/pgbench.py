@@ -54,6 +54,7 @@ class PgbenchClients:
         isolation = workload.options["isolation"].replace(" ", "\\ ")
         self._environment = {
             **os.environ,
+            "LD_PRELOAD": "",  # its log must have the lab's clock, not the fleet's
             "PGPASSWORD": str(where.pop("password", "")),  # not on the public command line
             "PGOPTIONS": f"-c default_transaction_isolation={isolation}",
         }

@@ -12,6 +12,7 @@ import pytest
 
 from boreal.errors import BadUsage
 from lab import builtin_experiments
+from lab.deployment_options import DeploymentOptions
 from lab.experiment import ExpectationSpec, Experiment, parse
 from lab.faults_spec import Action, FaultKind
 from lab.runner import VOCABULARY, unsupported
@@ -40,7 +41,7 @@ def _with_faults(faults: str, cluster: str = "{readers: 1}") -> Experiment:
 def test_builtin_experiments_are_valid_and_short(name: str) -> None:
     experiment = builtin_experiments.read(name)
     assert experiment.description
-    assert experiment.duration_s <= (120 if experiment.capacity else 60)
+    assert experiment.duration_s <= (120 if experiment.capacity or name == "power-cuts" else 60)
 
 
 def test_the_manuals_examples_are_good() -> None:
@@ -260,3 +261,35 @@ def test_what_mysql_cannot_run_is_refused(tmp_path: Path, load: str, told: str) 
 def test_the_former_names_of_faults_are_accepted() -> None:
     found = _with_faults("[{at: 1s, kill-postgres: writer}, {at: 2s, freeze-postgres: db-2}]")
     assert found.fault_kinds == {FaultKind.KILL_SERVER, FaultKind.FREEZE_SERVER}
+
+
+@pytest.mark.parametrize(
+    ("words", "by_s"),
+    [("fleet, ahead: 30d", 30 * 86400), ("fleet, behind: 1m", -60), ("sn-1", 3600)],
+)
+def test_a_clock_is_ahead_or_behind(words: str, by_s: int) -> None:
+    (trigger,) = _with_faults(f"[{{at: 1s, wrong-clock: {words}}}]").triggers
+    assert trigger.choices[0].by_s == by_s
+
+
+@pytest.mark.parametrize(
+    ("words", "why"),
+    [
+        ("power-cut: writer", "target of a power cut"),
+        ("kill: fleet", "the fleet can be the target of"),
+        ("wrong-clock: fleet, ahead: 1h, behind: 1h", "either"),
+        ("freeze: control, stopped: 1s", "goes with slow-process"),
+        ("one-of: [{power-cut: fleet}, {mute: writer}]", "cannot be combined"),
+    ],
+)
+def test_wrong_faults_of_the_fleet_are_refused(words: str, why: str) -> None:
+    with pytest.raises(BadUsage, match=why):
+        _with_faults(f"[{{at: 1s, {words}}}]")
+
+
+@pytest.mark.parametrize("name", ["power-cuts", "disk-full", "clock-jumps"])
+def test_only_a_temporary_fleet_is_hit_as_a_whole(name: str, tmp_path: Path) -> None:
+    for against, data_dir in (("local", tmp_path), ("compose", None)):
+        options = DeploymentOptions(against=against, data_dir=data_dir, context=None, endpoint=None)
+        with pytest.raises(BadUsage, match="does not touch"):
+            options.check(builtin_experiments.read(name))

@@ -1,7 +1,7 @@
 /*
- * LD_PRELOAD library that injects disk and clock faults into a storage node.
+ * LD_PRELOAD library that injects disk faults into a storage node.
  *
- * LAB_DISK is the node's directory. LAB_DISK_FAULT is slow, failing, full or clock. The fault is
+ * LAB_DISK is the node's directory. LAB_DISK_FAULT is slow, failing or full. The fault is
  * active only while the file LAB_DISK_WHILE exists.
  */
 #define _GNU_SOURCE
@@ -13,10 +13,9 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/uio.h>
-#include <time.h>
 #include <unistd.h>
 
-enum { SLOW_US = 200 * 1000, WRONG_BY_S = 60 * 60 };
+enum { SLOW_US = 200 * 1000 };
 
 #define REAL(name) ((__typeof__(&name)) dlsym(RTLD_NEXT, #name))
 
@@ -70,28 +69,7 @@ full(int fd)
 	return 1;
 }
 
-/* Seconds by which the time of day is wrong. */
-static time_t
-clock_skew(void)
-{
-	int saved = errno;
-	time_t by = fault && flag && !strcmp(fault, "clock") && !access(flag, F_OK) ? WRONG_BY_S : 0;
-
-	errno = saved;
-	return by;
-}
-
 #pragma GCC visibility push(default)
-
-int
-clock_gettime(clockid_t clock, struct timespec *now)
-{
-	int outcome = REAL(clock_gettime)(clock, now);
-
-	if (!outcome && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE))
-		now->tv_sec += clock_skew();
-	return outcome;
-}
 
 int
 fsync(int fd)

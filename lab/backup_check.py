@@ -1,0 +1,86 @@
+"""The expectation `backup-restores`, checked with the `boreal` command."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+
+from boreal.errors import BorealError, ProcessFailed
+from boreal.names import FIRST
+from boreal.waiting import wait_until
+from lab.checkers.expectation import Findings
+from lab.command import boreal
+from lab.experiment import BACKUP_RESTORES
+from lab.faults import clone
+from lab.result import Verdict
+from lab.sessions import retrying
+from lab.workloads import Workload
+
+_RESTORED = "lab-restored"
+_TIMEOUT_S = 30.0
+
+Window = tuple[datetime, datetime]
+
+
+def archive_of(data_dir: Path) -> str:
+    """The URL of a temporary fleet's archive. It is on the fleet's disk, and shares its faults."""
+    return (data_dir / "archive").as_uri()
+
+
+class BackupCheck:
+    """Make it before the first fault; it waits for the first restore window. ProcessFailed."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._data_dir = data_dir
+        self._began = self._await_windows(datetime.now(UTC))[-1][1]
+
+    def verdict(self, dsn: str, workloads: Sequence[Workload]) -> Verdict:
+        """Check the archive and restore from it. The clients must have stopped."""
+        try:
+            violations = list(self._violations(dsn, workloads))
+        except BorealError as error:
+            violations = [error.message]
+        summary = f"{len(violations)} errors in the archive, its windows and a restore from it"
+        findings = Findings(judged=1, minimum=1, summary=summary, violations=violations)
+        return findings.verdict(BACKUP_RESTORES)
+
+    def _violations(self, dsn: str, workloads: Sequence[Workload]) -> Iterator[str]:
+        now, data_dir = datetime.now(UTC), self._data_dir
+        windows = self._await_windows(now)
+        if not any(first <= self._began and now <= last for first, last in windows):
+            shown = ", ".join(f"{first} to {last}" for first, last in windows)
+            yield f"no window reaches from {self._began} to {now}; there are {shown}"
+        boreal(data_dir, "backups verify")
+        source = (f"--archive={archive_of(data_dir)}", f"--from={FIRST}", f"--to={now.isoformat()}")
+        boreal(data_dir, "restore", _RESTORED, *source, "--retention=0")
+        try:
+            restored = boreal(data_dir, "dsn", f"--cluster={_RESTORED}").strip()
+            for workload in workloads:
+                ours, theirs = (retrying(each, workload.read_state) for each in (dsn, restored))
+                if ours.steps != theirs.steps:
+                    yield f"the restored cluster has other rows of {workload.name}"
+        finally:
+            clone.drop(data_dir, _RESTORED)
+
+    def _await_windows(self, until: datetime) -> list[Window]:
+        """The restore windows, once they reach that time."""
+
+        def reaching() -> list[Window]:
+            windows = [
+                (datetime.fromisoformat(window["from"]), datetime.fromisoformat(window["to"]))
+                for backup in json.loads(boreal(self._data_dir, "backups", "--json"))["backups"]
+                for window in backup["windows"]
+                if backup["name"] == FIRST
+            ]
+            return windows if any(last >= until for _, last in windows) else []
+
+        return wait_until(
+            reaching,
+            timeout_s=_TIMEOUT_S,
+            otherwise=lambda: ProcessFailed(
+                f"the backup does not reach {until}:\n{boreal(self._data_dir, 'backups')}"
+            ),
+            poll_s=1.0,
+        )
