@@ -222,7 +222,7 @@ def test_what_a_lost_fleet_left_is_described_and_never_expires(rds):
     rds.catalog.add(ClusterSpec(name="kept", snapshot=True, origin=origin))  # as `boreal` does
     for name in list(rds.catalog.entries):
         archive(rds, name, (0, 0), master_key="fingerprint")
-    archive(rds, "app").spec.MergeFrom(ClusterSpec(uid="newer", attributes={"aws": '{"new": 1}'}))
+    archive(rds, "app").spec.MergeFrom(ClusterSpec(uid="newer", attributes={"aws": "[1]"}))
     lose_fleet(rds)
     rds.catalog.add(ClusterSpec(name="kept", snapshot=True, origin={"source": "main"}))
     assert sorted(each["DBClusterIdentifier"] for each in retained(rds)) == ["app", "main"]
