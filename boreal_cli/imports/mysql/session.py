@@ -119,7 +119,7 @@ class Session:
             raise SqlFailed(printable(f"{self._server}: {text} (error {number})"), number) from None
 
 
-def target_session(target: Target, database: str | None = None) -> Session:
+def target_session(target: Target, database: str | None = None, **options: Any) -> Session:
     """Connect to the new cluster as its master user."""
     return Session(
         "the new cluster",
@@ -129,4 +129,5 @@ def target_session(target: Target, database: str | None = None) -> Session:
         password=target.password.encode(),
         database=database,
         read_timeout=_TARGET_TIMEOUT_S,
+        **options,
     )

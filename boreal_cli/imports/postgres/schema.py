@@ -37,7 +37,7 @@ _SKIPPED = re.compile(
 )
 """PostgreSQL 16 lacks that setting, and only Boreal is that role."""
 _EVENT_TRIGGER = re.compile(rb"(CREATE|ALTER|COMMENT ON) EVENT TRIGGER ")
-_OWNER = re.compile(rb"ALTER .* OWNER TO %b;\Z" % _NAME, re.DOTALL)
+_OWNER = re.compile(rb"(?i)ALTER\s.*\sOWNER\s+TO\s+%b\s*;\Z" % _NAME, re.DOTALL)
 _PRIVILEGE = re.compile(
     rb"GRANT |REVOKE |ALTER DEFAULT PRIVILEGES |(RE)?SET SESSION AUTHORIZATION"
     rb"|ALTER TABLE ONLY %b\.%b FORCE ROW LEVEL SECURITY;" % (_NAME, _NAME)
@@ -54,9 +54,11 @@ _NOT_GRANTED = ("01006", "01007")
 _OWNERS_NEED = f"""
 select format('create on schema %I', nspname) from pg_namespace n
 where {USER_SCHEMA} and pg_has_role(nspowner, 'usage')
+  and not has_schema_privilege('public', n.oid, 'create')
 union all
 select format('usage on foreign data wrapper %I', fdwname) from pg_foreign_data_wrapper
 where has_foreign_data_wrapper_privilege(oid, 'usage with grant option')
+  and not has_foreign_data_wrapper_privilege('public', oid, 'usage')
 """  # noqa: S608
 _SHOWN_CHARACTERS = 100
 
@@ -129,11 +131,11 @@ class Restore:
                 self._execute(statement)
 
     def finish(self) -> None:
-        """Assign owners and privileges, and create event triggers."""
+        """Assign owners and privileges, and create event triggers. More statements may follow."""
         # Unless a superuser assigns it, an object's new owner must have been able to create it.
         # As bytes, because a dump may have set any client_encoding.
         query = f"select convert_to(p, pg_client_encoding()) from ({_OWNERS_NEED}) n (p)"  # noqa: S608
-        needed = column(self._target, query)
+        needed = column(self._target, query) if self._owners else []
         for privilege in needed:
             self._execute(b"grant %b to public" % privilege)
         for statement in self._owners:
@@ -146,6 +148,7 @@ class Restore:
         self._target.remove_notice_handler(self._on_notice)
         for statement in self._event_triggers:
             self._execute(statement)
+        self._owners, self._privileges, self._event_triggers = [], [], []
 
     def _on_notice(self, notice: Diagnostic) -> None:
         if notice.sqlstate in _NOT_GRANTED:
