@@ -38,7 +38,7 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from boreal.errors import BadUsage
-from boreal.files import write_atomic
+from boreal.files import make_directory, write_atomic
 from boreal.rpc.identity import (
     AUTHORITY_FILE,
     CERTIFICATE_FILE,
@@ -108,7 +108,7 @@ def issue(
     try:
         homes = [directory / name for name in names]
         leaves = [leaf for home in homes for leaf in _leaves(home, hosts)]
-        directory.mkdir(parents=True, exist_ok=True)
+        make_directory(directory)
         directory.chmod(0o755)  # clients read ca.crt; the keys have their own modes
         with _alone(directory):
             will_do = soon_is_good and not (directory / _AUTHORITY_KEY_FILE).exists()
@@ -249,8 +249,7 @@ def _extension(certificate: x509.Certificate, kind: type[x509.ExtensionType]) ->
 
 def _trust(authority: Authority, directory: Path) -> None:
     """Create the process's directory, and put the authority's certificate into it."""
-    if not directory.exists():
-        directory.mkdir(mode=0o700)  # later its owner may open it to containers
+    make_directory(directory, 0o700)  # later its owner may open it to containers
     if _read_certificate(directory / AUTHORITY_FILE) != authority.certificate:
         _write_certificate(directory / AUTHORITY_FILE, authority.certificate)
 

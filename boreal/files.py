@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import resource
 import secrets
+from contextlib import suppress
 from pathlib import Path
 
 PRIVATE = 0o600
@@ -27,6 +28,21 @@ def write_atomic(path: Path, content: str, *, mode: int = PRIVATE) -> None:
         draft.unlink(missing_ok=True)
         raise
     sync_directory(path.parent)
+
+
+def make_directory(directory: Path, mode: int | None = None) -> None:
+    """Make a directory and its parents unless they exist, durably; `mode` overrides the umask.
+
+    A synced file is lost in a power cut if the name of its directory is.
+    """
+    if directory.is_dir():
+        return
+    make_directory(directory.parent)
+    directory.mkdir(mode or 0o777, exist_ok=True)
+    if mode:
+        directory.chmod(mode)
+    with suppress(PermissionError):  # a parent that may be written but not read
+        sync_directory(directory.parent)
 
 
 def sync_directory(directory: Path) -> None:

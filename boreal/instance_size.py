@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from boreal.errors import BadUsage
-from boreal.files import write_atomic
+from boreal.files import make_directory, write_atomic
 from boreal.memory import memory_limit_bytes
 
 _FILE: Final = "size.json"
@@ -64,7 +64,5 @@ def size_or_machine(instance_dir: Path) -> Size:
 
 def write_size(instance_dir: Path, size: Size) -> None:
     """Limit the instance, which need not have started yet."""
-    if not instance_dir.exists():
-        instance_dir.mkdir()
-        instance_dir.chmod(0o755)  # PostgreSQL's account must get in
+    make_directory(instance_dir, 0o755)  # PostgreSQL's account must get in
     write_atomic(instance_dir / _FILE, json.dumps(asdict(size)) + "\n")

@@ -19,7 +19,7 @@ from typing import Final
 
 from boreal import access_keys
 from boreal.errors import BadUsage
-from boreal.files import write_atomic
+from boreal.files import make_directory, sync_directory, write_atomic
 from boreal.local.cluster import ClusterConfig
 from boreal.local.ports import free_ports, is_free
 from boreal.local.process_record import ProcessState, look
@@ -102,8 +102,9 @@ def set_strict(fleet: Path, *, strict: bool) -> None:
     marker = fleet / NAME / _STRICT
     if strict:
         write_atomic(marker, "")
-    else:
+    elif marker.exists():
         marker.unlink(missing_ok=True)
+        sync_directory(marker.parent)
 
 
 def find(fleet: Path) -> AwsService | None:
@@ -166,9 +167,10 @@ def configure(config: ClusterConfig, *, runs: bool) -> AwsService:
     if found is not None and (runs or is_free(found.port) or _peer_runs(config.fleet.directory)):
         return found
     directory = config.fleet.directory / NAME
-    directory.mkdir(mode=0o700, exist_ok=True)
+    make_directory(directory, 0o700)
     if found is None:
-        make_keys(keys_file(config.fleet.directory))
+        if not keys_file(config.fleet.directory).exists():  # only the port may be missing
+            make_keys(keys_file(config.fleet.directory))
         if any(is_strict(each.fleet.directory) for each in linked(config.fleet.directory).values()):
             set_strict(config.fleet.directory, strict=True)
     (port,) = free_ports(1)

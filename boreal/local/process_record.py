@@ -87,10 +87,10 @@ def record_path(directory: Path, name: str) -> Path:
 
 
 def read(directory: Path, name: str) -> Record | None:
-    """The record of a process; None if it was never started, or stopped."""
+    """The record of a process; None if it was never started or stopped, or after damage."""
     try:
         return Record.from_json(record_path(directory, name).read_text())
-    except FileNotFoundError:
+    except (FileNotFoundError, UnicodeDecodeError):
         return None
 
 

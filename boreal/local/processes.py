@@ -315,6 +315,7 @@ class LocalProcesses:
         for name in names:
             record = self._record(name)
             if record is None:
+                trees[name] = []  # a power cut may have left an unreadable one
                 continue
             with suppress(OSError):  # a full disk must not keep anything running
                 self._save(name, replace(record, wanted=False))

@@ -60,6 +60,6 @@ def write_targets(config: ClusterConfig, started: Container[str] = ()) -> None:
         return
     content = json.dumps(groups, indent=2) + "\n"
     with suppress(FileNotFoundError):
-        if path.read_text() == content:
+        if path.read_bytes() == content.encode():
             return
     write_atomic(path, content, mode=0o644)  # no secret, and Prometheus is another user
