@@ -1,4 +1,4 @@
-"""The fleet's quotas of clusters and snapshots. They are kept in the first cluster's spec. Pure."""
+"""The fleet's quotas of clusters and snapshots. They are kept in the FleetSpec. Pure."""
 
 from __future__ import annotations
 
@@ -23,7 +23,8 @@ class Usage(NamedTuple):
 def usage(specs: Iterable[ClusterSpec]) -> dict[str, Usage]:
     """Of both quotas, given the whole catalog. A final snapshot counts before it is taken."""
     entries = {spec.name: spec for spec in specs}
-    chosen = entries.get(FIRST, ClusterSpec()).quotas
+    first = entries.get(FIRST, ClusterSpec())
+    chosen = first.fleet.quotas if first.fleet.HasField("quotas") else first.quotas
     clusters = sum(not spec.snapshot for spec in entries.values())
     coming = {spec.final_snapshot.name for spec in entries.values()} - {"", *entries}
     return {
@@ -41,11 +42,3 @@ def check_room(spec: ClusterSpec, existing: Iterable[ClusterSpec]) -> None:
         raise BadUsage(
             f"there are {used} {kind}, and the quota is {quota}. Drop some{remedy}", **{kind: quota}
         )
-
-
-def check_quotas(spec: ClusterSpec) -> None:
-    """Raise BadUsage if the spec cannot have the quotas that it names."""
-    if spec.HasField("quotas") and spec.name != FIRST:
-        raise BadUsage(f"quotas hold for the whole fleet, and are set on the cluster {FIRST}")
-    if max(spec.quotas.clusters, spec.quotas.snapshots) > MAX_QUOTA:
-        raise BadUsage(f"a quota is at most {MAX_QUOTA}")

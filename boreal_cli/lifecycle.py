@@ -10,7 +10,7 @@ from pathlib import Path
 
 from boreal.client.control import connect, if_reachable
 from boreal.errors import BadUsage
-from boreal.local import aws, cluster, warehouse
+from boreal.local import aws, cluster, pending_change, warehouse
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import (
@@ -21,6 +21,7 @@ from boreal.local.command_lines import (
     listed,
 )
 from boreal.local.data_dir import delete_files, has_cluster, prepared, remove_partial
+from boreal.local.pending_change import PendingChange
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
 from boreal.names import (
@@ -33,14 +34,14 @@ from boreal.names import (
     is_storage_node,
 )
 from boreal_cli.aws import serve, serve_if_used
-from boreal_cli.backups.fleet import apply_retention, check_archive, renew_replicator
+from boreal_cli.backups.fleet import check_archive, renew_replicator
 from boreal_cli.capacity import set_capacity
 from boreal_cli.interrupt import on_interrupt
 from boreal_cli.prepare import UpOptions, prepare_config
 from boreal_cli.regions import current, joining, members
 from boreal_cli.regions.membership import is_secondary
 from boreal_cli.reporter import Reporter, Silent
-from boreal_cli.settings import change, choose, look_at
+from boreal_cli.settings import change, validate_settings
 from boreal_cli.starting import Start
 
 _FIRST_TO_STOP = (CONTROL, ENDPOINTS, AWS)
@@ -54,35 +55,45 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
     """
     reporter = reporter or Silent()
     processes = LocalProcesses(options.data_dir, reporter.notice)
-    with prepared(options.data_dir), processes.one_command_at_a_time():
+    with prepared(options.data_dir) as found, processes.one_command_at_a_time():
         try:
             _end_strays(processes, reporter)
             options = joining.prepare(options, reporter)
             if options.readers and has_cluster(options.data_dir):
                 current.load(options.data_dir)  # its role says how many instances that makes
             if options.settings:
-                look_at(options)
+                validate_settings(options)
             with cluster.locked(options.data_dir):
                 config = prepare_config(options, processes, reporter)
-            pending = choose(config, processes, options.settings)
+                pending = pending_change.read(options.data_dir)
         finally:
-            remove_partial(options.data_dir)
+            remove_partial(options.data_dir, keep=found)
         start = Start(config, processes, reporter, options.round_trip_ms)
         where = where_option(options.data_dir)
         with on_interrupt(lambda: _undo(start.started, processes, reporter, where)):
             renewed = renew_replicator(config, options, processes)
             config = start.run()
-            if config.retention_pending or options.retention_days is not None:
-                asyncio.run(apply_retention(config, options.retention_days))
-            if options.capacity:
-                asyncio.run(set_capacity(config, options.capacity))
-            if pending:
-                asyncio.run(change(config, pending))
+            asyncio.run(_send_options(config, options, pending))
             serve_if_used(config)
     # Only then does the replicator have this command's credentials.
     if config.fleet.archive_url and (options.archive_url or renewed or REPLICATOR in start.started):
         check_archive(config, reporter)
     return config
+
+
+async def _send_options(config: ClusterConfig, options: UpOptions, stored: PendingChange) -> None:
+    """Send what the control plane must check, and what it has not taken as a pending change.
+
+    One that was running looks for that only every few seconds, and one of an earlier release never.
+    """
+    if (left := pending_change.read(config.data_dir)) and not left.settings:
+        async with connect(config) as remote:
+            await remote.catalog.update(config.name, left.apply_to)
+        pending_change.remove(config.data_dir, left)
+    if options.capacity:
+        await set_capacity(config, options.capacity)
+    if options.settings.items() - stored.settings.items():
+        await change(config, options.settings)
 
 
 def _undo(started: Sequence[str], processes: LocalProcesses, reporter: Reporter, where: str) -> str:

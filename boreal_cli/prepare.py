@@ -14,11 +14,12 @@ from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.mysql import installation as mysql_installation
 from boreal.engines.postgres import installation as postgres_installation
 from boreal.errors import BadUsage
-from boreal.local import allocation, cluster, ports, replicator, storage
+from boreal.local import allocation, cluster, pending_change, ports, replicator, storage
 from boreal.local.cluster import ClusterConfig
-from boreal.local.command_lines import ports_of
+from boreal.local.command_lines import control_plane_runs, ports_of
 from boreal.local.fleet import MASTER_KEY
 from boreal.local.master_key import ensure_master_key
+from boreal.local.pending_change import PendingChange
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
 from boreal.names import (
@@ -33,6 +34,7 @@ from boreal.names import (
 from boreal.regions import DEFAULT_REGION
 from boreal.waiting import wait_until
 from boreal_cli.reporter import Reporter
+from boreal_cli.upgrades.tested_versions import check_installation, default_postgres
 
 _PORT_FREE_BOUND_S = 3.0
 _LIBRARIES = ("native", "redo", "append", "shim", "module", "innodb", "mysql_shim", "mysql_plugin")
@@ -91,6 +93,8 @@ class UpOptions:
     """The PostgreSQL 16 its instances are to run: a directory, or `bundled`."""
     mysql: str | None = None
     """The MySQL 8.4, likewise."""
+    allow_untested: bool = False
+    """Whether `postgres` and `mysql` may be newer than redo was tested with."""
     engine: str | None = None
     """The engine of a new cluster."""
     archive_url: str | None = None
@@ -131,6 +135,9 @@ def prepare_config(
     engine = engine_of(options.engine, before)
     postgres, mysql = postgres_of(options, before), _mysql_of(options, before)
     engine_dir = before.fleet.engine_dir if before else options.data_dir
+    allow, had = options.allow_untested, before.fleet if before else None
+    check_installation(POSTGRES, postgres, had.postgres if had else None, reporter, allow=allow)
+    check_installation(MYSQL, mysql, had.mysql if had else None, reporter, allow=allow)
     check_prerequisites(engine, mysql if engine == MYSQL else postgres, engine_dir)
     config = _with_ports(before, options, processes) if before else _new(options)
     _check_region(config, options)
@@ -142,7 +149,6 @@ def prepare_config(
         **{name: value for name, value in asked.items() if value is not None}
     )
     config = _with_retention(config, options, before)
-    config = _with_capacity(config, options.capacity)
     config = replace(config, engine=engine).with_fleet(postgres=postgres, mysql=mysql)
     if options.cache_bytes and engine == MYSQL:
         reporter.notice("--cache-size bounds only PostgreSQL instances; MySQL's keep all pages")
@@ -173,7 +179,9 @@ def prepare_config(
         _check_ports(config, processes)
         config = _with_usable_region_port(config, processes, reporter)
     certify(config)
-    if config != before:
+    change = change_asked_for(options, config, before)
+    pending_change.write(options.data_dir, change)
+    if change or config != before:
         config.save()
     return config
 
@@ -205,11 +213,25 @@ def _with_storage(
     return allocation.with_storage_nodes(config, options.storage_nodes or 0)
 
 
-def _with_capacity(config: ClusterConfig, wanted: CapacityRange | None) -> ClusterConfig:
+def change_asked_for(
+    options: UpOptions, config: ClusterConfig, before: ClusterConfig | None
+) -> PendingChange:
+    """What this `up`, and those before it that failed, ask of the catalog."""
+    fleet, change = config.fleet, PendingChange()
+    if before:
+        directory = fleet.directory
+        change = pending_change.read(directory) or pending_change.of_earlier_release(directory)
     # Only the control plane knows whether the cluster of a linked region may pause.
-    if wanted is None or (config.fleet.links and not wanted.min_acu):
-        return config
-    return replace(config, pending_capacity=str(wanted))
+    if options.capacity and (options.capacity.min_acu or not fleet.links):
+        change = replace(change, capacity=options.capacity)
+    has_new_archive = before and fleet.archive_url != before.fleet.archive_url
+    if options.retention_days is not None or has_new_archive:
+        change = replace(change, default_retention_days=fleet.retention_days)
+    if options.retention_days is not None:
+        change = replace(change, retention_days=options.retention_days)
+    if not control_plane_runs(config):  # one that runs has its instances check them first
+        change = replace(change, settings={**change.settings, **options.settings})
+    return change
 
 
 def _with_retention(
@@ -220,13 +242,7 @@ def _with_retention(
     if days is None:
         is_first_url = options.archive_url and not (before and before.fleet.archive_url)
         days = config.fleet.retention_days or (DEFAULT_RETENTION_DAYS if is_first_url else 0)
-    # Saved, because this start may fail and the next `up` may come without options.
-    changed = before and (config.fleet.archive_url, days) != (
-        before.fleet.archive_url,
-        before.fleet.retention_days,
-    )
-    pending = config.retention_pending or bool(changed)
-    return replace(config, retention_pending=pending).with_fleet(retention_days=days)
+    return config.with_fleet(retention_days=days)
 
 
 def engine_of(asked: str | None, before: ClusterConfig | None) -> str:
@@ -246,7 +262,9 @@ def postgres_of(options: UpOptions, before: ClusterConfig | None) -> str:
     """The PostgreSQL to run: the requested one, else the recorded one. BadUsage if unusable."""
     if before and not options.postgres:
         return before.fleet.postgres
-    return postgres_installation.resolve(options.postgres)
+    return (
+        postgres_installation.resolve(options.postgres) if options.postgres else default_postgres()
+    )
 
 
 def _mysql_of(options: UpOptions, before: ClusterConfig | None) -> str:

@@ -10,10 +10,7 @@ from boreal.engines.postgres.binaries import find_binaries
 from boreal.engines.postgres.settings import check
 from boreal.local.cluster import ClusterConfig
 from boreal.local.fleet import ENGINE
-from boreal.local.processes import LocalProcesses
-from boreal.names import CONTROL
 from boreal.rpc.generated import control_pb2
-from boreal.settings_store import SettingsStore
 from boreal_cli.pausing import resumed
 from boreal_cli.prepare import UpOptions, engine_of, former, postgres_of
 from boreal_cli.table import Cell, Column, Line, table
@@ -43,7 +40,7 @@ async def change_typed(
     return await change(place, parse(items), list(names))
 
 
-def look_at(options: UpOptions) -> None:
+def validate_settings(options: UpOptions) -> None:
     """Raise BadUsage for invalid settings, before anything is started."""
     before = former(options.data_dir)
     engine = engine_of(options.engine, before)
@@ -52,21 +49,6 @@ def look_at(options: UpOptions) -> None:
         engine_dir = options.data_dir / ENGINE
         engine_dir.mkdir(exist_ok=True)
         check(find_binaries(engine_dir, postgres_of(options, before)), options.settings)
-
-
-def choose(
-    config: ClusterConfig, processes: LocalProcesses, chosen: Mapping[str, str]
-) -> Mapping[str, str]:
-    """Store the settings of `up`; return those that must be sent to a running control plane.
-
-    A stopped one reads them from its directory, so that the first server already has them.
-    """
-    if not chosen or processes.status(CONTROL).alive:
-        return chosen
-    directory = config.data_dir / CONTROL
-    directory.mkdir(exist_ok=True)
-    SettingsStore(directory).change(chosen)
-    return {}
 
 
 def to_lines(settings: Sequence[control_pb2.ChosenSetting], width: int) -> list[Line]:

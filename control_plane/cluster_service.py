@@ -205,6 +205,13 @@ class ClusterService:
         """The engine's settings that users chose. Replaced, never changed in place."""
         return self._chosen.settings
 
+    def store_settings(self, settings: Mapping[str, str]) -> None:
+        """Add settings without asking the instances. Too many must not keep those from starting."""
+        try:
+            self._chosen.change(settings)
+        except BadUsage as error:
+            _log.warning("the settings of `boreal up` are ignored", why=error.message)
+
     def follow_settings(self, settings: Mapping[str, str], engine: str) -> None:
         """Replace the settings by those of the primary of the cluster's global cluster."""
         own = self._chosen.settings

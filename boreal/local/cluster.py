@@ -14,7 +14,7 @@ from typing import Any
 
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage, NotNow
-from boreal.files import write_atomic
+from boreal.files import make_directory, write_atomic
 from boreal.local import prometheus
 from boreal.local.fleet import FleetConfig, port_names
 from boreal.loopback import Hosts
@@ -94,12 +94,6 @@ class ClusterConfig:
     """Whether the volume that its first instance creates must be encrypted."""
     network: int = 0
     """The loopback network of its endpoints (boreal.loopback)."""
-    retention_pending: bool = False
-    """Whether `boreal up` has yet to give the first cluster that period, if it has none."""
-    pending_capacity: str = ""
-    """The range of `boreal up --capacity`, until the catalog has it. The control plane takes it
-    from here before it starts an instance of the first cluster.
-    """
     secondary: bool = False
     foreign_password: str = ""
     """These two are what the control plane last said: whether the cluster is a secondary, and the
@@ -217,8 +211,6 @@ class ClusterConfig:
         del content["data_dir"], content["fleet"]  # both follow from where the file is
         if self.is_first:
             content |= self.fleet.to_json()
-        else:
-            del content["retention_pending"], content["pending_capacity"]
         write_atomic(self.password_file, self.fleet.master_password + "\n")
         if self.is_first:
             prometheus.write_targets(self)
@@ -231,6 +223,8 @@ def load(data_dir: Path) -> ClusterConfig:
     path = data_dir / "cluster.json"
     try:
         raw = json.loads(path.read_text())
+        for name in ("pending_capacity", "retention_pending"):  # pending_change.of_earlier_release
+            raw.pop(name, None)
         shared = {each.name: raw.pop(each.name) for each in fields(FleetConfig) if each.name in raw}
         unknown = raw.keys() - {each.name for each in fields(ClusterConfig)}
         if unknown:
@@ -342,10 +336,8 @@ def prepare_directory(data_dir: Path) -> None:
             "take its path for two; choose another --data-dir"
         )
     try:
-        data_dir.parent.mkdir(parents=True, exist_ok=True)
         if not data_dir.is_dir():
-            data_dir.mkdir()
-            data_dir.chmod(0o755)  # whatever the umask; what is secret inside is closed by itself
+            make_directory(data_dir, 0o755)  # what is secret inside is closed by itself
     except OSError as error:
         raise BadUsage(
             f"cannot make {data_dir}: {error.strerror}; choose another --data-dir"

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from boreal.errors import BadUsage
-from boreal.local import cluster
+from boreal.local import cluster, pending_change
 from boreal.local.aws import NAME as AWS
 from boreal.local.fleet import ENGINE, MASTER_KEY
 from boreal.names import CONTROL, INSTANCE_NAMES, REPLICATOR, WAREHOUSE, is_storage_node
@@ -18,7 +19,16 @@ _CUSTOM_ENDPOINTS = "custom-endpoints.json"
 """Of releases without a catalog."""
 _LOCKS = "run"
 _EARLY_FILES = frozenset(
-    {_LOCKS, ENGINE, "logs", "tls", "master-password", MASTER_KEY, "prometheus-targets.json"}
+    {
+        _LOCKS,
+        ENGINE,
+        "logs",
+        "tls",
+        "master-password",
+        MASTER_KEY,
+        "prometheus-targets.json",
+        pending_change.FILE,
+    }
 )
 """Files that `up` writes before cluster.json. A directory with only these counts as empty."""
 _DATA = frozenset(
@@ -34,6 +44,8 @@ _DATA = frozenset(
     }
 )
 _OF_FILE_SYSTEMS = frozenset({"lost+found"})
+_DRAFT = re.compile(r"\.(.+)\.[0-9a-f]{8}")
+"""What an interrupted `write_atomic` leaves."""
 _SHOWN = 3
 
 
@@ -50,7 +62,11 @@ def is_unused(data_dir: Path) -> bool:
 def _others(data_dir: Path, ours: frozenset[str]) -> list[str]:
     """The names of the entries that are not in `ours`."""
     names = sorted(path.name for path in data_dir.iterdir())
-    return [name for name in names if not _is_of(name, ours | _OF_FILE_SYSTEMS)]
+    known = ours | _OF_FILE_SYSTEMS | {_CLUSTER_FILE}
+    # The user's key for --master-key may be here, as master-key.hex for example.
+    return [
+        name for name in names if _target_of(name) not in known and Path(name).stem != MASTER_KEY
+    ]
 
 
 def _data(data_dir: Path) -> frozenset[str]:
@@ -58,22 +74,23 @@ def _data(data_dir: Path) -> frozenset[str]:
     return _DATA.union(path.name for path in data_dir.iterdir() if is_storage_node(path.name))
 
 
-def _is_of(name: str, known: frozenset[str]) -> bool:
-    # An interrupted atomic write leaves .NAME.1a2b3c4d (files.py).
-    return name in known or name.removeprefix(".").rpartition(".")[0] in known | {_CLUSTER_FILE}
+def _target_of(name: str) -> str:
+    """The file that a draft was to become; any other name as it is."""
+    return draft[1] if (draft := _DRAFT.fullmatch(name)) else name
 
 
 @contextmanager
-def prepared(data_dir: Path) -> Iterator[None]:
+def prepared(data_dir: Path) -> Iterator[frozenset[str]]:
     """Create the directory if necessary, and remove it again unless a cluster was created.
 
-    BadUsage if a database server could not work there, or if it holds other files.
+    Yields the names that are in it already. BadUsage if a database server could not work there, or
+    if it holds other files.
     """
     made = [each for each in (data_dir, *data_dir.parents) if not each.exists()]
     try:
         cluster.prepare_directory(data_dir)
         _check_vacant(data_dir)
-        yield
+        yield frozenset(path.name for path in data_dir.iterdir())
     finally:
         if not has_cluster(data_dir):
             with suppress(OSError):  # it is not empty
@@ -96,11 +113,14 @@ def _check_vacant(data_dir: Path) -> None:
     )
 
 
-def remove_partial(data_dir: Path) -> None:
-    """Remove the files of an `up` that failed before cluster.json. The caller holds the lock."""
+def remove_partial(data_dir: Path, *, keep: frozenset[str]) -> None:
+    """Remove the files of an `up` that failed before cluster.json. The caller holds the lock.
+
+    `keep` is what was there before, such as the user's master key or certificate authority.
+    """
     if not has_cluster(data_dir):
-        _remove(data_dir, _EARLY_FILES - {_LOCKS})
-        _remove(data_dir, frozenset({_LOCKS}))
+        _remove(data_dir, _EARLY_FILES - {_LOCKS} - keep)
+        _remove(data_dir, frozenset({_LOCKS}) - keep)
 
 
 def delete_files(data_dir: Path) -> list[str]:
@@ -120,7 +140,7 @@ def delete_files(data_dir: Path) -> list[str]:
 
 def _remove(data_dir: Path, names: frozenset[str]) -> None:
     for path in data_dir.iterdir():
-        if not _is_of(path.name, names):
+        if _target_of(path.name) not in names:
             continue
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)

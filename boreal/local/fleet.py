@@ -96,7 +96,7 @@ class FleetConfig:
     archive_url: str = ""
     """The fleet's archive; empty: backups go into `local_archive`."""
     retention_days: int = 0
-    """The backup retention period of new clusters; 0: they are not backed up."""
+    """The last `boreal up --retention`, for a catalog without a default retention period."""
     archive_timeout_s: float = 0
     """How long durable WAL may wait for its upload; 0: the replicator's default."""
     backup_wal_bytes: int = 0

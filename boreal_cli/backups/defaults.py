@@ -7,22 +7,26 @@ import asyncio
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.errors import UnknownCall
 from boreal.local.cluster import ClusterConfig
-from boreal.names import DEFAULT_RETENTION_DAYS
+from boreal.local.command_lines import control_plane_runs
+from boreal.names import DEFAULT_RETENTION_DAYS, FIRST
 
 
 def default_retention(place: Place, asked: int | None) -> int:
     """The days that were asked for, else the fleet's default: 0 unless it is backed up."""
-    if asked is not None:
-        return asked
-    if isinstance(place, ClusterConfig):
-        return place.fleet.retention_days
-    return DEFAULT_RETENTION_DAYS if asyncio.run(_has_archive_url(place)) else 0
+    return asyncio.run(_fleet_default(place)) if asked is None else asked
 
 
-async def _has_archive_url(place: Place) -> bool:
+async def _fleet_default(place: Place) -> int:
+    if isinstance(place, ClusterConfig) and not control_plane_runs(place):
+        return place.fleet.retention_days  # the caller says that the fleet is down
     async with connect(place) as control:
         try:
+            first = await of_control_plane(control.catalog.find(FIRST), place)
+            if first and first.spec.fleet.HasField("default_retention_days"):
+                return first.spec.fleet.default_retention_days
+            if isinstance(place, ClusterConfig):  # its control plane is from before the FleetSpec
+                return place.fleet.retention_days
             listing = await of_control_plane(control.backups.listing(cached=True), place)
         except UnknownCall:  # a control plane from before backups
-            return False
-    return bool(listing.url) and not listing.in_data_dir
+            return 0
+    return DEFAULT_RETENTION_DAYS if listing.url and not listing.in_data_dir else 0

@@ -4,20 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import os
-from dataclasses import replace
 from typing import Final
 
-from boreal.client.control import connect
 from boreal.errors import BorealError
 from boreal.load_aware_timeout import stretched_s
 from boreal.local import environment, process_record
-from boreal.local.cluster import ClusterConfig, editing, where_option
+from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import command_line
 from boreal.local.fleet import MASTER_KEY
 from boreal.local.processes import LocalProcesses
 from boreal.local.replicator import has_local_archive
 from boreal.names import REPLICATOR
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal_cli.prepare import UpOptions
 from boreal_cli.printable import printable
 from boreal_cli.reporter import Reporter
@@ -38,19 +35,6 @@ def renew_replicator(config: ClusterConfig, options: UpOptions, processes: Local
         return False
     processes.restart(REPLICATOR, command)
     return True
-
-
-async def apply_retention(config: ClusterConfig, asked: int | None) -> None:
-    """Give the first cluster the period that was asked for, or the fleet's with a new archive."""
-
-    def apply(spec: ClusterSpec) -> None:
-        if asked is not None or not spec.backup_retention_days:
-            spec.backup_retention_days = config.fleet.retention_days
-
-    async with connect(config) as remote:
-        await remote.catalog.update(config.name, apply)
-    with editing(config.data_dir) as current:
-        replace(current, retention_pending=False).save()
 
 
 def check_archive(config: ClusterConfig, reporter: Reporter) -> None:

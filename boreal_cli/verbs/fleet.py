@@ -25,6 +25,7 @@ from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import agrees, cluster_option, data_dir_option, not_empty, was_named
 from boreal_cli.regions.options import region_name, round_trip_option
 from boreal_cli.size import Mebibytes, Size
+from boreal_cli.version_options import untested_option
 
 _LONGEST_ARCHIVE_TIMEOUT_S = 3600
 
@@ -142,6 +143,7 @@ _LONGEST_ARCHIVE_TIMEOUT_S = 3600
     help="Have its processes talk to each other, and to clients, unencrypted.  "
     "[default: with TLS, or as before]",
 )
+@untested_option
 @click.option(
     "--encrypt",
     is_flag=True,
@@ -215,6 +217,7 @@ def up(
     insecure: bool | None,
     encrypt: bool,
     master_key: Path | None,
+    allow_untested: bool,
     archive: str | None,
     retention: int | None,
     archive_timeout: float | None,
@@ -269,6 +272,7 @@ def up(
         insecure=insecure,
         encrypt=encrypt,
         master_key=master_key,
+        allow_untested=allow_untested,
         postgres=postgres,
         mysql=mysql,
         engine=engine,

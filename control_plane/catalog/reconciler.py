@@ -20,6 +20,7 @@ from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
 from boreal.types import InstanceName
 from control_plane.catalog.capacity import complete_capacity
+from control_plane.catalog.fleet_spec import complete_fleet
 from control_plane.catalog.plan import Observed, plan
 from control_plane.catalog.status import is_created, observed
 from control_plane.catalog.store import Catalog, Entry, now_ms
@@ -132,12 +133,18 @@ class Reconciler:
                 await self._runtime.adopt(spec)
             if entry.spec is before:  # no client changed it meanwhile
                 break
+        if pending := self._runtime.pending_change(spec.name):
+            pending.apply_to(spec)
+            self._service.store_settings(pending.settings)
         if not spec.snapshot and not spec.deleting:
             self._follow_members(spec)
             follow_fleet(spec, self._runtime.builds.default(spec.engine))
             complete_capacity(spec)
+            complete_fleet(spec, before)
         if spec != before or not spec.generation:
             entry.save(spec)
+        if pending:
+            await self._runtime.remove_pending_change(pending)
 
     def _follow_members(self, spec: ClusterSpec) -> None:
         """List the instances that report without being in the spec; forget those that ended."""

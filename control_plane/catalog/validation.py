@@ -20,9 +20,10 @@ from boreal.names import (
     check_engine,
     check_name,
 )
-from boreal.quotas import check_quotas, check_room
+from boreal.quotas import check_room
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 from control_plane.catalog.capacity import complete_capacity
+from control_plane.catalog.fleet_spec import complete_fleet
 from control_plane.catalog.upgrades.choice import keep_records
 from control_plane.cluster.replica import check_promoted
 from control_plane.cluster.view import Replica, ReplicaKind
@@ -181,7 +182,7 @@ def completed(
     complete_capacity(spec)
     _complete_endpoints(spec, custom_hosts)
     Window.parse(spec.maintenance_window)
-    check_quotas(spec)
+    complete_fleet(spec, before)
     keep_records(spec, before)
     return spec
 

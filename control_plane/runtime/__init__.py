@@ -8,11 +8,15 @@ the control plane may be killed at any point and then repeats it.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from boreal.errors import BadUsage
 from boreal.names import INSTANCE_NAMES
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Placement
 from control_plane.runtime.builds import Builds
+
+if TYPE_CHECKING:
+    from boreal.local.pending_change import PendingChange
 
 
 class Runtime:
@@ -54,6 +58,13 @@ class Runtime:
         Called before every `apply`. With `spec.generation` 0 the cluster is from a release without
         a catalog (or is the first cluster of a new fleet), and all that runs for it is imported.
         """
+
+    def pending_change(self, cluster: str) -> PendingChange | None:  # noqa: ARG002
+        """What was asked of a cluster while the catalog could not be told. Called after `adopt`."""
+        return None
+
+    async def remove_pending_change(self, applied: PendingChange) -> None:
+        """Forget a pending change that is durable in the catalog."""
 
     async def apply(self, spec: ClusterSpec, run: Collection[str] | None) -> Placement:  # noqa: ARG002
         """Provide the cluster's endpoints, and have exactly the instances in `run` started.

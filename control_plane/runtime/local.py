@@ -11,20 +11,28 @@ import shutil
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-from boreal.capacity import CapacityRange
-from boreal.client.capacity import add_instance, range_of, set_range
+from boreal.client.capacity import add_instance
 from boreal.errors import BadUsage, BorealError
 from boreal.instance_size import Size, read_size, write_size
-from boreal.local import allocation, cluster, data_dir, fork_server, prometheus, replicator, storage
+from boreal.local import (
+    allocation,
+    cluster,
+    data_dir,
+    fork_server,
+    pending_change,
+    prometheus,
+    replicator,
+    storage,
+)
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import command_line
 from boreal.local.master_key import ensure_master_key
+from boreal.local.pending_change import PendingChange
 from boreal.local.ports import is_free
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.local.tls_files import certify
@@ -98,8 +106,8 @@ class LocalRuntime(Runtime):
                 instance.external, instance.tier = False, entry.tier
                 if size := read_size(config.data_dir / entry.name):
                     instance.size.CopyFrom(InstanceSize(cpus=size.cpus, memory_mib=size.memory_mib))
-        if config.pending_capacity:
-            set_range(spec, CapacityRange.parse(config.pending_capacity))
+        if config.is_first and not spec.fleet.HasField("default_retention_days"):
+            spec.fleet.default_retention_days = config.fleet.retention_days
         placed = _placement(config).instances.values()
         idle = not config.is_first and placed and not any(each.started for each in placed)
         if not spec.generation:
@@ -109,6 +117,14 @@ class LocalRuntime(Runtime):
         was_stopped = not spec.generation or any(each.suspended for each in placed)
         if idle and was_stopped and spec.power == ClusterSpec.RUNNING:
             spec.power = ClusterSpec.PAUSED
+
+    def pending_change(self, cluster: str) -> PendingChange | None:
+        """The options of `boreal up`."""
+        return pending_change.read(self._fleet) if cluster == FIRST else None
+
+    async def remove_pending_change(self, applied: PendingChange) -> None:
+        """Delete its file."""
+        await self._in_thread(partial(pending_change.remove, self._fleet, applied))
 
     async def apply(self, spec: ClusterSpec, run: Collection[str] | None) -> Placement:
         """See `Runtime`. Starts and stops are complete when this returns."""
@@ -179,8 +195,6 @@ class LocalRuntime(Runtime):
         if config is None and spec.deleting:
             return None, ""
         config = config or self._create(spec)
-        if config.pending_capacity == str(range_of(spec)):
-            config = _without_pending_capacity(config)
         if run is not None:
             config = _stop(spec, config, run)
         for instance in () if spec.deleting else spec.instances:
@@ -263,15 +277,6 @@ def _allocate(instance: InstanceSpec, config: ClusterConfig) -> ClusterConfig:
             if read_size(config.data_dir / name) == size:
                 return config
         write_size(config.data_dir / name, size)
-    return config
-
-
-def _without_pending_capacity(config: ClusterConfig) -> ClusterConfig:
-    with cluster.editing(config.data_dir) as current:
-        if current.pending_capacity != config.pending_capacity:  # `boreal up` ran again
-            return current
-        config = replace(current, pending_capacity="")
-        config.save()
     return config
 
 

@@ -370,6 +370,7 @@ class ClusterSpec(_message.Message):
     FAILED_BUILDS_FIELD_NUMBER: _builtins.int
     FLEET_INSTALLATION_FIELD_NUMBER: _builtins.int
     INTEGRATIONS_FIELD_NUMBER: _builtins.int
+    FLEET_FIELD_NUMBER: _builtins.int
     QUOTAS_FIELD_NUMBER: _builtins.int
     uid: _builtins.str
     """Set by the control plane.
@@ -454,8 +455,12 @@ class ClusterSpec(_message.Message):
         """Zero-ETL, by id (a UUID). A cluster that has one cannot be deleted. Clones have none."""
 
     @_builtins.property
+    def fleet(self) -> Global___FleetSpec:
+        """of the first cluster only, whose store has the fleet's state"""
+
+    @_builtins.property
     def quotas(self) -> Global___Quotas:
-        """of the first cluster only; they hold for the whole fleet"""
+        """fleet.quotas under its earlier name; a change of either changes both"""
 
     def __init__(
         self,
@@ -490,15 +495,46 @@ class ClusterSpec(_message.Message):
         failed_builds: _abc.Iterable[Global___EngineBuild] | None = ...,
         fleet_installation: _builtins.str = ...,
         integrations: _abc.Mapping[_builtins.str, Global___IntegrationSpec] | None = ...,
+        fleet: Global___FleetSpec | None = ...,
         quotas: Global___Quotas | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "origin", b"origin", "quotas", b"quotas", "upgrade", b"upgrade"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "origin", b"origin", "quotas", b"quotas", "upgrade", b"upgrade"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backup_retention_days", b"backup_retention_days", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet_installation", b"fleet_installation", "generation", b"generation", "instances", b"instances", "integrations", b"integrations", "maintenance_window", b"maintenance_window", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backup_retention_days", b"backup_retention_days", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "fleet_installation", b"fleet_installation", "generation", b"generation", "instances", b"instances", "integrations", b"integrations", "maintenance_window", b"maintenance_window", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClusterSpec: _TypeAlias = ClusterSpec  # noqa: Y015
+
+@_typing.final
+class FleetSpec(_message.Message):
+    """What holds for all clusters."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUOTAS_FIELD_NUMBER: _builtins.int
+    DEFAULT_RETENTION_DAYS_FIELD_NUMBER: _builtins.int
+    default_retention_days: _builtins.int
+    """The backup_retention_days that `boreal` gives to a cluster that it creates, imports or
+    restores. Unset: 7 if the fleet has an archive URL, else 0.
+    """
+    @_builtins.property
+    def quotas(self) -> Global___Quotas: ...
+    def __init__(
+        self,
+        *,
+        quotas: Global___Quotas | None = ...,
+        default_retention_days: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_default_retention_days", b"_default_retention_days", "default_retention_days", b"default_retention_days", "quotas", b"quotas"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_default_retention_days", b"_default_retention_days", "default_retention_days", b"default_retention_days", "quotas", b"quotas"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__default_retention_days: _TypeAlias = _typing.Literal["default_retention_days"]  # noqa: Y015
+    _WhichOneofArgType__default_retention_days: _TypeAlias = _typing.Literal["_default_retention_days", b"_default_retention_days"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__default_retention_days) -> _WhichOneofReturnType__default_retention_days | None: ...
+
+Global___FleetSpec: _TypeAlias = FleetSpec  # noqa: Y015
 
 @_typing.final
 class Quotas(_message.Message):

@@ -13,6 +13,7 @@ import pytest
 from boreal.capacity import size_of
 from boreal.client.capacity import range_of
 from boreal.instance_size import read_size
+from boreal.local import pending_change
 from boreal.rpc.generated.catalog_pb2 import ClusterState
 from tests.e2e.clones import created
 from tests.e2e.local import LocalCluster, local_cluster
@@ -24,7 +25,7 @@ def test_up_gives_the_first_cluster_its_range(fleet):
     assert (str(range_of(spec)), spec.pause_after_s) == ("0.5:4", 0)
     assert [each.serverless for each in spec.instances] == [True]
     assert read_size(fleet.directory / "db-1") == size_of(4)
-    assert not fleet.config.pending_capacity
+    assert not pending_change.read(fleet.directory)
 
 
 def test_a_clone_with_a_minimum_above_0_does_not_pause(postgres):
