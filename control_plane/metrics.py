@@ -1,4 +1,4 @@
-"""The control plane's metrics: the cluster as its members report it.
+"""The control plane's metrics: each cluster as its members report it.
 
 The label `node` is a storage node's name, and `name` an instance's, since `instance` is Prometheus'
 own label.
@@ -7,15 +7,19 @@ own label.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from prometheus_client import Metric
 
+from boreal.names import FIRST
 from boreal.observability.histogram import Durations
-from boreal.observability.metrics import counters, gauge, gauges, histogram
+from boreal.observability.metrics import by_cluster, counters, gauge, gauges, histogram
 from boreal.rpc.generated import compute_pb2, control_pb2
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from control_plane.catalog.store import Entry
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.state import ControlState
+from control_plane.cluster.view import ReplicaStage
 
 _ROLES = {
     "writer": {compute_pb2.WRITER, compute_pb2.YIELDING},
@@ -24,8 +28,55 @@ _ROLES = {
 }
 
 
+class CatalogMetrics:
+    """Collects the metrics of every cluster.
+
+    A fleet may have hundreds of paused clones, so an inactive cluster has a single series. The
+    first cluster always has all.
+    """
+
+    def __init__(
+        self, catalog: Iterable[Entry], restarts: Callable[[], Mapping[str, int]] | None
+    ) -> None:
+        self._catalog = catalog
+        self._restarts = restarts
+        self._clusters = {entry: self._collector(entry, is_new=False) for entry in catalog}
+
+    def collect(self) -> Iterator[Metric]:
+        """All metrics. Runs on the event loop."""
+        self._clusters = {
+            entry: self._clusters.get(entry) or self._collector(entry, is_new=True)
+            for entry in self._catalog
+            if not entry.spec.snapshot
+        }
+        yield gauges(
+            "boreal_cluster_active",
+            "0 if the cluster is paused, stopped, without instances, or being restored or deleted.",
+            ("cluster",),
+            (((entry.spec.name,), _is_active(entry)) for entry in self._clusters),
+        )
+        yield from by_cluster(
+            (entry.spec.name, metrics.collect())
+            for entry, metrics in self._clusters.items()
+            if entry.spec.name == FIRST or _is_active(entry)
+        )
+
+    def _collector(self, entry: Entry, *, is_new: bool) -> ClusterMetrics:
+        restarts = self._restarts if entry.spec.name == FIRST else None
+        return ClusterMetrics(entry.service.status, entry.service.state, restarts, is_new=is_new)
+
+
+def _is_active(entry: Entry) -> bool:
+    spec, service = entry.spec, entry.service
+    if spec.power != ClusterSpec.RUNNING or spec.deleting:
+        return False
+    is_restored = service.replica.stage in {None, ReplicaStage.PROMOTED}
+    has_instances = any(not each.deleting for each in spec.instances)
+    return service.state.current.membership.is_secondary or (is_restored and has_instances)
+
+
 class ClusterMetrics:
-    """Collects the cluster's status, and counts its events.
+    """Collects one cluster's status, and counts its events.
 
     Counts start with this process. The store drops old events, so a count of the stored ones would
     fall, which Prometheus takes for a counter reset.
@@ -36,11 +87,14 @@ class ClusterMetrics:
         status: Callable[[], control_pb2.ClusterStatus],
         state: ControlState,
         restarts: Callable[[], Mapping[str, int]] | None,
+        *,
+        is_new: bool = False,
     ) -> None:
+        """`is_new`: this process has created the cluster, so all of its events count."""
         self._status = status
         self._state = state
         self._restarts = restarts
-        self._last_event = state.current.last_event
+        self._last_event = 0 if is_new else state.current.last_event
         self._events: Counter[EventKind] = Counter()
         self._failovers = Durations(first=14, last=26)
 

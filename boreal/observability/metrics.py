@@ -37,6 +37,7 @@ from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
 
 from boreal.errors import BadUsage
+from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.observability.histogram import Durations, Sizes
 from boreal.rpc.edge import certificates_end_at
@@ -211,6 +212,22 @@ def histograms(
         buckets = [(_bound(bound), float(count)) for bound, count in reading.buckets]
         family.add_metric(values, [*buckets, ("+Inf", float(reading.observations))], reading.total)
     return family
+
+
+def by_cluster(clusters: Iterable[tuple[str, Iterable[Metric]]]) -> Iterable[Metric]:
+    """Merge the families of several clusters, with each one's name in the label `cluster`.
+
+    The first cluster's series have no such label: users' rules and stored series rely on that.
+    """
+    merged: dict[str, Metric] = {}
+    for cluster, families in clusters:
+        for family in families:
+            if cluster != FIRST:
+                for sample in family.samples:
+                    sample.labels["cluster"] = cluster
+            if merged.setdefault(family.name, family) is not family:
+                merged[family.name].samples += family.samples
+    return merged.values()
 
 
 def _bound(bound: float) -> str:

@@ -24,7 +24,6 @@ from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from control_plane.endpoints.clone_endpoints import CatalogWatcher, ClusterEndpoints
 from control_plane.endpoints.listeners import Addresses, open_listeners
-from control_plane.endpoints.metrics import endpoint_metrics
 from control_plane.endpoints.router import Limits, Router
 from control_plane.endpoints.routing_watch import open_control_channel
 
@@ -49,14 +48,14 @@ async def serve(
         router = cluster.router
         for number in (signal.SIGTERM, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, router.stop)
+        catalog = CatalogWatcher(channel, cluster, at.host, new_cluster, others=others)
         metrics = served(
             at.host,
             metrics_port,
-            lambda: endpoint_metrics(router),
+            catalog.metrics,
             about={"component": "endpoints", "name": ENDPOINTS},
             ready=lambda: router.routed,
         )
-        catalog = CatalogWatcher(channel, cluster, at.host, new_cluster, others=others)
         with open_listeners(at, cluster.custom_endpoint, instances_at_both_ports=True) as listeners:
             async with metrics, _health(at.host, health_port, router), asyncio.TaskGroup() as tasks:
                 watching = tasks.create_task(catalog.run())

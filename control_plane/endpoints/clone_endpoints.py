@@ -8,20 +8,23 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Final, NoReturn
 
 from grpc import aio
+from prometheus_client import Metric
 
 from boreal.client.catalog import CatalogClient
 from boreal.errors import BorealError
 from boreal.observability import logs
-from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CustomEndpoint
+from boreal.observability.metrics import by_cluster
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, CustomEndpoint
 from control_plane.endpoints.auto_pause import AutoPause
 from control_plane.endpoints.listeners import Addresses, Listener, open_listeners
 from control_plane.endpoints.load_balancing import Selection
+from control_plane.endpoints.metrics import endpoint_metrics
 from control_plane.endpoints.protocols.by_engine import EngineProtocol
 from control_plane.endpoints.router import Limits, Router
 from control_plane.endpoints.routing_watch import watch_routing
@@ -52,6 +55,11 @@ class ClusterEndpoints:
             self._auto_pause.update(entry)
             self.router.set_membership(entry.state.membership)
             self.router.set_draining(frozenset(x.name for x in entry.spec.instances if x.draining))
+
+    @property
+    def is_in_use(self) -> bool:
+        """Whether the cluster runs, or a connection waits for it to resume."""
+        return self._entry.spec.power == ClusterSpec.RUNNING or any(self.router.waiting.values())
 
     def custom_endpoint(self, host: str) -> Selection:
         """The members of the custom endpoint at `host`; none if there is no such endpoint."""
@@ -103,6 +111,11 @@ class CatalogWatcher:
         self._new_cluster = new_cluster
         self._query = "" if others else main.name
         self._served: dict[_Key, tuple[ClusterEndpoints, asyncio.Task[None]]] = {}
+
+    def metrics(self) -> Iterable[Metric]:
+        """The metrics of the main cluster, and of the others that are in use."""
+        others = (cluster for cluster, _ in self._served.values() if cluster.is_in_use)
+        return by_cluster((x.name, endpoint_metrics(x.router)) for x in (self._main, *others))
 
     async def run(self) -> NoReturn:
         """Follow the catalog until cancelled."""

@@ -1,28 +1,36 @@
-# Alerts of a Boreal cluster. critical: clients are kept from working, or will be by the next
+# Alerts of a Boreal fleet. critical: clients are kept from working, or will be by the next
 # failure; warning: look at it today; info: something happened.
 #
 # Most rest on what the control plane reports. Where that would hide the worst while the control
 # plane itself is away, the instances' own metrics are asked too.
+#
+# The first cluster's series of the control plane and the endpoints have no label `cluster`.
 groups:
   - name: boreal-availability
     rules:
       - alert: BorealNoWriter
-        # A secondary region has no writer, also while its control plane is down.
+        # A secondary or inactive cluster needs no writer, also while the control plane is down.
         expr: >-
-          ((boreal_cluster_writer_serves == 0 and on () boreal_cluster_volume_ready == 1)
-          or (absent(boreal_cluster_writer_serves)
-          and on () absent(boreal_instance_state{state="writer",cluster=~"|main"} == 1)))
-          unless on () (min(boreal_cluster_secondary) or min(last_over_time(boreal_cluster_secondary[1d]))) == 1
+          ((boreal_cluster_writer_serves == 0 and on (cluster) boreal_cluster_volume_ready == 1)
+          or ((absent(boreal_instance_state{state="writer",cluster=~"|main"} == 1)
+          or max by (cluster) (boreal_instance_state{state="writer",cluster!~"|main"}
+          or 0 * up{job="boreal",component="compute",cluster!~"|main"}) == 0)
+          and on () absent(boreal_cluster_writer_serves)))
+          unless on (cluster) (min by (cluster) (boreal_cluster_secondary)
+          or min by (cluster) (last_over_time(boreal_cluster_secondary[1d]))) == 1
+          unless on (cluster) label_replace(max by (cluster) (boreal_cluster_active)
+          or max by (cluster) (last_over_time(boreal_cluster_active[1d])),
+          "cluster", "", "cluster", "main") == 0
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: No instance serves writes
+          summary: No instance of {{ or $labels.cluster "main" }} serves writes
           description: >-
             A failover takes a few seconds. `boreal events` tells whether one is under way; a writer
             cannot begin without four storage nodes.
       - alert: BorealNoWriteQuorum
         expr: >-
-          sum(boreal_cluster_storage_alive) < 4
+          sum by (cluster) (boreal_cluster_storage_alive) < 4
           or min(boreal_fleet_fewest_members_alive) < 4
           or sum by (instance) (boreal_link_state{state="streaming"}) < 4
         for: 15s
@@ -31,21 +39,23 @@ groups:
           summary: "{{ $value }} of six storage nodes are alive, or reached by the writer: commits wait"
           description: Four are needed to commit, three to read. Start the missing nodes.
       - alert: BorealNoFurtherNode
-        expr: sum(boreal_cluster_storage_alive) == 4 or min(boreal_fleet_fewest_members_alive) == 4
+        expr: >-
+          sum by (cluster) (boreal_cluster_storage_alive) == 4
+          or min(boreal_fleet_fewest_members_alive) == 4
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: Four of six storage nodes are alive; with one less, commits wait
           description: Start the missing nodes (`boreal status`, `boreal restart sn-N`).
       - alert: BorealZoneLost
-        expr: sum by (zone) (boreal_cluster_storage_alive) == 0
+        expr: sum by (cluster, zone) (boreal_cluster_storage_alive) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "No storage node of zone {{ $labels.zone }} is alive"
+          summary: No storage node of {{ or $labels.cluster "main" }} in zone {{ $labels.zone }} is alive
           description: Writes go on; with one more node lost they would not.
       - alert: BorealProcessDown
-        expr: up{job="boreal"} == 0
+        expr: up{job="boreal"} == 0 unless on (cluster) boreal_cluster_active == 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -63,13 +73,15 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} connections wait at the {{ $labels.endpoint }} endpoint"
+          summary: >-
+            {{ $value }} connections wait at the {{ $labels.endpoint }} endpoint of
+            {{ or $labels.cluster "main" }}
           description: No instance of that role takes connections.
 
   - name: boreal-redundancy
     rules:
       - alert: BorealStorageNodeAway
-        expr: boreal_cluster_storage_alive == 0 or boreal_fleet_node_alive == 0
+        expr: boreal_cluster_storage_alive{cluster=""} == 0 or boreal_fleet_node_alive == 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -358,17 +370,17 @@ groups:
         expr: increase(boreal_events_total{kind="failover_completed"}[10m]) > 0
         labels: {severity: info}
         annotations:
-          summary: The writer's role moved to another instance
+          summary: The writer's role of {{ or $labels.cluster "main" }} moved to another instance
           description: "`boreal events` tells why, and how long it took."
       - alert: BorealFailoverFailed
         expr: increase(boreal_events_total{kind="failover_failed"}[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: A failover failed
+          summary: A failover of {{ or $labels.cluster "main" }} failed
           description: "`boreal events` tells why."
       - alert: BorealInstanceLost
         expr: increase(boreal_events_total{kind="instance_lost"}[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: An instance was lost
+          summary: An instance of {{ or $labels.cluster "main" }} was lost
           description: "`boreal events` tells which one, and whether it is back."

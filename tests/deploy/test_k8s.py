@@ -50,11 +50,10 @@ INSTANCE_NAMES = [f"db-{number}" for number in range(1, 4)]
 def _found(rules: list[dict[str, Any]], labels: dict[str, str]) -> dict[str, str] | None:
     """The labels of a target that was discovered with `labels`; None: it is none.
 
-    As Prometheus' relabelling does, of which `keep` and `replace` by one label are used.
+    As Prometheus' relabelling does, of which `keep` and `replace` are used.
     """
     for rule in rules:
-        (source,) = rule["source_labels"]
-        value = labels.get(source, "")
+        value = ";".join(labels.get(source, "") for source in rule["source_labels"])
         matched = re.fullmatch(rule.get("regex", "(.*)"), value)
         if rule.get("action") == "keep":
             if not matched:

@@ -19,6 +19,7 @@ import yaml
 from prometheus_client import Metric
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
+from tests.e2e.clones import clone
 from tests.e2e.local import LocalCluster
 from tests.e2e.roles import settled
 from tests.support.prometheus import (
@@ -260,6 +261,29 @@ def test_alerts_are_sound_and_quiet_in_a_healthy_cluster(observed: Prometheus) -
 def _evaluated(observed: Prometheus) -> bool:
     groups = observed.ask("rules")["groups"]
     return all(rule["health"] != "unknown" for group in groups for rule in group["rules"])
+
+
+@needed
+def test_another_cluster_is_reported_while_it_runs(
+    cluster: LocalCluster, observed: Prometheus
+) -> None:
+    def reported(query: str, *values: float) -> None:
+        until(lambda: observed.values(query) == list(values), query)
+
+    with clone(cluster, "shop") as shop:
+        shop.query("select 1")
+        reported('boreal_cluster_writer_serves{cluster="shop"}', 1)
+        reported('boreal_cluster_writer_serves{cluster=""}', 1)
+        reported('sum(boreal_cluster_storage_alive{cluster="shop"})', 6)
+        reported('boreal_endpoint_routes{cluster="shop",endpoint="writer"}', 1)
+        assert _families(cluster)  # the parser refuses a family that appears twice
+        panel = dict(_dashboard_queries())["Instances serving"]
+        reported(panel.replace("$cluster", "shop"), 1)
+        reported(panel.replace("$cluster", "main"), 2)
+        cluster.boreal("down", "--cluster", "shop")
+        reported('boreal_cluster_active{cluster="shop"}', 0)
+        reported('boreal_cluster_writer_serves{cluster="shop"}')
+    reported("boreal_cluster_active", 1)
 
 
 @pytest.mark.long

@@ -249,3 +249,42 @@ def test_a_secondary_region_needs_no_writer(tmp_path: Path) -> None:
             "promoted": (secondary | promoted, {"BorealNoWriter"}),
         },
     )
+
+
+def of_shop(series: dict[str, str]) -> dict[str, str]:
+    """The control plane's and the endpoints' series among these, as those of another cluster."""
+    return {
+        (name if "{" in name else name + "{}").replace("{", '{cluster="shop",'): values
+        for name, values in series.items()
+        if name.startswith(("boreal_cluster_", "boreal_events_", "boreal_endpoint_"))
+    }
+
+
+def test_another_cluster_has_the_same_alerts(tmp_path: Path) -> None:
+    both = healthy() | of_shop(healthy())
+    of_node = {"BorealStorageNodeAway"}  # it fires once for the fleet
+    cases = {
+        alert: (both | of_shop(different), {alert, *ACCOMPANIED.get(alert, ())} - of_node)
+        for alert, different in CASES.items()
+        if of_shop(different)
+    }
+    beside_secondary = cases["BorealNoWriter"][0] | {"boreal_cluster_secondary": "1x40"}
+    unreported = {name: v for name, v in both.items() if not name.startswith("boreal_cluster_")}
+    unreported['boreal_instance_state{cluster="shop",state="writer"}'] = "0x40"
+    cases |= {
+        "beside a secondary": (beside_secondary, {"BorealNoWriter"}),
+        "without the control plane": (unreported, {"BorealNoWriter"}),
+        "main's zone": (both | away("sn-3", "sn-4"), cases["BorealZoneLost"][1] | of_node),
+    }
+    simulate(tmp_path, cases)
+
+
+def test_a_paused_cluster_needs_no_writer(tmp_path: Path) -> None:
+    paused = healthy() | {
+        'boreal_cluster_active{cluster="main"}': "0x40",
+        "boreal_cluster_writer_serves": "0x40",
+        'up{job="boreal",instance="db-1",component="compute",cluster="main"}': "0x40",
+    }
+    resumed = paused | {'boreal_cluster_active{cluster="main"}': "0x20 1x20"}
+    firing = {"BorealNoWriter", "BorealProcessDown"}
+    simulate(tmp_path, {"paused": (paused, set()), "resumed": (resumed, firing)})
