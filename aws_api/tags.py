@@ -8,13 +8,22 @@ from typing import Final
 from aws_api.wire.errors import AwsError
 
 MAX_TAGS: Final = 50
+_MAX_KEY_CHARACTERS: Final = 128
+_MAX_VALUE_CHARACTERS: Final = 256
 
 
 def added(tags: Mapping[str, str], given: Iterable[Mapping[str, str]], code: str) -> dict[str, str]:
-    """`tags` with those of a call. Raises AwsError of that code if there would be too many."""
+    """`tags` with those of a call. Raises AwsError of that code beyond AWS's limits."""
     merged = {**tags, **{tag.get("Key", ""): tag.get("Value", "") for tag in given}}
     if "" in merged.keys() - tags.keys():
         raise AwsError(code, "Each tag needs a Key.")
+    for key, value in merged.items() - tags.items():  # an earlier release stored longer ones
+        if len(key) > _MAX_KEY_CHARACTERS or len(value) > _MAX_VALUE_CHARACTERS:
+            raise AwsError(
+                code,
+                f"The tag {key[:_MAX_KEY_CHARACTERS]!r} is too long. A key has at most "
+                f"{_MAX_KEY_CHARACTERS} characters, and a value {_MAX_VALUE_CHARACTERS}.",
+            )
     if len(merged) > max(MAX_TAGS, len(tags)):
         raise AwsError(code, f"There can be {MAX_TAGS} tags at the most.")
     return merged

@@ -107,6 +107,7 @@ async def handle(
     handler = handlers.get(operation)
     if handler is None:
         raise AwsError("InvalidAction", f"Boreal has no {operation}.")
+    validation.check_sizes(operation, parameters)
     validation.check_counts(operation, parameters, strict=context.strict())
     for name, value in parameters.items():
         is_arn = isinstance(value, str) and value.startswith("arn:aws:rds:")

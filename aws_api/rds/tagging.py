@@ -79,8 +79,11 @@ async def _change(
 
 async def add(context: RdsContext, parameters: Parameters) -> Result:
     """AddTagsToResource."""
-    new = given_tags(parameters)
-    return await _change(context, parameters["ResourceName"], lambda tags: tags.update(new))
+
+    def change(tags: MutableMapping[str, str]) -> None:
+        tags.update(added(dict(tags), parameters["Tags"], "InvalidParameterValue"))
+
+    return await _change(context, parameters["ResourceName"], change)
 
 
 async def remove(context: RdsContext, parameters: Parameters) -> Result:

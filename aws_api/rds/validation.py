@@ -23,6 +23,17 @@ _PAGE_SIZES: Final[Mapping[str, tuple[int, int]]] = {
     "DescribeDBLogFiles": (1, _INT),
 }
 """Calls whose MaxRecords at AWS is not 20 to 100."""
+_MAX_CHARACTERS: Final = 255
+_LONGER_TEXTS: Final = (
+    (re.compile(r"DataFilter|PreSignedUrl"), 25_600),
+    (re.compile(r"ParameterValue|AllowedValues"), 4096),
+    (re.compile(r".*(Arn|KeyId|Description)|(Source|Resource|Replication|Snapshot).*"), 2048),
+)
+"""By the parameter's name. The last ones may be ARNs."""
+_MAX_MEMBERS: Final = 50
+_LONGER_LISTS: Final = {"Parameters": 1000, "SourceIds": 1000}
+_STORE_NO_TEXT: Final = ("Describe", "List", "Download", "Delete", "Remove")
+"""These calls must still reach what an earlier release stored under a longer name."""
 MINIMUM: Final = "MinCapacity"
 MAXIMUM: Final = "MaxCapacity"
 PAUSE: Final = "SecondsUntilAutoPause"
@@ -47,6 +58,27 @@ def check_counts(operation: str, parameters: Mapping[str, Any], *, strict: bool)
     ranges = {"MaxRecords": page_sizes, "NumberOfLines": (0, _INT), "Duration": (0, _INT)}
     for name, (least, most) in ranges.items():
         _check_range(name, parameters.get(name, least), least, most)
+
+
+def check_sizes(operation: str, parameters: Mapping[str, Any]) -> None:
+    """Bound every text and list that a call may store. RDS's service model has few bounds."""
+    if not operation.startswith(_STORE_NO_TEXT):
+        _check_size(operation, parameters)
+
+
+def _check_size(name: str, value: object) -> None:
+    if isinstance(value, str):
+        limits = (limit for names, limit in _LONGER_TEXTS if names.fullmatch(name))
+        if len(value) > (most := next(limits, _MAX_CHARACTERS)):
+            raise _invalid(f"{name} has {len(value)} characters. It can have {most} at the most.")
+    elif isinstance(value, Mapping):
+        for key in value.keys() - {"Tags"}:  # `tags.added` checks those
+            _check_size(key, value[key])
+    elif isinstance(value, list):
+        if len(value) > (most := _LONGER_LISTS.get(name, _MAX_MEMBERS)):
+            raise _invalid(f"{name} has {len(value)} members. It can have {most} at the most.")
+        for member in value:
+            _check_size(name, member)
 
 
 def _check_range(name: str, value: int, least: int, most: int) -> None:

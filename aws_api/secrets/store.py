@@ -17,6 +17,7 @@ CURRENT: Final = "AWSCURRENT"
 PREVIOUS: Final = "AWSPREVIOUS"
 PENDING: Final = "AWSPENDING"
 """Labels a new password that the database may or may not have yet."""
+_MAX_LABELS: Final = 20
 _KEPT_VERSIONS: Final = 20
 """Versions without a label that are kept. AWS keeps 100."""
 
@@ -87,6 +88,7 @@ def with_value(
     loose = [name for name, each in versions.items() if not each["stages"]]
     for name in loose[:-_KEPT_VERSIONS]:
         del versions[name]
+    _check_labels(secret, versions)
     return replace(secret, versions=versions, changed_at=now)
 
 
@@ -127,7 +129,19 @@ def with_stage(secret: Secret, stage: str, source: str | None, target: str | Non
         elif name == source and stage == CURRENT:
             stages.append(PREVIOUS)
         versions[name] = {**each, "stages": stages}
+    _check_labels(secret, versions)
     return replace(secret, versions=versions)
+
+
+def _check_labels(secret: Secret, versions: Mapping[str, Mapping[str, Any]]) -> None:
+    """A version with a label is never deleted, so this bounds the size of a secret."""
+    before, after = (
+        sum(len(version["stages"]) for version in each.values())
+        for each in (secret.versions, versions)
+    )
+    if after > max(before, _MAX_LABELS):
+        message = f"A secret can have {_MAX_LABELS} staging labels at the most."
+        raise AwsError("LimitExceededException", message)
 
 
 def current(secret: Secret, stage: str) -> str | None:
