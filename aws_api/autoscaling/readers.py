@@ -6,15 +6,9 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from aws_api.rds import instances
+from aws_api.rds.attributes import Transition, fields_of, set_fields
 from aws_api.rds.context import RdsContext
-from aws_api.rds.resources import (
-    AVAILABLE,
-    DELETING,
-    Cluster,
-    Instance,
-    fields_of,
-    set_fields,
-)
+from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance
 from boreal.client.catalog import is_serving
 from boreal.errors import BorealError
 from boreal.load_aware_timeout import stretched_s
@@ -61,11 +55,11 @@ async def add(context: RdsContext, writer: Instance, names: Sequence[str]) -> No
     given.pop("AvailabilityZone", None)
 
     def change(spec: ClusterSpec) -> None:
-        existing = {fields_of(each).get("name") for each in spec.instances}
+        existing = {fields_of(each).name for each in spec.instances}
         for name in (each for each in names if each not in existing):
             new = instances.new_spec(name, cluster.options, given)
             new.tags[_TAG] = f"cluster:{cluster.name}"
-            set_fields(new, auto_scaled=True, transition=["creating", context.clock()])
+            set_fields(new, auto_scaled=True, transition=Transition("creating", context.clock()))
             spec.instances.append(new)
 
     await context.update(cluster, change)
@@ -76,8 +70,8 @@ async def drain_only(context: RdsContext, cluster: Cluster, names: Collection[st
 
     def change(spec: ClusterSpec) -> None:
         for each in spec.instances:
-            if (fields := fields_of(each)).get("auto_scaled") and not each.deleting:
-                each.draining = fields["name"] in names
+            if (fields := fields_of(each)).auto_scaled and not each.deleting:
+                each.draining = fields.name in names
 
     own = (each for each in cluster.instances if each.is_auto_scaled and each.status != DELETING)
     if any(each.spec.draining != (each.name in names) for each in own):

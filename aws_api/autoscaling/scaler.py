@@ -96,10 +96,14 @@ class Scaler:
             await self.keep_alarms()
 
     def forget_deleted(self, inventory: Inventory) -> None:
-        """Delete the targets whose clusters are gone or going. Hold `lock`."""
+        """Delete the targets of deleted or replaced clusters, not of missing ones. Hold `lock`."""
         for target in list(self.store.targets.values()):
             cluster = inventory.clusters.get(target.cluster)
-            if cluster is None or cluster.key != target.cluster_key or cluster.spec.deleting:
+            if cluster is None:
+                is_deleted = target.cluster_key in self._context.deleted_keys
+            else:
+                is_deleted = cluster.key != target.cluster_key or cluster.spec.deleting
+            if is_deleted:
                 self.store.drop_target(target)
 
     async def keep_alarms(self) -> None:

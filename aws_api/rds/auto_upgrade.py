@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from aws_api.rds.attributes import options_of, set_options
 from aws_api.rds.options import AUTO_UPGRADE
-from aws_api.rds.resources import options_of, set_options
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 

@@ -20,6 +20,11 @@ from aws_api.rds import (
     sizes,
     storage_types,
 )
+from aws_api.rds.attributes import (
+    options_of,
+    set_fields,
+    set_options,
+)
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches, with_identifier
 from aws_api.rds.global_database import members
@@ -30,17 +35,7 @@ from aws_api.rds.refusals import (
     require_primary,
     require_runtime,
 )
-from aws_api.rds.resources import (
-    AVAILABLE,
-    DELETING,
-    RESTORE_FAILED,
-    STOPPED,
-    Cluster,
-    Inventory,
-    options_of,
-    set_fields,
-    set_options,
-)
+from aws_api.rds.resources import AVAILABLE, DELETING, RESTORE_FAILED, STOPPED, Cluster, Inventory
 from aws_api.rds.validation import MINIMUM
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError

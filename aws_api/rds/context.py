@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Coroutine, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -51,6 +51,7 @@ Parameters = Mapping[str, Any]
 Result = dict[str, Any]
 
 _ARCHIVE_S: Final = 5.0
+_REMEMBERED_DELETIONS: Final = 1000
 
 _log = logs.Log()
 
@@ -113,6 +114,8 @@ class RdsContext:
     """Wakes `backup_deletions`."""
     creating: set[str] = field(default_factory=set)
     """Keys of records whose catalog entry is being created, or marked for deletion."""
+    deleted_keys: deque[str] = field(default_factory=lambda: deque(maxlen=_REMEMBERED_DELETIONS))
+    """Keys of the entries whose deletion, or refused creation, this process has witnessed."""
     operations: dict[str, tuple[str, asyncio.Task[None]]] = field(default_factory=dict)
     """By cluster key: the status and the task of a running failover or backtrack."""
     tasks: set[asyncio.Task[object]] = field(default_factory=set)
@@ -167,9 +170,19 @@ class RdsContext:
         entries = self.watched.listing.entries if self.watched else ()
         return any(each.spec.backup_retention_days for each in entries)
 
-    def publish(self, listing: CatalogListing) -> None:
-        """Make it the `watched` listing, and wake all who wait for one."""
+    def publish(self, listing: CatalogListing, previous: Inventory | None = None) -> None:
+        """Make it the `watched` listing, and wake all who wait for one.
+
+        `previous` is the listing before it in the same watch. Only within one watch does a missing
+        entry mean a deletion: between two, the control plane may have lost its state.
+        """
         self.watched = self.view(listing)
+        keys = self.watched.record_keys()
+        known = dict.fromkeys(
+            [*self.deleted_keys, *(previous.record_keys() if previous else ())], True
+        )
+        self.deleted_keys.clear()
+        self.deleted_keys.extend(key for key, is_deleted in (known | keys).items() if is_deleted)
         self.changed.set()
         self.listed.set()
         self.listed = asyncio.Event()

@@ -8,21 +8,17 @@ from typing import Any, Final
 from aws_api import names
 from aws_api.engines.interface import Engine
 from aws_api.rds import describe, monitoring, options, sizes, validation
-from aws_api.rds.context import Parameters, RdsContext, Result
-from aws_api.rds.filters import matches, with_identifier
-from aws_api.rds.parameter_groups import INSTANCE, check_group
-from aws_api.rds.refusals import require_managed, require_monitoring_role, require_runtime
-from aws_api.rds.resources import (
-    AVAILABLE,
-    DELETING,
-    SERVERLESS,
-    STOPPED,
-    Cluster,
-    Instance,
+from aws_api.rds.attributes import (
+    Transition,
     options_of,
     set_fields,
     set_options,
 )
+from aws_api.rds.context import Parameters, RdsContext, Result
+from aws_api.rds.filters import matches, with_identifier
+from aws_api.rds.parameter_groups import INSTANCE, check_group
+from aws_api.rds.refusals import require_managed, require_monitoring_role, require_runtime
+from aws_api.rds.resources import AVAILABLE, DELETING, SERVERLESS, STOPPED, Cluster, Instance
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 from boreal.names import DEFAULT_TIER, FIRST, LAST_TIER, MAX_INSTANCES
@@ -116,7 +112,9 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
         new = new_spec(name, cluster.options, _accept(context, cluster, parameters))
         set_options(new, _monitoring(context, cluster, new, parameters))
         new.tags.update(given_tags(parameters))
-        set_fields(new, transition=["creating", 0 if cluster.is_restoring else context.clock()])
+        set_fields(
+            new, transition=Transition("creating", 0 if cluster.is_restoring else context.clock())
+        )
         cluster = await context.update(cluster, lambda spec: spec.instances.append(new))
     created = next(each for each in reversed(cluster.instances) if each.name == name)
     return {"DBInstance": describe.instance(context, created)}
@@ -164,7 +162,7 @@ def _check_status(instance: Instance, *allowed: str) -> None:
 
 def _restart(context: RdsContext, spec: InstanceSpec, status: str) -> None:
     spec.restarts += 1
-    set_fields(spec, transition=[status, context.clock()])
+    set_fields(spec, transition=Transition(status, context.clock()))
 
 
 async def modify(context: RdsContext, parameters: Parameters) -> Result:

@@ -14,8 +14,9 @@ from dataclasses import replace
 from typing import Final
 
 from aws_api.engines.interface import Engine, MasterUser, WrongPassword
+from aws_api.rds.attributes import set_fields
 from aws_api.rds.context import Parameters, RdsContext
-from aws_api.rds.resources import Cluster, Database, Inventory, Snapshot, set_fields
+from aws_api.rds.resources import Cluster, Database, Inventory, Snapshot
 from aws_api.records import Private, Records, Secret
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
@@ -148,6 +149,21 @@ def delete_unused_secrets(records: Records) -> None:
     for each in records.every(Secret):
         if each.cluster and each.arn not in used:
             records.drop(each)
+
+
+async def release_orphan(context: RdsContext, given: str) -> None:
+    """Make a managed secret an ordinary one if its cluster is missing. AwsError, BorealError."""
+    if not store.find(context.records, given).cluster:
+        return
+    creating = set(context.creating)
+    inventory = context.view(await context.control.catalog.listing())
+    secret = store.find(context.records, given)
+    owners = {each.name for each in context.records.every(Private) if each.secret == secret.arn}
+    if owners.isdisjoint({*inventory.record_keys(), *creating}):
+        with context.records.transaction():
+            context.records.put(replace(secret, cluster=""))
+            for key in owners:
+                context.change_private(key, secret="")
 
 
 def owner_of(context: RdsContext, inventory: Inventory | None, secret: Secret) -> Cluster | None:

@@ -23,17 +23,17 @@ from typing import Any, Final
 
 from aws_api import names
 from aws_api.rds import auto_upgrade, instances, options, provisioning, sizes, validation
-from aws_api.rds.context import RdsContext
-from aws_api.rds.resources import (
-    DELETING,
-    SERVERLESS,
+from aws_api.rds.attributes import (
+    SnapshotFields,
+    Transition,
     fields_of,
-    key_of,
+    has_fields,
     options_of,
-    scaling_of,
     set_fields,
     set_options,
 )
+from aws_api.rds.context import RdsContext
+from aws_api.rds.resources import DELETING, SERVERLESS, key_of, scaling_of
 from aws_api.records import Backtrack, Private, Record, Secret
 from boreal.client.capacity import instance_size
 from boreal.errors import BadUsage, NotNow
@@ -127,8 +127,8 @@ class Migration:
             old["needs_setup"] = bool(old.get("password"))
 
     def _is_its_cluster(self, old: _Old, spec: ClusterSpec) -> bool:
-        if spec.name == FIRST or fields_of(spec):
-            return fields_of(spec).get("resource_id") in {None, old["resource_id"]}
+        if spec.name == FIRST or has_fields(spec):
+            return fields_of(spec).resource_id in {"", old["resource_id"]}
         if self._format == 1:  # it adopted a clone that had the name already
             return not spec.snapshot and not _is_older(spec, old, 0.0)
         marker = self._data_dir / "clusters" / spec.name / "aws" / "created-by-api"
@@ -138,7 +138,7 @@ class Migration:
         spec = entry.spec
         if old["status"] == DELETING:
             await self._catalog.delete(spec.name, uid=spec.uid)
-        elif not fields_of(spec):
+        elif not has_fields(spec):
             # It may be a final snapshot. If its branch fails the entry goes, and it is taken again.
             if spec.deleting or not entry.state.volume_id:
                 raise NotNow(f"the snapshot {spec.name} is still being taken or deleted")
@@ -178,7 +178,7 @@ class Migration:
         own = [each for each in self._old("Instance") if each["cluster"] == cluster["name"]]
         members = {}
         for old in sorted(own, key=lambda old: not old["member"]):
-            known = (each for each in spec.instances if fields_of(each).get("name") == old["name"])
+            known = (each for each in spec.instances if fields_of(each).name == old["name"])
             found = next(known, None) or self._migrate_instance(old, cluster, spec)
             if found and found.name:
                 members[old["name"]] = found.name
@@ -187,7 +187,7 @@ class Migration:
     def _migrate_instance(self, old: _Old, cluster: _Old, spec: ClusterSpec) -> InstanceSpec | None:
         # An interrupted CreateDBInstance may have added its instance without noting the name.
         unnamed = old["status"] == "creating" and not old["member"]
-        free = [each for each in spec.instances if not fields_of(each)]
+        free = [each for each in spec.instances if not has_fields(each)]
         same = (i for i in free if i.name == old["member"] or (unnamed and spec.name != FIRST))
         found = next(same, None)
         if found is None and unnamed:
@@ -198,7 +198,7 @@ class Migration:
         found.tags.update(old["tags"])
         set_fields(found, options=old["flags"], **_pick(old, "name", "resource_id", "created_at"))
         if old["status"] in {"creating", "modifying"}:
-            set_fields(found, transition=[old["status"], self._context.clock()])
+            set_fields(found, transition=Transition(old["status"], self._context.clock()))
         if old["status"] == "modifying":
             sizes.set_class(found, old["flags"]["DBInstanceClass"], cluster["flags"])
             found.restarts += 1
@@ -206,7 +206,6 @@ class Migration:
         return found
 
     def _records(self) -> Iterator[Record]:
-        """The reconciler deletes those whose entries do not exist."""
         if self._format in {3, 4}:
             for old in self._old("Private"):
                 yield Private(**{key: old[key] for key in old.keys() - {"set_up_at"}})
@@ -214,6 +213,8 @@ class Migration:
         keys = {}
         for old in self._clusters:
             key = keys[old["name"]] = FIRST if old["home"] == FIRST else old["resource_id"]
+            if old["status"] == DELETING:
+                self._context.deleted_keys.append(key)
             yield Private(
                 name=key,
                 needs_group=old["status"] == "creating",
@@ -243,9 +244,9 @@ def _adopt_retention(spec: ClusterSpec) -> None:
     Automated snapshots are not archived: each would need a base image, and they expire anyway.
     """
     fields = fields_of(spec)
-    default = options.DEFAULT_RETENTION_DAYS if "name" in fields or spec.name == FIRST else 0
+    default = options.DEFAULT_RETENTION_DAYS if fields.name or spec.name == FIRST else 0
     days = options_of(spec).get(options.RETENTION, default)
-    if not fields.get("automated"):
+    if not (isinstance(fields, SnapshotFields) and fields.automated):
         spec.backup_retention_days = spec.backup_retention_days or days
     if not spec.snapshot and options.RETENTION in options_of(spec):
         set_options(spec, {options.RETENTION: None})
@@ -270,10 +271,10 @@ def _adopt_maintenance(spec: ClusterSpec) -> None:
     stored = options_of(spec)
     if spec.snapshot or spec.maintenance_window:  # the window marks it as done
         return
-    if "name" in fields_of(spec) or stored.keys() & {options.WINDOW, options.AUTO_UPGRADE}:
+    if fields_of(spec).name or stored.keys() & {options.WINDOW, options.AUTO_UPGRADE}:
         spec.maintenance_window = stored.get(options.WINDOW, DEFAULT_WINDOW)
         set_options(spec, {options.WINDOW: None})
-        auto_upgrade.choose(spec, on=stored.get(options.AUTO_UPGRADE, "name" in fields_of(spec)))
+        auto_upgrade.choose(spec, on=stored.get(options.AUTO_UPGRADE, bool(fields_of(spec).name)))
 
 
 def _new_cluster(old: _Old) -> ClusterSpec:
@@ -295,8 +296,8 @@ def _is_older(spec: ClusterSpec, old: _Old, skew_s: float) -> bool:
 
 
 def _is_its_snapshot(old: _Old, entry: CatalogEntry) -> bool:
-    if fields := fields_of(entry.spec):
-        return bool(fields.get("resource_id") == old["resource_id"])
+    if has_fields(entry.spec):
+        return bool(fields_of(entry.spec).resource_id == old["resource_id"])
     if old.get("volume"):
         return entry.spec.snapshot and entry.state.volume_id == old["volume"]
     is_new = not _is_older(entry.spec, old, _CLOCK_SKEW_S)

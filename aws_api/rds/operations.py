@@ -7,10 +7,11 @@ from dataclasses import replace
 from datetime import datetime
 
 from aws_api.rds import describe, master_user, options, restore_windows
+from aws_api.rds.attributes import Transition, set_fields, set_options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
 from aws_api.rds.refusals import require_data_api, require_primary, require_runtime
-from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, set_fields, set_options
+from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster
 from aws_api.records import Backtrack
 from aws_api.wire.errors import AwsError
 from boreal.client.recovery_target import RecoveryTarget
@@ -78,7 +79,7 @@ async def _set_power(
     def change(spec: ClusterSpec) -> None:
         spec.power = power
         for each in spec.instances if power == ClusterSpec.RUNNING else ():
-            set_fields(each, transition=["starting", context.clock()])
+            set_fields(each, transition=Transition("starting", context.clock()))
 
     return {"DBCluster": await describe.cluster(context, await context.update(cluster, change))}
 

@@ -1,7 +1,7 @@
 """Creation of catalog entries, shared by the Create, Restore, Copy and Delete calls.
 
 An entry's private record is written first, so that a crash never leaves a cluster without its
-password. The reconciler deletes a record whose entry did not come to exist.
+password. The reconciler deletes a record whose entry was refused.
 """
 
 from __future__ import annotations
@@ -14,19 +14,15 @@ from typing import Any, Final
 from aws_api import engines, names
 from aws_api.engines.interface import Engine, Family
 from aws_api.rds import auto_upgrade, describe, master_user, monitoring, options, sizes
+from aws_api.rds.attributes import (
+    fields_of,
+    set_fields,
+    set_options,
+)
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.parameter_groups import CLUSTER, apply_first_group, check_group, family_of_group
 from aws_api.rds.refusals import require_data_api, require_monitoring_role, require_runtime
-from aws_api.rds.resources import (
-    Cluster,
-    Database,
-    Inventory,
-    fields_of,
-    key_of,
-    set_fields,
-    set_options,
-    taken_of,
-)
+from aws_api.rds.resources import Cluster, Database, Inventory, key_of, taken_of
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage
@@ -188,6 +184,10 @@ def private_record(context: RdsContext, spec: ClusterSpec, **private: Any) -> It
     try:
         context.change_private(key_of(spec), **private)
         yield
+    except (BadUsage, AwsError):
+        if not spec.uid:  # it was to be created
+            context.deleted_keys.append(key_of(spec))
+        raise
     finally:
         context.creating.discard(key_of(spec))
         context.changed.set()
@@ -238,15 +238,15 @@ async def create_cluster(
     """
     fields = fields_of(spec)
     with private_record(context, spec, needs_setup=needs_setup, needs_group=True):
-        user = (fields["name"], fields["master_username"])
+        user = (fields.name, fields.master_username)
         master_user.store_password(context, key_of(spec), *user, password, managed=managed)
         await _create(context, spec)
-        cluster = await context.cluster(fields["name"])
+        cluster = await context.cluster(fields.name)
         try:
             await apply_first_group(context, cluster)
             if then:
                 await then(cluster)
-                cluster = await context.cluster(fields["name"])
+                cluster = await context.cluster(fields.name)
         except (BadUsage, AwsError):
             await context.update(cluster, lambda spec: spec.ClearField("deletion_protection"))
             await context.control.catalog.delete(spec.name, uid=cluster.spec.uid)
@@ -260,7 +260,7 @@ async def create_snapshot(
     """Take a snapshot. `password` is the master user's at that time, if a secret held it."""
     with private_record(context, spec, password=password, **private):
         await _create(context, spec)
-    snapshot = (await context.inventory()).snapshot(fields_of(spec)["name"])
+    snapshot = (await context.inventory()).snapshot(fields_of(spec).name)
     status = "copying" if snapshot.copied_from else "creating"
     return {"DBClusterSnapshot": {**describe.snapshot(context, snapshot), "Status": status}}
 

@@ -14,14 +14,14 @@ from functools import partial
 from typing import Final, NoReturn
 
 from aws_api.rds import backup_deletions, backups, master_user
+from aws_api.rds.attributes import fields_of, set_fields
 from aws_api.rds.context import RdsContext
 from aws_api.rds.operations import APPLYING
 from aws_api.rds.parameter_groups import apply_first_group
-from aws_api.rds.resources import Cluster, Inventory, fields_of, key_of, set_fields
+from aws_api.rds.resources import Cluster, Inventory
 from aws_api.records import Backtrack, Private
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage, BorealError
-from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState
 
@@ -38,8 +38,10 @@ async def watch_catalog(context: RdsContext) -> NoReturn:
     while True:
         with suppress(BorealError):  # the control plane is down
             async with aclosing(context.control.catalog.watch()) as listings:
+                previous = None
                 async for listing in listings:
-                    context.publish(listing)
+                    context.publish(listing, previous)
+                    previous = context.watched
         await asyncio.sleep(_RETRY_S)
 
 
@@ -93,7 +95,7 @@ async def _reconcile_cluster(context: RdsContext, cluster: Cluster) -> bool:
     if cluster.state.phase == ClusterState.CREATING:
         return True
     await _apply_group(context, cluster)
-    if any(each.transition and not each.transition[1] for each in cluster.instances):
+    if any(each.transition and not each.transition.since for each in cluster.instances):
         cluster = await context.update(cluster, partial(_start_transitions, now=context.clock()))
     if cluster.spec.power == ClusterSpec.PAUSED and any(i.transition for i in cluster.instances):
         await context.update(cluster, _resume)
@@ -126,8 +128,8 @@ async def _forget_failed_deletion(context: RdsContext, cluster: Cluster) -> None
 def _start_transitions(spec: ClusterSpec, now: float) -> None:
     """The time limit of the instances that were created during a restore runs from its end."""
     for each in spec.instances:
-        if (transition := fields_of(each).get("transition")) and not transition[1]:
-            set_fields(each, transition=[transition[0], now])
+        if (transition := fields_of(each).transition) and not transition.since:
+            set_fields(each, transition=replace(transition, since=now))
 
 
 def _resume(spec: ClusterSpec) -> None:
@@ -142,7 +144,7 @@ async def _end_transitions(context: RdsContext, cluster: Cluster) -> None:
 
     def change(spec: ClusterSpec) -> None:
         for each in spec.instances:
-            if each.name in serving and fields_of(each).get("transition") == done.get(each.name, 0):
+            if each.name in serving and fields_of(each).transition == done.get(each.name, 0):
                 set_fields(each, transition=None)
 
     if serving & done.keys():
@@ -160,14 +162,19 @@ async def _resolve_backtracks(context: RdsContext, cluster: Cluster) -> None:
 
 
 async def _clean_up(context: RdsContext, inventory: Inventory) -> bool:
-    """Delete the records of entries that no longer exist."""
+    """Delete the records of entries that are known to have been deleted.
+
+    Absence from the catalog proves nothing: it may be an older copy, or a new and empty one.
+    """
     records = context.records
     keys = {each.name for each in records.every(Private)}
     keys |= {each.cluster for each in records.every(Backtrack)}
-    if orphans := keys - context.creating - _keys(inventory):
+    keys &= set(context.deleted_keys)
+    keys |= {each.name for each in records.every(Private) if each.delete_backups}
+    if orphans := keys - context.creating - inventory.record_keys().keys():
         # Only a listing that is newer than the records proves that their entries are gone.
         inventory = context.view(await context.control.catalog.listing())
-        for key in orphans - _keys(inventory):
+        for key in orphans - inventory.record_keys().keys():
             if (private := context.private(key)).delete_backups:
                 await backups.delete_snapshots(context, inventory.backups(key))
             if private.backup_uid:
@@ -178,9 +185,3 @@ async def _clean_up(context: RdsContext, inventory: Inventory) -> bool:
                     records.drop(each)
     master_user.delete_unused_secrets(records)
     return True
-
-
-def _keys(inventory: Inventory) -> set[str]:
-    specs = [each.spec for each in inventory.entries.values()]
-    specs += [each.final_snapshot for each in specs if each.HasField("final_snapshot")]
-    return {FIRST, *map(key_of, specs)}

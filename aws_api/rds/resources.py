@@ -1,13 +1,11 @@
 """Catalog entries as RDS resources: DB clusters, instances, snapshots and custom endpoints. Pure.
 
-Fields that only AWS has are a JSON object in the attribute `aws` of the entry, instance or
-endpoint. Resources that another front end created have none, and get defaults. A backup in the
+Resources that another front end created have no `attributes`, and get defaults. A backup in the
 archive has the spec of its entry, so it converts in the same way.
 """
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Iterable, Mapping
 from copy import deepcopy
 from dataclasses import dataclass
@@ -15,6 +13,7 @@ from typing import Any, Final, TypeVar
 
 from aws_api import engines, names
 from aws_api.engines.interface import Engine, Family
+from aws_api.rds.attributes import SnapshotFields, Transition, fields_of, options_of
 from aws_api.rds.monitoring import Monitoring, effective
 from aws_api.rds.options import DEFAULTS, RETENTION, SCALING, WINDOW
 from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
@@ -36,7 +35,6 @@ from boreal.rpc.generated.catalog_pb2 import (
     InstanceSpec,
     IntegrationSpec,
 )
-from boreal.rpc.generated.regions_pb2 import GlobalCluster
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
 
 AVAILABLE: Final = "available"
@@ -46,33 +44,9 @@ UPGRADING: Final = "upgrading"
 RESTORE_FAILED: Final = "incompatible-restore"
 """AWS's waiters give up at this status, for a cluster and for an instance."""
 SERVERLESS: Final = "db.serverless"
-_ATTRIBUTE: Final = "aws"
 _FAILED_AFTER_S: Final = 600.0
 _ARCHIVING_S: Final = 600.0
 """How long a new snapshot waits for the archive at the most. Terraform waits twice as long."""
-
-Spec = ClusterSpec | InstanceSpec | CustomEndpoint | GlobalCluster
-
-
-def fields_of(spec: Spec) -> dict[str, Any]:
-    """The AWS-only fields of a spec."""
-    return dict(json.loads(spec.attributes.get(_ATTRIBUTE, "{}")))
-
-
-def set_fields(spec: Spec, **fields: Any) -> None:
-    """Change AWS-only fields in place."""
-    spec.attributes[_ATTRIBUTE] = json.dumps({**fields_of(spec), **fields})
-
-
-def options_of(spec: Spec) -> dict[str, Any]:
-    """The stored options of a spec, without defaults."""
-    return dict(fields_of(spec).get("options", {}))
-
-
-def set_options(spec: Spec, options: Mapping[str, Any]) -> None:
-    """Change stored options in place. None removes one."""
-    merged = {**options_of(spec), **options}
-    set_fields(spec, options={name: each for name, each in merged.items() if each is not None})
 
 
 def class_of(spec: InstanceSpec) -> str:
@@ -106,7 +80,7 @@ def key_of(spec: ClusterSpec) -> str:
 
 
 def _resource_id(spec: ClusterSpec) -> str:
-    return str(fields_of(spec).get("resource_id") or names.resource_id("cluster", spec.uid))
+    return fields_of(spec).resource_id or names.resource_id("cluster", spec.uid)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -235,14 +209,12 @@ class Instance(Resource):
     cluster: Cluster
     spec: InstanceSpec
     status: str
-    transition: list[Any] | None
-    """[status, Unix time] from a call that (re)starts it, until `reconciler` sees it serve.
-    The time is 0 while the cluster is being restored, which has no bound."""
+    transition: Transition | None
 
     @property
     def is_auto_scaled(self) -> bool:
         """Whether auto scaling added it. Unlike its tag, users cannot change this."""
-        return bool(fields_of(self.spec).get("auto_scaled"))
+        return fields_of(self.spec).auto_scaled
 
     @property
     def monitoring(self) -> Monitoring:
@@ -385,6 +357,12 @@ class Inventory:
             f"There is no DB cluster {resource_id}, and no continuous backup of it is retained.",
         )
 
+    def record_keys(self) -> dict[str, bool]:
+        """By the key of each entry and planned final snapshot: whether it is being deleted."""
+        specs = [each.spec for each in self.entries.values()]
+        specs += [each.final_snapshot for each in specs if each.HasField("final_snapshot")]
+        return {**{key_of(each): each.deleting for each in specs}, FIRST: False}
+
     def archived_as(self, source: Database) -> Backup | None:
         """Its backup, if the archive's last listing has one."""
         return next((x for x in self._archive.backups if x.spec.uid == source.spec.uid), None)
@@ -420,7 +398,7 @@ def _suffix(resource: Resource) -> str:
 def _precedence(resource: Cluster | Snapshot | Instance | Endpoint) -> tuple[bool, bool]:
     """What is in the catalog comes first, and a chosen identifier before a default one."""
     archived = isinstance(resource, Database) and resource.archived
-    return archived, "name" not in fields_of(resource.spec)
+    return archived, not fields_of(resource.spec).name
 
 
 def _awaits_archive(snapshot: Snapshot, now: float) -> bool:
@@ -448,22 +426,31 @@ def from_entry(entry: CatalogEntry, now: float, source: Database | None = None) 
     encrypted = spec.encrypted or bool(source and source.options["StorageEncrypted"])
     version = _unasked_version(entry)
     options = {**DEFAULTS, "EngineVersion": version, "StorageEncrypted": encrypted}
-    options |= fields.get("options", {})
+    options |= fields.options
     if not (spec.snapshot and RETENTION in options):
         options[RETENTION] = spec.backup_retention_days
-    common = {
-        "name": spec.name,
+    username, database = (source.master_username, source.database) if source else (MASTER_USER, "")
+    common: dict[str, Any] = {
+        "name": fields.name or spec.name,
         "resource_id": _resource_id(spec),
-        "created_at": spec.created_unix_ms / 1000,
-        "master_username": source.master_username if source else MASTER_USER,
-        "database": source.database if source else "",
-        **fields,
+        "created_at": fields.created_at or spec.created_unix_ms / 1000,
+        "master_username": fields.master_username or username,
+        "database": database if fields.database is None else fields.database,
+        "set_up_at": fields.set_up_at,
         "options": options,
         "spec": spec,
         "state": entry.state,
     }
-    if spec.snapshot:
-        return Snapshot(**{"automated": False, **taken_of(source, spec), **common})
+    if isinstance(fields, SnapshotFields):
+        name, resource_id, created_at = taken_of(source, spec).values()
+        return Snapshot(
+            **common,
+            cluster=fields.cluster or name,
+            cluster_resource_id=fields.cluster_resource_id or resource_id,
+            cluster_created_at=fields.cluster_created_at or created_at,
+            automated=fields.automated,
+            copied_from=fields.copied_from,
+        )
     options.setdefault("DeletionProtection", spec.deletion_protection or spec.name == FIRST)
     options[WINDOW] = spec.maintenance_window or options[WINDOW]
     if scaling := scaling_of(spec):
@@ -498,23 +485,23 @@ def _instance(cluster: Cluster, spec: InstanceSpec, entry: CatalogEntry, now: fl
     prefix = "" if spec.name.startswith(f"{cluster.name}-") else f"{cluster.name}-"
     seed = f"{cluster.spec.uid}/{spec.name}/{spec.created_unix_ms}"
     return Instance(
-        name=fields.get("name", prefix + spec.name),
-        resource_id=fields.get("resource_id") or names.resource_id("db", seed),
-        created_at=fields.get("created_at", spec.created_unix_ms / 1000 or cluster.created_at),
+        name=fields.name or prefix + spec.name,
+        resource_id=fields.resource_id or names.resource_id("db", seed),
+        created_at=fields.created_at or spec.created_unix_ms / 1000 or cluster.created_at,
         options={
-            **fields.get("options", {}),
+            **fields.options,
             "DBInstanceClass": class_of(spec),
             "PromotionTier": spec.tier,
         },
         cluster=cluster,
         spec=spec,
-        status=_instance_status(spec, entry, fields.get("transition"), now),
-        transition=fields.get("transition"),
+        status=_instance_status(spec, entry, fields.transition, now),
+        transition=fields.transition,
     )
 
 
 def _instance_status(
-    spec: InstanceSpec, entry: CatalogEntry, transition: list[Any] | None, now: float
+    spec: InstanceSpec, entry: CatalogEntry, transition: Transition | None, now: float
 ) -> str:
     if spec.deleting or entry.spec.deleting:
         return DELETING
@@ -523,8 +510,8 @@ def _instance_status(
     if entry.state.restore.failed:
         return RESTORE_FAILED
     if transition:
-        status, since = transition
-        return str(status) if not since or now - since < _FAILED_AFTER_S else "failed"
+        is_overdue = transition.since and now - transition.since >= _FAILED_AFTER_S
+        return "failed" if is_overdue else transition.status
     return UPGRADING if entry.spec.upgrade.stage in BUSY else _observed_status(spec, entry)
 
 
@@ -540,7 +527,7 @@ def _endpoint(cluster: Cluster, key: str) -> Endpoint:
     derived_id = names.resource_id("cluster-endpoint", f"{cluster.spec.uid}/{key}")
     return Endpoint(
         name=key,
-        resource_id=fields_of(spec).get("resource_id", derived_id),
+        resource_id=fields_of(spec).resource_id or derived_id,
         created_at=cluster.created_at,
         options={},
         cluster=cluster,

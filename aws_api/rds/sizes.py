@@ -7,8 +7,9 @@ from dataclasses import asdict
 from typing import Any
 
 from aws_api.rds import validation
+from aws_api.rds.attributes import set_options
 from aws_api.rds.options import SCALING
-from aws_api.rds.resources import SERVERLESS, class_of, scaling_of, set_options
+from aws_api.rds.resources import SERVERLESS, class_of, scaling_of
 from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
 from aws_api.wire.errors import AwsError
 from boreal.client.capacity import PAUSE_AFTER_S

@@ -6,19 +6,12 @@ from typing import Any, Final
 
 from aws_api import names
 from aws_api.rds import backups, describe, master_user, options, provisioning
+from aws_api.rds.attributes import set_fields, set_options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
 from aws_api.rds.global_database import lookup
 from aws_api.rds.refusals import require_in_catalog
-from aws_api.rds.resources import (
-    AVAILABLE,
-    STOPPED,
-    Database,
-    Inventory,
-    Snapshot,
-    set_fields,
-    set_options,
-)
+from aws_api.rds.resources import AVAILABLE, STOPPED, Database, Inventory, Snapshot
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 

@@ -7,6 +7,7 @@ import secrets
 import string
 import uuid
 from collections.abc import Callable, Coroutine, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any, Final, TypeVar
@@ -20,6 +21,7 @@ from aws_api.secrets import filters, store
 from aws_api.secrets.rotation import Rotation
 from aws_api.secrets.store import CURRENT
 from aws_api.wire.errors import AwsError
+from boreal.errors import BorealError
 
 _T = TypeVar("_T")
 
@@ -296,6 +298,8 @@ class SecretsManager:
                 "You can't use ForceDeleteWithoutRecovery in conjunction with "
                 "RecoveryWindowInDays.",
             )
+        with suppress(AwsError, BorealError):  # then it is unknown, or stays managed
+            await master_user.release_orphan(self._context, parameters["SecretId"])
         now = self._context.clock()
         if forced:
             return {**self._purge(parameters["SecretId"]), "DeletionDate": at(now)}

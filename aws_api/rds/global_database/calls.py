@@ -8,9 +8,10 @@ from typing import Final
 
 from aws_api import engines, names
 from aws_api.rds import describe, options
+from aws_api.rds.attributes import set_options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.global_database import lookup, model
-from aws_api.rds.resources import AVAILABLE, Cluster, set_options
+from aws_api.rds.resources import AVAILABLE, Cluster
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError

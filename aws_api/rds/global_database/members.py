@@ -9,11 +9,16 @@ from typing import Any, Final
 
 from aws_api import engines, names
 from aws_api.rds import monitoring, options, provisioning
+from aws_api.rds.attributes import (
+    fields_of,
+    options_of,
+    set_options,
+)
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.global_database import lookup, model
 from aws_api.rds.global_database.calls import NAME, with_primary
 from aws_api.rds.refusals import require_runtime
-from aws_api.rds.resources import Cluster, fields_of, options_of, set_options
+from aws_api.rds.resources import Cluster
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
@@ -170,7 +175,7 @@ async def _secondary_spec(
 
 
 async def _join(context: RdsContext, record: GlobalCluster, spec: ClusterSpec) -> Result:
-    identifier = fields_of(spec)["name"]
+    identifier = fields_of(spec).name
     note = partial(model.note_identifier, identifier=identifier, catalog_name=spec.name)
     await lookup.update(context, record, note)
     spec.origin.global_cluster = record.name

@@ -11,7 +11,12 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from aws_api import engines, names, tags
-from aws_api.rds.resources import AVAILABLE, Cluster, fields_of, options_of, set_fields
+from aws_api.rds.attributes import (
+    fields_of,
+    options_of,
+    set_fields,
+)
+from aws_api.rds.resources import AVAILABLE, Cluster
 from aws_api.wire.errors import AwsError
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState, Member, MemberState
 
@@ -26,7 +31,7 @@ _STATUSES: Final = {
 def note_identifier(record: GlobalCluster, identifier: str, catalog_name: str) -> None:
     """Keep a member's identifier in place, so that every region can show its ARN."""
     if identifier != catalog_name:
-        known = fields_of(record).get("identifiers", {})
+        known = fields_of(record).identifiers
         kept = {
             each.cluster: known[each.cluster] for each in record.members if each.cluster in known
         }
@@ -35,7 +40,7 @@ def note_identifier(record: GlobalCluster, identifier: str, catalog_name: str) -
 
 def identifier_of(record: GlobalCluster, member: Member) -> str:
     """A member's DBClusterIdentifier."""
-    return str(fields_of(record).get("identifiers", {}).get(member.cluster, member.cluster))
+    return fields_of(record).identifiers.get(member.cluster, member.cluster)
 
 
 def arn_of(record: GlobalCluster, region: str) -> str | None:

@@ -187,7 +187,7 @@ class FakeRds:
 
     def reconcile(self):
         if not self.catalog.down:
-            self.context.watched = asyncio.run(self.context.inventory())
+            self.context.publish(asyncio.run(self.catalog.listing()), self.context.watched)
             assert asyncio.run(reconciler.reconcile(self.context, self.context.watched))
             asyncio.run(backup_deletions.carry_out(self.context))
 

@@ -18,7 +18,7 @@ from aws_api.logs import exports
 from aws_api.logs.splitting import GAP, MAX_EVENT_BYTES, Splitter
 from aws_api.logs.store import LogStore
 from aws_api.rds import db_log_files
-from aws_api.rds.resources import set_options
+from aws_api.rds.attributes import set_options
 from boreal.accounts import Account
 from boreal.rpc.edge import listen, make_server, open_channel
 from boreal.rpc.generated import logs_pb2_grpc

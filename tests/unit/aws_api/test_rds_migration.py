@@ -136,7 +136,7 @@ def test_format_2_with_calls_under_way(rds, monkeypatch, writes):
     assert rds.cluster("new")["DbClusterResourceId"] == "cluster-new"
     assert "ending" not in rds.catalog.entries
     assert not rds.catalog.entries["replaced"].spec.attributes
-    assert [each.name for each in rds.records.every(Secret)] == ["of-app"]
+    assert [each.name for each in rds.records.every(Secret)] == ["of-app", "of-replaced"]
 
 
 def test_a_cluster_stays_until_its_interrupted_final_snapshot_is_taken(rds):

@@ -7,7 +7,7 @@ end the instances, and make the scaler's passes. A restart loses all but the fil
 import pytest
 
 from aws_api.cloudwatch.model import RDS, Rollup, Sample, StatisticSet
-from aws_api.rds.resources import fields_of, set_fields
+from aws_api.rds.attributes import fields_of, set_fields
 from boreal.errors import BadUsage, UnknownOutcome
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState, InstanceSpec
 from tests.support.aws_api.notifying import refused
@@ -146,6 +146,14 @@ def test_targets_and_policies_are_described_as_given_and_end_with_their_cluster(
     assert not shop.alarms()
 
 
+def test_a_policy_outlasts_a_catalog_that_lacks_its_cluster(shop):
+    shop.api.register_scalable_target(**TARGET, MinCapacity=1, MaxCapacity=2)
+    shop.put_policy()
+    del shop.catalog.entries["shop"]
+    shop.step()
+    assert shop.api.describe_scaling_policies(**RDS_ONLY)["ScalingPolicies"]
+
+
 def test_what_cannot_be_done_is_refused_with_the_reason(shop):
     api, bounds = shop.api, {"MinCapacity": 1, "MaxCapacity": 2}
     with refused("ObjectNotFoundException"):
@@ -183,7 +191,7 @@ def test_load_adds_readers_like_the_writer_and_its_return_cancels_their_removal(
     _, _, added, _ = shop.entry.spec.instances
     assert (added.tier, added.size.cpus) == (15, 2)
     assert added.tags == {"application-autoscaling:resourceId": "cluster:shop"}
-    assert fields_of(added)["name"].startswith("application-autoscaling-")
+    assert fields_of(added).name.startswith("application-autoscaling-")
 
     shop.report(1, 1)  # one reader has no data
     assert not shop.having("draining")
