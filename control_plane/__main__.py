@@ -62,7 +62,7 @@ from control_plane.fleet.service import StorageFleetService
 from control_plane.ha.etcd import STATE_HELP, EtcdAddress
 from control_plane.ha.state_export import export_state
 from control_plane.ha.term import await_leadership
-from control_plane.metrics import ClusterMetrics
+from control_plane.metrics import CatalogMetrics
 from control_plane.regions import member_loop, records
 from control_plane.regions import metrics as region_metrics
 from control_plane.regions.directory import Directory
@@ -212,7 +212,7 @@ async def _serve(
             catalog.run(responsive.run())
             _log.info("control plane serves", address=address, runtime=runtime.name)
             restarts = runtime.restarts if runtime.name == "local" else None
-            collected = ClusterMetrics(catalog.first.status, catalog.first.state, restarts)
+            collected = CatalogMetrics(catalog, restarts)
             about = {"component": "control", "name": CONTROL}
 
             def collect() -> Iterator[Metric]:
