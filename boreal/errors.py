@@ -31,6 +31,7 @@
     │   ├── NotMaterializable      storage cannot prove the page right, so it gives none
     │   ├── IngestStopped          the index met something it must not pass
     │   ├── DiskFull               no room; nothing was acknowledged
+    │   ├── RecoveryNeeded         the control plane's state is missing, damaged or an older one
     │   ├── QuorumUnavailable      too few nodes answer
     │   ├── Unreachable            the peer could not be reached; the request was not processed
     │   ├── ArchiveUnavailable     the archive's store did not do it
@@ -222,6 +223,22 @@ class DiskFull(Failed):
 
     retryable = True
     status = "RESOURCE_EXHAUSTED"
+
+
+class RecoveryNeeded(Failed):
+    """The control plane refuses all calls. Details: `send_copy`, for a storage node."""
+
+    retryable = True
+    status = "UNAVAILABLE"
+
+    @classmethod
+    def because(cls, cause: str, **details: int) -> RecoveryNeeded:
+        """The error for this cause, with the remedy."""
+        return cls(
+            f"{cause}. The control plane has stopped, and nothing was deleted. Run `boreal "
+            "recover`, or put its present state back and restart it",
+            **details,
+        )
 
 
 class QuorumUnavailable(Failed):

@@ -14,12 +14,12 @@ OPEN_FILES = 65_536
 """Enough for the highest quota of clusters (docs/limits.md) and the endpoints' connections."""
 
 
-def write_atomic(path: Path, content: str, *, mode: int = PRIVATE) -> None:
+def write_atomic(path: Path, content: str | bytes, *, mode: int = PRIVATE) -> None:
     """Replace `path` by `content`, durably: a crash leaves the old file or the new one."""
     draft = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     try:
-        with os.fdopen(descriptor, "w") as file:
+        with os.fdopen(descriptor, "w" if isinstance(content, str) else "wb") as file:
             file.write(content)
             file.flush()
             os.fsync(file.fileno())

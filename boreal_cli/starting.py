@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from boreal.client.control import ControlClient, connect, if_reachable
 from boreal.client.upgrades import UNDER_WAY
-from boreal.errors import BadUsage, ProcessFailed, UnknownCall
+from boreal.errors import BadUsage, ProcessFailed, UnknownCall, UnknownOutcome, Unreachable
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local import fork_server, storage, warehouse
 from boreal.local.cluster import ClusterConfig, load, where_option
@@ -112,17 +112,25 @@ class Start:
     async def _await_all(self) -> None:
         async with connect(self._config) as remote:
             await self._phase(self._control_answers(remote), "the control plane answers")
-            if not (self._config.fleet.links or self._config.secondary):
-                await self._await_writer(remote)
-                return
-            await joining.link_if_new(self._config, remote, self._round_trip_ms, self._reporter)
-            # A region that was away learns only now that it is no longer, or again, the primary.
-            await membership.in_current_role(
-                remote,
-                as_primary=lambda: self._await_writer(remote),
-                as_secondary=lambda: self._await_secondary(remote),
-            )
-            self._config = await membership.refresh(self._config, remote)
+            try:
+                await self._await_cluster(remote)
+            except (Unreachable, UnknownOutcome):
+                # A control plane that needs recovery ends its calls, and then names the cause.
+                await self._control_answers(remote)
+                raise
+
+    async def _await_cluster(self, remote: ControlClient) -> None:
+        if not (self._config.fleet.links or self._config.secondary):
+            await self._await_writer(remote)
+            return
+        await joining.link_if_new(self._config, remote, self._round_trip_ms, self._reporter)
+        # A region that was away learns only now that it is no longer, or again, the primary.
+        await membership.in_current_role(
+            remote,
+            as_primary=lambda: self._await_writer(remote),
+            as_secondary=lambda: self._await_secondary(remote),
+        )
+        self._config = await membership.refresh(self._config, remote)
 
     async def _await_writer(self, remote: ControlClient) -> None:
         leader = await self._power_on(remote)

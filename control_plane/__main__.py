@@ -8,7 +8,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractAsyncContextManager, closing
+from contextlib import AbstractAsyncContextManager, ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
@@ -21,7 +21,7 @@ from prometheus_client import Metric
 
 from boreal.capacity import CapacityRange
 from boreal.engines import POSTGRES
-from boreal.errors import BadUsage, BorealError
+from boreal.errors import BadUsage, BorealError, CorruptData, RecoveryNeeded
 from boreal.files import allow_open_files
 from boreal.names import CONTROL, ENGINE_TITLES, ENVIRONMENT_PREFIX, FIRST, REPLICATOR
 from boreal.observability import logs
@@ -32,6 +32,7 @@ from boreal.rpc.generated import (
     catalog_pb2_grpc,
     control_pb2_grpc,
     fleet_pb2_grpc,
+    recovery_pb2_grpc,
     regions_pb2_grpc,
 )
 from boreal.rpc.health import add_health
@@ -61,8 +62,10 @@ from control_plane.fleet.replacement import REPLACE_AFTER_S
 from control_plane.fleet.service import StorageFleetService
 from control_plane.ha.etcd import STATE_HELP, EtcdAddress
 from control_plane.ha.state_export import export_state
-from control_plane.ha.term import await_leadership
+from control_plane.ha.term import await_leadership, first_of
 from control_plane.metrics import CatalogMetrics
+from control_plane.recovery.copy_service import CatalogCopies
+from control_plane.recovery.service import RecoveryService
 from control_plane.regions import member_loop, records
 from control_plane.regions import metrics as region_metrics
 from control_plane.regions.directory import Directory
@@ -80,6 +83,7 @@ from control_plane.service import ControlService
 from control_plane.state_backend import LocalBackend, StateBackend
 
 _GRACE_S = 0.5
+_ABOUT = {"component": "control", "name": CONTROL}
 
 _log = logs.Log()
 
@@ -138,9 +142,7 @@ async def serve(config: ControlConfig, identity: Identity | None) -> None:
 
 def _standing_by(config: ControlConfig) -> AbstractAsyncContextManager[None]:
     """A standby serves only metrics, so that callers connect to the leader."""
-    return served(
-        config.host, config.metrics_port, list, about={"component": "control", "name": CONTROL}
-    )
+    return served(config.host, config.metrics_port, list, about=_ABOUT)
 
 
 async def _serve(
@@ -150,6 +152,45 @@ async def _serve(
     stopping: asyncio.Event,
     first_heartbeat_ms: int = FIRST_HEARTBEAT_TIMEOUT_MS,
 ) -> None:
+    while not stopping.is_set():
+        try:
+            with ExitStack() as stores:
+                cause = await _serve_catalog(
+                    config, directory, backend, stopping, first_heartbeat_ms, stores
+                )
+        except* CorruptData as damage:
+            cause = str(damage.exceptions[0])
+        if cause:
+            await _await_recovery(config, directory, backend, stopping, cause)
+    _log.info("control plane stopped")
+
+
+async def _await_recovery(
+    config: ControlConfig,
+    directory: Path,
+    backend: StateBackend,
+    stopping: asyncio.Event,
+    cause: str,
+) -> None:
+    _log.error("the control plane needs recovery", why=RecoveryNeeded.because(cause).message)
+    server, recovered = make_server(bulk=False), asyncio.Event()
+    RecoveryService(cause, directory, backend, config.data_dir, recovered.set).add_to(server)
+    listen(server, f"{config.host}:{config.port}")
+    await server.start()
+    async with served(config.host, config.metrics_port, list, about=_ABOUT, ready=lambda: False):
+        await first_of(stopping.wait(), recovered.wait())
+        await stop_server(server, _GRACE_S)
+
+
+async def _serve_catalog(
+    config: ControlConfig,
+    directory: Path,
+    backend: StateBackend,
+    stopping: asyncio.Event,
+    first_heartbeat_ms: int,
+    stores: ExitStack,
+) -> str:
+    """Serve until `stopping`, or until the storage nodes contradict the state: then say how."""
     responsive = ResponsiveClock()
     clock = StallFreeClock(responsive)
     fleet = ChangeSignal()
@@ -163,6 +204,7 @@ async def _serve(
             return partial(backend.put, (store / name).relative_to(directory))
 
         state = ControlState.open(store / STORE, kept(STORE))
+        stores.callback(state.close)  # also if a later store cannot be opened
         if store == directory:
             nodes.load(state)
         coordinator = Coordinator(
@@ -195,7 +237,7 @@ async def _serve(
                     entry.service.changed.notify()
 
             server = make_server(bulk=False)
-            replication, regions, storage = add_services(
+            replication, regions, storage, copies = add_services(
                 server,
                 catalog,
                 runtime,
@@ -213,7 +255,6 @@ async def _serve(
             _log.info("control plane serves", address=address, runtime=runtime.name)
             restarts = runtime.restarts if runtime.name == "local" else None
             collected = CatalogMetrics(catalog, restarts)
-            about = {"component": "control", "name": CONTROL}
 
             def collect() -> Iterator[Metric]:
                 return chain(
@@ -223,12 +264,13 @@ async def _serve(
                     region_metrics.collect(regions.links, regions.members),
                 )
 
-            async with served(config.host, config.metrics_port, collect, about=about):
+            async with served(config.host, config.metrics_port, collect, about=_ABOUT):
                 supervising = tasks.create_task(runtime.supervise(reconcile_soon))
-                await stopping.wait()
+                await first_of(stopping.wait(), copies.contradicted.wait())
                 supervising.cancel()
+                await copies.flush()
                 await stop_server(server, _GRACE_S)
-    _log.info("control plane stopped")
+    return copies.contradiction
 
 
 def add_services(
@@ -241,7 +283,7 @@ def add_services(
     region: str | None = None,
     replace_after_s: float = REPLACE_AFTER_S,
     monotonic: Clock = time.monotonic,
-) -> tuple[Replication, RegionsService, StorageFleetService]:
+) -> tuple[Replication, RegionsService, StorageFleetService, CatalogCopies]:
     """Serve all services and health checks, and begin to reconcile."""
     clock = replication_clock or StallFreeClock(monotonic, longest_s=1.5 * TICK_S)
     replicators = Replicators(clock, lambda _: runtime.pid_of(FIRST, REPLICATOR))
@@ -255,22 +297,30 @@ def add_services(
     directory.settle()
     joining = Joining(catalog, runtime, links, members, directory)
     replication = Replication(catalog, runtime, changed, clock, replicators, members)
-    service = CatalogService(catalog, runtime, changed, joining)
+    copies = CatalogCopies(catalog, nodes, changed)
+    service = CatalogService(catalog, runtime, changed, joining, copies.await_confirmed)
     regions = RegionsService(service, runtime, links, members, directory, joining)
     catalog.run(replication.run())
     catalog.run(links.run())
-    catalog.run(driver.run(runtime))
+
+    async def manage_storage_nodes() -> None:
+        await copies.await_confirmed()  # it deletes the directories of removed nodes
+        await driver.run(runtime)
+
+    catalog.run(manage_storage_nodes())
+    catalog.run(copies.run())
+    recovery_pb2_grpc.add_RecoveryServicer_to_server(copies, server)
     catalog.run(member_loop.run_all(service, links, members, joining, changed))
     regions_pb2_grpc.add_RegionsServicer_to_server(regions, server)
     catalog_pb2_grpc.add_CatalogServicer_to_server(service, server)
     storage = StorageFleetService(catalog, nodes, driver)
     fleet_pb2_grpc.add_StorageFleetServicer_to_server(storage, server)
     heartbeats = StorageHeartbeats(catalog, nodes, driver, changed, replication.backup_lsn)
-    control = ControlService(service, heartbeats, replication, regions)
+    control = ControlService(service, heartbeats, replication, regions, copies)
     control_pb2_grpc.add_ControlServicer_to_server(control, server)
     add_forwarding(server, replication.replicators, runtime)
     add_health(server)
-    return replication, regions, storage
+    return replication, regions, storage, copies
 
 
 def _runtime(name: str | None, launch: Path | None) -> Runtime:

@@ -18,6 +18,7 @@ from control_plane.catalog.service import CatalogService
 from control_plane.cluster.replica import check_promoted
 from control_plane.cluster_service import ClusterService
 from control_plane.fleet.heartbeats import StorageHeartbeats
+from control_plane.recovery.copy_service import CatalogCopies
 from control_plane.regions import views
 from control_plane.regions.service import RegionsService
 from control_plane.replication.service import Replication
@@ -37,7 +38,9 @@ class ControlService(control_pb2_grpc.ControlServicer):
         storage: StorageHeartbeats,
         replication: Replication,
         regions: RegionsService,
+        copies: CatalogCopies,
     ) -> None:
+        self._copies = copies
         self._catalog_service = catalog
         self._catalog = catalog.catalog
         self._storage = storage
@@ -50,6 +53,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self, request: control_pb2.StorageHeartbeatRequest, context: _Context
     ) -> control_pb2.StorageHeartbeatResponse:
         """Take a storage node's heartbeat, and answer with the volumes that it must hold."""
+        self._copies.check_heartbeat(request)
         return await self._storage.take(request)
 
     async def ReplicatorHeartbeat(
@@ -57,7 +61,9 @@ class ControlService(control_pb2_grpc.ControlServicer):
     ) -> control_pb2.ReplicatorHeartbeatResponse:
         """Take a replicator's heartbeat, and long-poll for other tasks."""
         wait_s = min(request.wait_ms / 1000, _LONGEST_POLL_S)
-        return await self._replication.heartbeat(request, wait_s)
+        answer = await self._replication.heartbeat(request, wait_s)
+        await self._copies.check_confirmed()
+        return answer
 
     async def RegionMessage(self, request: Envelope, context: _Context) -> Envelope:
         """Take a call of a linked region's control plane."""
@@ -123,6 +129,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
                 f"instance runs {engine[:80]}; start it with --engine {entry.spec.engine}"
             )
         answer = await entry.service.ComputeHeartbeat(request)
+        await self._copies.check_orders(entry)
         answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid
         if is_serverless(entry.spec, request.status.instance):
             answer.capacity.CopyFrom(entry.spec.capacity)

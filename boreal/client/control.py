@@ -20,7 +20,14 @@ from boreal.errors import BadUsage, NotWriter, UnknownOutcome, Unreachable
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import CONTROL, FIRST
 from boreal.rpc.edge import calling, open_channel
-from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, control_pb2, control_pb2_grpc
+from boreal.rpc.generated import (
+    compute_pb2,
+    compute_pb2_grpc,
+    control_pb2,
+    control_pb2_grpc,
+    recovery_pb2,
+    recovery_pb2_grpc,
+)
 from boreal.rpc.identity import Identity
 
 if TYPE_CHECKING:  # services use this module, and must not load boreal.local
@@ -32,6 +39,7 @@ _DEADLINE_S = 2.0
 _FAILOVER_DEADLINE_S = 90.0
 _BACKTRACK_DEADLINE_S = 330.0
 _SETTINGS_DEADLINE_S = 30.0
+_RECOVER_DEADLINE_S = 300.0
 _BUNDLE_DEADLINE_S = 60.0
 _VERIFY_DEADLINE_S = 6 * 3600.0
 
@@ -69,6 +77,7 @@ class ControlClient:
         self._agents: dict[str, compute_pb2_grpc.ComputeAsyncStub] = {}
         channel = self._channel(place.control_address)
         self._control: control_pb2_grpc.ControlAsyncStub = control_pb2_grpc.ControlStub(channel)
+        self._recovery = recovery_pb2_grpc.RecoveryStub(channel)
         self.catalog = CatalogClient(channel)
         self.backups = BackupsClient(channel, self.catalog)
         self.regions = RegionsClient(channel)
@@ -177,6 +186,12 @@ class ControlClient:
         with calling(CONTROL, "ListClusters"):
             answer = await self._control.ListClusters(request, timeout=stretched_s(_DEADLINE_S))
         return answer.clusters
+
+    async def recover(self, *, force: bool) -> recovery_pb2.RecoverResponse:
+        """Replace a state that needs recovery by the storage nodes' copy."""
+        request = recovery_pb2.RecoverRequest(force=force)
+        with calling(CONTROL, "Recover"):
+            return await self._recovery.Recover(request, timeout=stretched_s(_RECOVER_DEADLINE_S))
 
     # --- instances -------------------------------------------------------------------------------
 

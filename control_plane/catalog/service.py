@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from copy import deepcopy
 from typing import Any, Final, Protocol
@@ -54,9 +54,17 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
     """Validates and stores what clients ask for, and starts a reconciler for every entry."""
 
     def __init__(
-        self, catalog: Catalog, runtime: Runtime, changed: ChangeSignal, regions: LinkedRegions
+        self,
+        catalog: Catalog,
+        runtime: Runtime,
+        changed: ChangeSignal,
+        regions: LinkedRegions,
+        confirmed: Callable[[], Awaitable[None]],
     ) -> None:
-        """`changed` is signalled with every cluster's own signal."""
+        """`changed` is signalled with every cluster's own signal. `confirmed` returns once the
+        catalog is known not to be an older one.
+        """
+        self._confirmed = confirmed
         self.catalog = catalog
         self._runtime = runtime
         self._changed = changed
@@ -75,6 +83,8 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
     ) -> AsyncIterator[CatalogListing]:
         """The listing, whenever it differs from the last one."""
         await self._first_pass()
+        if not request.name:  # services delete what the whole listing lacks
+            await self._confirmed()
         sent = None
         while True:
             listing = self.listing(request.name)
@@ -92,6 +102,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             spec = self._admit_new(spec)  # other calls were handled meanwhile
         elif validation.is_linked(spec):
             spec = self._admit_new(await self._regions.resolve_origin(request))
+        validation.check_catalog_size(self.listing("").ByteSize(), spec, None)
         entry = self.catalog.add(spec)
         Reconciler.start(self.catalog, self._runtime, entry)
         await self._until(
@@ -117,6 +128,8 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         if entry.service.state.current.membership.stage is not Stage.ALONE:
             validation.check_running(request, before)
         spec = self._completed(request, entry)
+        if spec.ByteSize() > before.ByteSize():
+            validation.check_catalog_size(self.listing("").ByteSize(), spec, before)
         seen = observed(entry)
         integrations.check_change(
             spec,

@@ -40,6 +40,7 @@ from control_plane.fleet.volumes import VolumeIndex, affects_index
 from control_plane.state_backend import LocalBackend, StateBackend
 
 STORE: Final = "control.db"
+OTHERS: Final = "clusters"
 _REPLICATOR_STOPS_S: Final = 300.0
 """A replicator may still create the volume of a cluster that was just dropped. The store stays for
 this long, so that the storage nodes are told to delete that volume.
@@ -125,7 +126,7 @@ class Catalog:
         """
         self._data_dir = data_dir
         self._backend = backend or LocalBackend()
-        self._others = data_dir / "clusters"
+        self._others = data_dir / OTHERS
         self._open_one = open_one
         self.spawn = spawn
         self._entries: dict[str, Entry] = {}
@@ -158,6 +159,12 @@ class Catalog:
         """The cluster that always exists."""
         return self._entries[FIRST].service
 
+    def stores(self) -> dict[str, ClusterService]:
+        """Every store, also of dropped clusters, by its relative directory."""
+        stores = {f"{OTHERS}/{name}": entry.service for name, entry in self._entries.items()}
+        stores["."] = stores.pop(f"{OTHERS}/{FIRST}")
+        return stores | {f"{OTHERS}/{path.name}": each for path, each in self._dropped.items()}
+
     def find(self, name: str) -> Entry | None:
         """The entry of that name; the first cluster for an empty name."""
         return self._entries.get(name or FIRST)
@@ -186,6 +193,8 @@ class Catalog:
     def drop(self, entry: Entry) -> None:
         """Forget an entry whose instances are stopped, and have its volumes deleted."""
         name, service = entry.spec.name, entry.service
+        if revision := self.first.state.revision():  # or the nodes' copies would show it as lost
+            self.first.state.save_revision(revision + 1)
         service.state.give_up_all()
         there, gone = self._others / name, self._others / f".{name}-{entry.spec.uid}"
         self._backend.move(there.relative_to(self._data_dir), gone.relative_to(self._data_dir))

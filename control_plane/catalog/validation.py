@@ -30,6 +30,11 @@ from control_plane.cluster.view import Replica, ReplicaKind
 
 MAX_SPEC_BYTES: Final = 256 * 1024
 """A store must fit into one etcd value."""
+MAX_CATALOG_BYTES: Final = 6 << 20
+"""The listing is one gRPC message of at most 8 MiB, and the clusters' states grow by themselves."""
+_SMALL_CHANGE_BYTES: Final = 256
+_SMALL_CHANGES_RESERVE_BYTES: Final = 1 << 20
+"""So that a full catalog still records that a cluster pauses, reboots or is being deleted."""
 _MAX_OWNER: Final = 200
 _MAX_PORT: Final = 65_535
 _BACKUP_UID: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")
@@ -139,6 +144,17 @@ def engine_of(spec: ClusterSpec, source: ClusterSpec | None) -> str:
             f"for {engine}, create an empty cluster"
         )
     return engine
+
+
+def check_catalog_size(listing_bytes: int, spec: ClusterSpec, before: ClusterSpec | None) -> None:
+    """Raise BadUsage if a new or changed spec would make the catalog too large."""
+    growth = spec.ByteSize() - (before.ByteSize() if before else 0)
+    is_small = before is not None and growth <= _SMALL_CHANGE_BYTES
+    if listing_bytes + growth > MAX_CATALOG_BYTES + is_small * _SMALL_CHANGES_RESERVE_BYTES:
+        raise BadUsage(
+            f"the catalog has reached its limit of {MAX_CATALOG_BYTES >> 20} MiB; remove tags, "
+            "snapshots or clusters"
+        )
 
 
 def check_change(spec: ClusterSpec, before: ClusterSpec, replica: Replica | None = None) -> None:

@@ -6,7 +6,7 @@ import sqlite3
 from pathlib import Path
 from typing import Final
 
-from boreal.errors import BadUsage
+from boreal.errors import BadUsage, CorruptData
 from control_plane.cluster import backup_record, branches, events, membership, replica
 from control_plane.cluster.view import CREATION_EPOCH
 from control_plane.fleet import tables as fleet_tables
@@ -87,6 +87,8 @@ _STEPS: Final = (
     # Likewise: specs have integrations.
     "",
     fleet_tables.SCHEMA,
+    # Of the store's last copy on the storage nodes (control_plane.recovery).
+    "CREATE TABLE revision (number INTEGER NOT NULL) STRICT; INSERT INTO revision VALUES (0);",
 )
 """From each version to the next. A new store runs them too, so that all stores are alike."""
 _VERSION = _FIRST_VERSION + len(_STEPS)
@@ -95,7 +97,7 @@ _VERSION = _FIRST_VERSION + len(_STEPS)
 def connect(path: Path) -> sqlite3.Connection:
     """Open or create the store, and lock it exclusively.
 
-    BadUsage if it is in use or of another kind.
+    BadUsage if it is in use or of a later release; CorruptData.
     """
     connection = sqlite3.connect(path, isolation_level=None, timeout=1.0)
     try:
@@ -104,6 +106,8 @@ def connect(path: Path) -> sqlite3.Connection:
         connection.execute("PRAGMA journal_mode = WAL")
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA foreign_keys = ON")
+        if connection.execute("PRAGMA quick_check(1)").fetchone() != ("ok",):
+            raise CorruptData(f"{path} is damaged")
         (version,) = connection.execute("PRAGMA user_version").fetchone()
         if version == 0:
             connection.executescript(f"BEGIN IMMEDIATE; {FIRST} COMMIT;")
@@ -116,6 +120,8 @@ def connect(path: Path) -> sqlite3.Connection:
             )
     except sqlite3.DatabaseError as error:
         connection.close()
+        if error.sqlite_errorcode & 0xFF in {sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB}:
+            raise CorruptData(f"{path} is damaged: {error}") from error
         raise BadUsage(
             f"cannot open {path}: {error}. It is either in use by another control plane, or "
             "not a control plane's store"

@@ -142,6 +142,19 @@ class ControlState:
         """The committed state."""
         return self._current
 
+    def serialize(self) -> bytes:
+        """The whole store, as the content of a file."""
+        return self._connection.serialize()
+
+    def revision(self) -> int:
+        """The revision at which the store was last copied to the storage nodes; 0: never."""
+        return int(self._connection.execute("SELECT number FROM revision").fetchone()[0])
+
+    def save_revision(self, revision: int) -> None:
+        """Record the revision of a copy, before it is made."""
+        with self._transaction() as db:
+            db.execute("UPDATE revision SET number = ?", (revision,))
+
     def spec(self) -> str:
         """The cluster's entry in the catalog; empty in a store that had none yet."""
         row = self._connection.execute("SELECT json FROM spec").fetchone()

@@ -99,15 +99,15 @@ async def await_leadership(
             _log.info("this control plane stands by", why=found.why)
         if found.led_at:
             key = leader_key(address.prefix)
-            await _first_of(end.wait(), wait_for_change(address, identity, key, found.led_at))
+            await first_of(end.wait(), wait_for_change(address, identity, key, found.led_at))
             led_at = time.monotonic()
         else:
-            await _first_of(end.wait(), asyncio.sleep(_RETRY_S))
+            await first_of(end.wait(), asyncio.sleep(_RETRY_S))
     etcd.close()
     return None
 
 
-async def _first_of(*waits: Coroutine[Any, Any, object]) -> None:
+async def first_of(*waits: Coroutine[Any, Any, object]) -> None:
     """Wait for the first to finish, propagate its exception, and cancel the others."""
     tasks = [asyncio.ensure_future(wait) for wait in waits]
     try:

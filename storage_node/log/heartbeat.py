@@ -9,12 +9,15 @@ import uuid
 from collections.abc import Callable, Iterable
 from typing import NoReturn
 
+from grpc import aio
+
 from boreal.errors import BadUsage, BorealError
 from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc, fleet_pb2
 from boreal.types import VolumeId
+from storage_node.catalog_copy import CatalogCopy
 from storage_node.config import StorageConfig
 from storage_node.log.disk_usage import DiskUsage
 from storage_node.log.heartbeat_delta import HeartbeatDelta
@@ -57,6 +60,7 @@ class Heartbeat:
         self._membership = membership
         self._news = news
         self._id = node_id
+        self._catalog = CatalogCopy(config.name, config.data_dir)
         self._disk = DiskUsage(config, volumes)
         self._told_space: fleet_pb2.DiskSpace | None = None
         self._told_scrub: fleet_pb2.ScrubReport | None = None
@@ -68,10 +72,12 @@ class Heartbeat:
     async def run(self) -> NoReturn:
         """Send heartbeats until cancelled. BadUsage if the control plane refuses this node."""
         async with open_channel(self._config.control, bulk=False) as channel:
-            await self._beat_on(control_pb2_grpc.ControlStub(channel))
+            await self._beat_on(channel)
 
-    async def _beat_on(self, control: control_pb2_grpc.ControlAsyncStub) -> NoReturn:
+    async def _beat_on(self, channel: aio.Channel) -> NoReturn:
+        control = control_pb2_grpc.ControlStub(channel)
         async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._catalog.run(channel))
             tasks.create_task(self._disk.run())
             while True:
                 self._news.clear()
@@ -134,6 +140,7 @@ class Heartbeat:
             groups_version=self._membership.groups_version,
             disk=space if full or space != self._told_space else None,
             scrub=scrub if full or scrub != self._told_scrub else None,
+            catalog=self._catalog.manifest if full else None,
         )
 
     def _node(self) -> control_pb2.StorageNode:

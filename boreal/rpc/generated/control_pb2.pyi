@@ -12,6 +12,7 @@ from boreal.rpc.generated import catalog_pb2 as _catalog_pb2
 from boreal.rpc.generated import common_pb2 as _common_pb2
 from boreal.rpc.generated import compute_pb2 as _compute_pb2
 from boreal.rpc.generated import fleet_pb2 as _fleet_pb2
+from boreal.rpc.generated import recovery_pb2 as _recovery_pb2
 from boreal.rpc.generated import regions_pb2 as _regions_pb2
 from boreal.rpc.generated import replicator_pb2 as _replicator_pb2
 from collections import abc as _abc
@@ -178,6 +179,7 @@ class StorageHeartbeatRequest(_message.Message):
     GROUPS_VERSION_FIELD_NUMBER: _builtins.int
     DISK_FIELD_NUMBER: _builtins.int
     SCRUB_FIELD_NUMBER: _builtins.int
+    CATALOG_FIELD_NUMBER: _builtins.int
     incarnation: _builtins.str
     pid: _builtins.int
     wait_ms: _builtins.int
@@ -213,6 +215,10 @@ class StorageHeartbeatRequest(_message.Message):
     def scrub(self) -> _fleet_pb2.ScrubReport:
         """unset: as before"""
 
+    @_builtins.property
+    def catalog(self) -> _recovery_pb2.CatalogManifest:
+        """of its copy; in every full report, except of an earlier release"""
+
     def __init__(
         self,
         *,
@@ -228,10 +234,11 @@ class StorageHeartbeatRequest(_message.Message):
         groups_version: _builtins.str = ...,
         disk: _fleet_pb2.DiskSpace | None = ...,
         scrub: _fleet_pb2.ScrubReport | None = ...,
+        catalog: _recovery_pb2.CatalogManifest | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "known", b"known", "node", b"node", "scrub", b"scrub"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["catalog", b"catalog", "disk", b"disk", "known", b"known", "node", b"node", "scrub", b"scrub"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["coming", b"coming", "disk", b"disk", "groups_version", b"groups_version", "incarnation", b"incarnation", "known", b"known", "node", b"node", "pid", b"pid", "points", b"points", "rest_as_told", b"rest_as_told", "scrub", b"scrub", "segments", b"segments", "wait_ms", b"wait_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["catalog", b"catalog", "coming", b"coming", "disk", b"disk", "groups_version", b"groups_version", "incarnation", b"incarnation", "known", b"known", "node", b"node", "pid", b"pid", "points", b"points", "rest_as_told", b"rest_as_told", "scrub", b"scrub", "segments", b"segments", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -407,8 +407,8 @@ def test_up_while_another_is_at_work(config: cluster.ClusterConfig) -> None:
 
 def test_up_that_fails_shows_the_culprits_last_words(config: cluster.ClusterConfig) -> None:
     (config.data_dir / "control").mkdir()
-    (config.data_dir / "control" / "control.db").write_text("something else " * 1000)
-    with pytest.raises(ProcessFailed, match="not a database") as failure:
+    (config.data_dir / "control" / "control.db").mkdir()
+    with pytest.raises(ProcessFailed, match="unable to open") as failure:
         bring_up(UpOptions(data_dir=config.data_dir))
     assert failure.value.message.startswith("control ended")
     assert f"boreal logs --data-dir {config.data_dir} control" in failure.value.message

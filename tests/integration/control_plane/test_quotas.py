@@ -14,7 +14,7 @@ from boreal.errors import BadUsage
 from boreal.names import FIRST, MAX_QUOTA
 from boreal.quotas import usage
 from boreal.rpc.generated import control_pb2_grpc
-from boreal.rpc.generated.catalog_pb2 import Quotas
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Quotas
 from tests.support.control_plane.fleet import Fleet, served
 
 
@@ -49,3 +49,18 @@ async def test_quotas_are_enforced_changed_and_kept(tmp_path):
     async with served(tmp_path) as (channel, _, _):
         catalog = CatalogClient(channel)
         assert await used() == {"clusters": (3, 1), "snapshots": (1, 1)}
+
+
+async def test_a_catalog_at_its_size_limit_is_still_listed_and_changed(tmp_path):
+    async def fill():
+        for number in range(40):
+            await catalog.create(ClusterSpec(name=f"c{number}", attributes={"x": "x" * 250_000}))
+
+    async with served(tmp_path) as (channel, _, _):
+        catalog = CatalogClient(channel)
+        with pytest.raises(BadUsage, match="limit of 6 MiB"):
+            await fill()
+        with pytest.raises(BadUsage, match="limit of 6 MiB"):
+            await catalog.update(FIRST, lambda spec: spec.attributes.update(x="x" * 250_000))
+        await catalog.update("c0", lambda spec: spec.attributes.update(status="deleting"))
+        assert len((await catalog.listing()).entries) == 26

@@ -176,7 +176,7 @@ async def served(
     with closing(Catalog(data_dir, open_cluster, asyncio.create_task)) as clusters:
         server = make_server()
         runtime = runtime or Runtime()
-        replication, _, _ = add_services(server, clusters, runtime, nodes, fleet, replication_clock)
+        replication, *_ = add_services(server, clusters, runtime, nodes, fleet, replication_clock)
         port = server.add_insecure_port("127.0.0.1:0")
         await server.start()
         async with open_channel(f"127.0.0.1:{port}") as channel:

@@ -1,0 +1,298 @@
+"""Publishes the catalog to the storage nodes, and checks it against the copies that they have."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import zlib
+from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final, NoReturn
+
+from grpc import aio
+
+from boreal.errors import BadUsage, BorealError, NotNow, RecoveryNeeded
+from boreal.names import FIRST
+from boreal.observability import logs
+from boreal.quorum import SIX_WAY
+from boreal.rpc.generated import recovery_pb2, recovery_pb2_grpc
+from boreal.rpc.generated.control_pb2 import StorageHeartbeatRequest
+from boreal.rpc.generated.recovery_pb2 import CatalogManifest, CopyPart, StoreFiles
+from control_plane.catalog.store import Catalog, Entry, now_ms
+from control_plane.change_signal import ChangeSignal
+from control_plane.cluster_service import ClusterService
+from control_plane.fleet.nodes import StorageNodes
+from control_plane.recovery.rules import ROOT, contradiction, is_dropped
+
+_PUBLISH_S: Final = 1.0
+"""Changes of volumes and of members are published at once, all others within this time."""
+_POLL_S: Final = 45.0
+_WAIT_S: Final = 1.0
+_CONFIRM_S: Final = 30.0
+_ZLIB_LEVEL: Final = 1
+_MISSING: Final = "the control plane's state is missing, and the storage nodes hold a fleet's data"
+
+_Context = aio.ServicerContext[Any, Any]
+_log = logs.Log()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _PackedStore:
+    """A store as it is copied, and the immutable state that it had then."""
+
+    content: bytes
+    sha256: bytes
+    state: object
+    settings: object
+
+    @classmethod
+    def of(cls, service: ClusterService) -> _PackedStore:
+        files = StoreFiles(database=service.state.serialize(), settings=service.settings)
+        content = zlib.compress(files.SerializeToString(deterministic=True), _ZLIB_LEVEL)
+        return cls(
+            content=content,
+            sha256=hashlib.sha256(content).digest(),
+            state=service.state.current,
+            settings=service.settings,
+        )
+
+    def is_current(self, service: ClusterService) -> bool:
+        return self.state is service.state.current and self.settings is service.settings
+
+
+class CatalogCopies(recovery_pb2_grpc.RecoveryServicer):
+    """The Recovery service of a control plane that serves.
+
+    Invariants: a revision is committed before a node can have it, and none is published before a
+    read quorum of nodes has confirmed the state. So an older state never overtakes the copies.
+    """
+
+    def __init__(self, catalog: Catalog, nodes: StorageNodes, changed: ChangeSignal) -> None:
+        self._catalog = catalog
+        self._nodes = nodes
+        self._changed = changed
+        self.contradicted = asyncio.Event()
+        self.contradiction = ""
+        """Why the state must not be used. Once set, it stays."""
+        self._was_copied = catalog.first.state.revision() > 0
+        self._stored: dict[str, int | None] = {}
+        """The revision on each node that has confirmed the state; None: of an earlier release."""
+        self._foreign: set[str] = set()
+        """The nodes that have another fleet's catalog."""
+        self._manifest = CatalogManifest()
+        """The last one published; before that, the newest that a node has."""
+        self._packed: dict[str, _PackedStore] = {}
+        self._published: dict[bytes, bytes] = {}
+        """The stores of `_manifest` by their hash; empty until this process has published."""
+        self._volumes = {
+            entry.spec.uid: (entry.service.state.current.volume, 0) for entry in catalog
+        }
+        """Each cluster's volume, and a revision that names it; 0 once a quorum has that."""
+        self._progress = ChangeSignal()
+
+    # --- checking --------------------------------------------------------------------------------
+
+    def check_heartbeat(self, request: StorageHeartbeatRequest) -> None:
+        """Raise unless the node may be heard. Its first heartbeat here is always a full one."""
+        self._check_usable()
+        if request.HasField("catalog"):
+            if request.segments and not self._catalog.volumes.owners and not self._was_copied:
+                self._contradict(_MISSING)
+            self._check_copy(request.node.name, request.catalog)
+        elif not request.rest_as_told:
+            self._stored[request.node.name] = None
+            self._progress.notify()
+
+    def _check_copy(self, node: str, copy: CatalogManifest) -> None:
+        self._check_usable()
+        if copy.revision and copy.fleet != self._catalog.get(FIRST).spec.uid:
+            self._refuse_foreign(node)
+        if copy.revision > self._manifest.revision:
+            stores = self._catalog.stores().items()
+            if why := contradiction({name: each.state.revision() for name, each in stores}, copy):
+                self._contradict(why)
+            if not self._published:
+                self._manifest = copy
+        self._stored[node] = copy.revision
+        self._progress.notify()
+
+    def _refuse_foreign(self, node: str) -> NoReturn:
+        """One node with another fleet's directory must not stop this fleet."""
+        first = self._catalog.first.state
+        if not (first.current.known_volumes or first.revision()):
+            self._contradict(_MISSING)
+        if self._has_read_quorum():
+            raise BadUsage("its directory is of another fleet; start it with an empty one")
+        self._foreign.add(node)
+        if len(self._foreign) >= SIX_WAY.read:
+            self._contradict("the control plane's state is of another fleet than the storage nodes")
+        raise NotNow(f"the directory of {node} is of another fleet")
+
+    def _contradict(self, why: str) -> NoReturn:
+        self.contradiction = why
+        self.contradicted.set()
+        raise RecoveryNeeded.because(why)
+
+    def _check_usable(self) -> None:
+        if self.contradiction:
+            raise RecoveryNeeded.because(self.contradiction)
+
+    def _has_read_quorum(self) -> bool:
+        return len(self._stored) >= SIX_WAY.read and not self.contradiction
+
+    def _is_confirmed(self) -> bool:
+        return self._has_read_quorum() or not self._was_copied
+
+    async def await_confirmed(self) -> None:
+        """Return once the storage nodes have confirmed that the state is not an older one."""
+        while not self._is_confirmed():
+            await self._progress.wait()
+
+    async def check_confirmed(self) -> None:
+        """As `await_confirmed`, for a call that must end. NotNow."""
+        await self._require(self._is_confirmed)
+
+    async def check_orders(self, entry: Entry) -> None:
+        """Raise NotNow unless the cluster's instances may have their orders.
+
+        A write quorum of its nodes must know which volume it uses, and after a start a read quorum
+        must have confirmed that. The two overlap, so no order names a volume that it has left.
+        """
+        uid, volume = entry.spec.uid, entry.service.state.current.volume
+        if volume is None:
+            await self.check_confirmed()
+            return
+        members = entry.service.coordinator.storage_names()
+
+        def count(revision: int) -> int:
+            stored = (self._stored[name] for name in members if name in self._stored)
+            return sum(each is None or each >= revision for each in stored)
+
+        await self._require(lambda: not self._was_copied or count(0) >= SIX_WAY.read)
+        known, needed = self._volumes.get(uid, (None, 0))
+        if known != volume:
+            self._publish()
+            self._volumes[uid] = volume, (needed := self._manifest.revision)
+        if needed:
+            await self._require(lambda: count(needed) >= SIX_WAY.write)
+            self._volumes[uid] = volume, 0
+
+    async def _require(self, condition: Callable[[], bool], within_s: float = _WAIT_S) -> None:
+        holds = await self._until(condition, within_s)
+        self._check_usable()
+        if not holds:
+            raise NotNow("too few storage nodes have confirmed the control plane's state")
+
+    async def _until(self, condition: Callable[[], bool], within_s: float) -> bool:
+        if condition():
+            return True
+        with suppress(TimeoutError):
+            async with asyncio.timeout(within_s):
+                while not condition():
+                    await self._progress.wait()
+        return condition()
+
+    # --- publishing ------------------------------------------------------------------------------
+
+    async def run(self) -> NoReturn:
+        """Publish changes until cancelled."""
+        problem = ""
+        while True:
+            before, problem = problem, self._try_publish()
+            if problem and problem != before:
+                _log.warning("the catalog is not copied to the storage nodes", why=problem)
+            layout = self._layout()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_PUBLISH_S):
+                    while self._layout() == layout:
+                        await self._changed.wait()
+
+    async def flush(self) -> None:
+        """Before a shutdown, give the live nodes a moment to store the last changes."""
+        if self._try_publish() or not self._published or self.contradiction:
+            return
+        revision = self._manifest.revision
+        alive = [name for name in self._nodes.names(None) if self._nodes.silence(name).alive]
+
+        def all_have_it() -> bool:
+            return all(each is None or each >= revision for each in map(self._stored.get, alive))
+
+        await self._until(all_have_it, _WAIT_S)
+
+    def _layout(self) -> tuple[object, int]:
+        return self._catalog.volumes, self._nodes.registry.revision
+
+    def _try_publish(self) -> str:
+        try:
+            self._publish()
+        except BorealError as error:
+            return error.message
+        return ""
+
+    def _publish(self) -> None:
+        """Give the changed stores a new revision. A fleet without a volume has nothing to lose."""
+        wanted = any(each is not None for each in self._stored.values())
+        if not (wanted and self._has_read_quorum() and self._catalog.volumes.owners):
+            return
+        stores = self._catalog.stores()
+        before = {name: store.sha256 for name, store in self._manifest.stores.items()}
+        now = self._pack(stores)
+        if now != before:
+            revision = stores[ROOT].state.revision() + 1
+            changed = {n for n in now if now[n] != before.get(n) and not is_dropped(n)}
+            for name in (*changed - {ROOT}, ROOT):
+                stores[name].state.save_revision(revision)
+            self._manifest = CatalogManifest(
+                fleet=self._catalog.get(FIRST).spec.uid,
+                revision=revision,
+                stores={
+                    name: CatalogManifest.Store(revision=stores[name].state.revision(), sha256=sha)
+                    for name, sha in self._pack(stores).items()
+                },
+                nodes=self._nodes.names(None),
+                unix_ms=now_ms(),
+            )
+        elif self._published:
+            return
+        self._published = {each.sha256: each.content for each in self._packed.values()}
+        for uid in self._volumes.keys() - {entry.spec.uid for entry in self._catalog}:
+            del self._volumes[uid]
+        self._progress.notify()
+
+    def _pack(self, stores: dict[str, ClusterService]) -> dict[str, bytes]:
+        """Bring `_packed` up to date; return each store's hash."""
+        former, self._packed = self._packed, {}
+        for name, service in stores.items():
+            is_current = name in former and former[name].is_current(service)
+            self._packed[name] = former[name] if is_current else _PackedStore.of(service)
+        return {name: packed.sha256 for name, packed in self._packed.items()}
+
+    # --- calls -----------------------------------------------------------------------------------
+
+    async def FetchCopy(
+        self, request: recovery_pb2.FetchCopyRequest, context: _Context
+    ) -> AsyncIterator[CopyPart]:
+        """See recovery.proto, as for all calls."""
+        self._check_copy(request.node, request.stored)
+        stored = request.stored.revision
+        if await self._until(
+            lambda: bool(self._published) and self._manifest.revision > stored, _POLL_S
+        ):
+            manifest, contents = self._manifest, self._published
+            yield CopyPart(manifest=manifest)
+            for sha256 in contents.keys() - {e.sha256 for e in request.stored.stores.values()}:
+                yield CopyPart(store=contents[sha256])
+
+    async def SendCopy(
+        self, request_iterator: AsyncIterator[CopyPart], context: _Context
+    ) -> recovery_pb2.SendCopyResponse:
+        """Late: the recovery is over."""
+        return recovery_pb2.SendCopyResponse()
+
+    async def Recover(
+        self, request: recovery_pb2.RecoverRequest, context: _Context
+    ) -> recovery_pb2.RecoverResponse:
+        """There is nothing to do, once the nodes have confirmed that."""
+        await self._require(self._has_read_quorum, _CONFIRM_S)
+        return recovery_pb2.RecoverResponse()

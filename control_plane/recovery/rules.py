@@ -1,0 +1,59 @@
+"""Compares the control plane's state with the storage nodes' copies of it. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from pathlib import PurePath
+from typing import Final
+
+from boreal.errors import NotNow
+from boreal.quorum import SIX_WAY
+from boreal.rpc.generated.recovery_pb2 import CatalogManifest
+
+ROOT: Final = "."
+"""The directory of the first cluster's store, whose revision is the whole catalog's."""
+
+
+def is_dropped(directory: str) -> bool:
+    """Whether this is the directory of a dropped cluster's store."""
+    return PurePath(directory).name.startswith(".")
+
+
+def contradiction(revisions: Mapping[str, int], copy: CatalogManifest) -> str:
+    """How a copy of the same fleet proves stores with these revisions outdated; empty if not."""
+    if copy.revision > revisions[ROOT]:
+        return (
+            "the control plane's state is older than the storage nodes' copy of it "
+            f"(revision {revisions[ROOT]}, and they have {copy.revision})"
+        )
+    if copy.revision < revisions[ROOT]:
+        return ""  # its clusters may have been dropped since
+    for directory, store in sorted(copy.stores.items()):
+        if not is_dropped(directory) and revisions.get(directory, 0) < store.revision:
+            what = "older than the storage nodes' copy" if revisions.get(directory) else "missing"
+            return f"the control plane's state of {PurePath(directory).name} is {what}"
+    return ""
+
+
+def newest(copies: Mapping[str, CatalogManifest]) -> tuple[str, list[str]]:
+    """The node with the newest copy, and the nodes of its fleet that sent none. NotNow."""
+    if not copies:
+        raise NotNow(
+            "no storage node has sent a copy of the catalog. Start them all. If they run, they "
+            "were last used with an earlier release, which made no copies: put the control plane's "
+            "directory back, or restore from the backup archive into a new fleet"
+        )
+    ((fleet, _),) = Counter(copy.fleet for copy in copies.values()).most_common(1)
+    ours = {node: copy for node, copy in copies.items() if copy.fleet == fleet}
+    node = max(ours, key=lambda name: ours[name].revision)
+    return node, sorted(set(ours[node].nodes) - ours.keys())
+
+
+def check_enough(absent: list[str]) -> None:
+    """Raise NotNow if a write quorum of nodes, which may have a newer copy, is absent."""
+    if len(absent) >= SIX_WAY.write:
+        raise NotNow(
+            f"{', '.join(absent)} sent no copy of the catalog, and may have a newer one. Start "
+            "them; if they are lost for good, run `boreal recover --force`"
+        )
