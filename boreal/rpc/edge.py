@@ -103,7 +103,8 @@ def _from_rpc_error(error: aio.AioRpcError, peer: str, what: str) -> BorealError
         return UnknownOutcome(f"{peer} did not answer {what} in time; it may have been done")
     if error.code() is grpc.StatusCode.UNAVAILABLE and _NEVER_CONNECTED.search(detail):
         return Unreachable(f"{peer} cannot be reached for {what}: {detail}")
-    if error.code() is grpc.StatusCode.UNAVAILABLE:
+    # A server that shuts down cancels the calls that it has not begun.
+    if error.code() in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED}:
         return UnknownOutcome(f"the connection to {peer} broke during {what}: {detail}")
     if error.code() is grpc.StatusCode.UNIMPLEMENTED:
         return UnknownCall(f"{peer} does not know {what}: it runs another version; update it")
