@@ -16,7 +16,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from boreal.errors import BadUsage, Internal, Refused
+from boreal.errors import BadUsage, CorruptData, Internal, Refused
 from boreal.quorum import Lineage
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.control_pb2 import ClusterIdentity
@@ -136,7 +136,7 @@ def test_a_second_control_plane_is_refused(state: ControlState, path: Path) -> N
     code = (
         "import sys; from pathlib import Path\n"
         "from control_plane.cluster.state import ControlState\n"
-        "from boreal.errors import BadUsage\n"
+        "from boreal.errors import BadUsage, CorruptData\n"
         "try: ControlState.open(Path(sys.argv[1]))\n"
         "except BadUsage as error: sys.exit(str(error))"
     )
@@ -342,7 +342,7 @@ def test_what_the_present_volume_begins_with_is_kept_some_deep(writing: ControlS
 
 def test_something_else_is_refused(path: Path) -> None:
     path.write_bytes(b"not a database, but long enough to look like one" * 100)
-    with pytest.raises(BadUsage, match="not a database"):
+    with pytest.raises(CorruptData, match="not a database"):
         ControlState.open(path)
 
 
