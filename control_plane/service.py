@@ -129,7 +129,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
                 f"instance runs {engine[:80]}; start it with --engine {entry.spec.engine}"
             )
         answer = await entry.service.ComputeHeartbeat(request)
-        await self._copies.check_orders(entry)
+        await self._copies.check_orders(entry, request.status.volume.volume_id)
         answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid
         if is_serverless(entry.spec, request.status.instance):
             answer.capacity.CopyFrom(entry.spec.capacity)
@@ -160,6 +160,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self, request: control_pb2.WatchRoutingRequest, context: _Context
     ) -> AsyncIterator[control_pb2.Routing]:
         """The routing, now and after each change."""
+        await self._copies.await_confirmed()
         async for routing in self._of(request.cluster).WatchRouting():
             yield routing
 

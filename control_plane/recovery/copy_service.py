@@ -153,15 +153,16 @@ class CatalogCopies(recovery_pb2_grpc.RecoveryServicer):
         """As `await_confirmed`, for a call that must end. NotNow."""
         await self._require(self._is_confirmed)
 
-    async def check_orders(self, entry: Entry) -> None:
-        """Raise NotNow unless the cluster's instances may have their orders.
+    async def check_orders(self, entry: Entry, served: str) -> None:
+        """Raise NotNow unless an instance that is on the volume `served` may have its order.
 
         A write quorum of its nodes must know which volume it uses, and after a start a read quorum
         must have confirmed that. The two overlap, so no order names a volume that it has left.
         """
         uid, volume = entry.spec.uid, entry.service.state.current.volume
         if volume is None:
-            await self.check_confirmed()
+            # If it has a volume all the same, the state may be missing.
+            await self._require(self._has_read_quorum if served else self._is_confirmed)
             return
         members = entry.service.coordinator.storage_names()
 

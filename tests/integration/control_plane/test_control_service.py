@@ -25,7 +25,6 @@ from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
 from boreal.settings_store import SettingsStore
 from boreal.types import VolumeId
 from control_plane import cluster_service as service_module
-from control_plane.__main__ import add_services
 from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator
@@ -33,6 +32,7 @@ from control_plane.cluster.state import ControlState
 from control_plane.cluster_service import ClusterService
 from control_plane.fleet.nodes import StorageNodes
 from control_plane.runtime import Runtime
+from control_plane.server import add_services
 from tests.support.control_plane.members import Instance, Members, ordered
 from tests.support.waiting import TIMEOUT_S, until_async
 

@@ -19,7 +19,6 @@ from boreal.rpc.generated import (
     control_pb2_grpc,
 )
 from boreal.settings_store import SettingsStore
-from control_plane.__main__ import add_services, new_volume_id
 from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator, OtherClusters
@@ -29,6 +28,7 @@ from control_plane.cluster_service import ClusterService
 from control_plane.fleet.nodes import StorageNodes
 from control_plane.replication.service import Replication
 from control_plane.runtime import Runtime
+from control_plane.server import add_services, new_volume_id
 from tests.support.control_plane.members import Instance, Members
 from tests.support.waiting import TIMEOUT_S
 

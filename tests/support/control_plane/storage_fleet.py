@@ -15,7 +15,6 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.control_pb2 import SegmentReport, StorageHeartbeatResponse
 from boreal.settings_store import SettingsStore
 from boreal.types import InstanceName, VolumeId
-from control_plane.__main__ import new_volume_id
 from control_plane.catalog.store import STORE, Catalog, new_uid
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator, OtherClusters
@@ -27,6 +26,7 @@ from control_plane.fleet.model import Group
 from control_plane.fleet.nodes import StorageNodes
 from control_plane.fleet.service import StorageFleetService
 from control_plane.replication.replicators import Replicators
+from control_plane.server import new_volume_id
 
 REPLACE_AFTER_S = 20.0
 
