@@ -119,7 +119,7 @@ class RecoveryService(recovery_pb2_grpc.RecoveryServicer):
         return result
 
 
-class _Refusal(grpc.GenericRpcHandler):
+class _Refusal(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # generic in its stubs only
     """The handler of every other method. An error looks the same for each kind of call."""
 
     def __init__(self, cause: str, on_heartbeat: Callable[[StorageHeartbeatRequest], None]) -> None:

@@ -9,7 +9,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import NoReturn
+from typing import NoReturn, cast
 from weakref import WeakSet
 
 import psycopg
@@ -208,7 +208,9 @@ class Postgres:
     async def _ping(self, connection: Connection, pids: set[int]) -> None:
         row = await (await connection.execute(_HEALTH)).fetchone()
         pids.clear()
-        pids.update((self.pid, connection.info.backend_pid), row[1] if row else ())
+        pids.update(
+            (self.pid, connection.info.backend_pid), cast("list[int]", row[1]) if row else ()
+        )
         if row and row[0]:
             raise ProcessFailed(
                 "PostgreSQL has paused WAL replay because a setting is lower than on the writer. "
