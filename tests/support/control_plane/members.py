@@ -64,7 +64,7 @@ class Members:
         self.stub = stub
         self.one, self.two, self.three = (Instance(stub, f"db-{n}") for n in (1, 2, 3))
 
-    async def storage(self, number: int, *volumes: str) -> list[str]:
+    async def storage(self, number: int, *volumes: str, catalog=None) -> list[str]:
         node = control_pb2.StorageNode(
             name=f"sn-{number}",
             zone="abc"[(number - 1) // 2 % 3],
@@ -79,6 +79,7 @@ class Members:
             node=node,
             incarnation="i",
             pid=number,
+            catalog=catalog,
             segments=[
                 control_pb2.SegmentReport(volume_id=volume, promised_epoch=1, scl=9)
                 for volume in volumes
