@@ -12,7 +12,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
-from boreal.types import Lsn, PageKey, RelationFork, Timeline
+from boreal.errors import BadUsage
+from boreal.types import Lsn, PageKey, RelationFork, Timeline, format_lsn
 
 if TYPE_CHECKING:
     from boreal.engines.native_redo import BatchRedo, SegmentAt
@@ -46,6 +47,17 @@ class TimePoint(NamedTuple):
     """A record end at or after `lsn`, with no transaction end in between."""
     log_goes_on: bool
     """Whether a later transaction end follows."""
+    alternative: TimePoint | None = None
+    """A later position that the time may mean as well, because the clock was set."""
+
+    def check_unambiguous(self) -> None:
+        """Raise BadUsage if there is an alternative."""
+        if self.alternative is not None:
+            raise BadUsage(
+                "the writer's clock was set, so that time can mean more than one state. Choose by "
+                f"LSN: `--to {format_lsn(self.lsn)}` is the earliest, and "
+                f"`--to {format_lsn(self.alternative.lsn)}` the latest"
+            )
 
 
 SCANNED_PAGE: Final = struct.Struct("<IIIIIIQ")
@@ -111,8 +123,13 @@ class LogFormat(Protocol):
     def page_timeline(self, current: Timeline) -> Timeline:
         """Return the timeline in the headers of WAL pages that are written on `current`."""
 
-    def find_time(self, read: ReadWal, start: Lsn, end: Lsn, unix_us: int) -> TimePoint | None:
-        """Find a point in time in the WAL [start, end); None if it lies before `start`."""
+    def find_time(
+        self, read: ReadWal, start: Lsn, end: Lsn, unix_us: int, end_us: int = 0
+    ) -> TimePoint | None:
+        """Find a point in time in the WAL [start, end); None if it lies before `start`.
+
+        `end_us` is a time at which the WAL ended at `end`, if one is known.
+        """
 
 
 class PageFormat(NamedTuple):

@@ -73,7 +73,12 @@ def parent_of(durable: DurableState, wanted: RecoveryTarget, now_ms: int) -> Vol
     parent, branches = durable.volume, durable.branches
     if wanted.unix_us:
         volume_history = durable.volume_history
-        earlier = [each for each, from_ms in volume_history if from_ms * 1000 <= wanted.unix_us]
+        # A switch that is dated in the future was made before the clock was set back.
+        earlier = [
+            each
+            for each, from_ms in volume_history
+            if from_ms * 1000 <= wanted.unix_us or from_ms > now_ms
+        ]
         parent = earlier[-1] if earlier else volume_history[0][0]
     while wanted.lsn and parent in branches and _begins_after(branches[parent], wanted.lsn):
         parent = branches[parent].parent

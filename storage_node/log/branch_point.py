@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
@@ -40,7 +41,8 @@ class BranchPoint:
 def find_point(segment: Segment, wanted: RecoveryTarget) -> BranchPoint:
     """Find the branch point in this node's WAL. Reads a lot: call it in a thread.
 
-    BelowLogStart if the retained history does not reach back that far. CorruptWal.
+    BelowLogStart if the retained history does not reach back that far, BadUsage if the time is
+    ambiguous. CorruptWal.
     """
     state, bundles = segment.state, segment.bundles
     log = segment.open_reader()
@@ -50,9 +52,11 @@ def find_point(segment: Segment, wanted: RecoveryTarget) -> BranchPoint:
         end = _record_end(segment.log_format, log.read, state.start, upto)
         goes_on = 0 < wanted.lsn <= known
         if wanted.unix_us:
-            found = segment.log_format.find_time(log.read, state.start, end, wanted.unix_us)
+            now_us = time.time_ns() // 1000
+            found = segment.log_format.find_time(log.read, state.start, end, wanted.unix_us, now_us)
             if found is None:
                 raise _too_old(segment)
+            found.check_unambiguous()
             # Replay cannot stop before the oldest bundle's end, which has the same commits if no
             # transaction ended in between.
             end = Lsn(min(max(found.lsn, bundles.oldest.end), found.same_until))

@@ -68,14 +68,19 @@ def record_at(read: ReadWal, start: Lsn, limit: Lsn) -> MysqlRecord:
     return parse_record(record.raw, record.start, record.end)
 
 
-def find_time(read: ReadWal, start: Lsn, end: Lsn, unix_us: int) -> TimePoint | None:
+def find_time(
+    read: ReadWal, start: Lsn, end: Lsn, unix_us: int, end_us: int = 0
+) -> TimePoint | None:
     """See `LogFormat.find_time`.
 
     A commit record precedes the write to the binlog that commits. So the point is right before the
     first commit record after that time.
     """
-    found = times.before(read, start, end, unix_us)
-    return found and found._replace(lsn=found.same_until)
+    return _extended(times.before(read, start, end, unix_us, end_us))
+
+
+def _extended(point: TimePoint | None) -> TimePoint | None:
+    return point and point._replace(lsn=point.same_until, alternative=_extended(point.alternative))
 
 
 def page_timeline(current: Timeline) -> Timeline:  # noqa: ARG001

@@ -13,6 +13,7 @@ from itertools import pairwise
 import pytest
 
 from boreal.engines.interface import TimePoint
+from boreal.engines.mysql import log_format as mysql
 from boreal.engines.postgres.wal import Rmgr, XactInfo, XlogInfo
 from boreal.engines.postgres.wal.stream import RecordStream
 from boreal.engines.postgres.wal.times import before, ended_at
@@ -29,7 +30,9 @@ KINDS = (XactInfo.COMMIT, XactInfo.ABORT, XactInfo.COMMIT_PREPARED, XactInfo.PRE
 class Log:
     """Transactions that end a second apart, with other records between them."""
 
-    def __init__(self, transactions: int, fillings: int = 3, seed: int = 0, switches=()) -> None:
+    def __init__(
+        self, transactions: int, fillings: int = 3, seed: int = 0, switches=(), offset_s=lambda _: 0
+    ) -> None:
         random.seed(seed)
         builder = WalBuilder()
         self.start = builder.start
@@ -38,7 +41,7 @@ class Log:
         for number in range(transactions):
             for _ in range(random.randint(1, fillings)):
                 builder.add(Rmgr.LOGICALMSG, 0, FILLING)
-            time_us = NOON_US + number * 1_000_000
+            time_us = NOON_US + (number + offset_s(number)) * 1_000_000
             kind = random.choice(KINDS)
             layout = "<16xq" if kind is XactInfo.PREPARE else "<q"
             previous_end = builder.end
@@ -58,6 +61,10 @@ class Log:
 
     def before(self, unix_us: int) -> TimePoint | None:
         return before(self.read, self.start, self.end, unix_us)
+
+    def after(self, number: int) -> TimePoint:
+        """The state that a transaction left, which is not the last."""
+        return TimePoint(self.ends[number][2], self.ends[number + 1][1], log_goes_on=True)
 
     def expected(self, unix_us: int) -> TimePoint | None:
         if unix_us < self.ends[0][0]:
@@ -90,6 +97,36 @@ def test_a_long_log_is_not_read_whole() -> None:
         log.read_bytes = 0
         assert log.before(unix_us) == log.expected(unix_us)
         assert log.read_bytes < len(log.data) // 4
+
+
+@pytest.mark.parametrize("offset_s", [30 * 86400, -30 * 86400])
+@pytest.mark.parametrize("wrong", [range(1, 3), range(1400, 1600), range(700, 2990)])
+def test_times_before_and_after_a_wrong_clock(offset_s, wrong) -> None:
+    log = Log(3000, fillings=8, offset_s=lambda number: offset_s * (number in wrong))
+    numbers = {wrong.start - 2, wrong.stop, 2998, *range(5, 2999, 293)}
+    for number in numbers - {-1, wrong.start - 1, *wrong}:
+        assert log.before(log.ends[number][0] + 1) == log.after(number)
+    assert log.before(NOON_US - 5_000_000) is None
+    meanwhile = log.before(NOON_US + wrong.start * 1_000_000)
+    assert meanwhile == log.after(wrong.start - 1)._replace(alternative=log.after(wrong.stop - 1))
+
+
+@pytest.mark.parametrize("back_s", [10, 600])
+def test_a_time_that_the_clock_showed_twice_has_both_places(back_s) -> None:
+    log = Log(3000, fillings=8, offset_s=lambda number: -back_s * (number >= 2000))
+    for number in (1998 - back_s, 2001 + back_s):
+        assert log.before(log.ends[number][0]) == log.after(number)
+    for number in (2000, 2000 + back_s // 2, 1997 + back_s):
+        unix_us, first, second = log.ends[number][0], log.after(number - back_s), log.after(number)
+        assert log.before(unix_us) == first._replace(alternative=second)
+        found = mysql.find_time(log.read, log.start, log.end, unix_us)
+        assert (found.lsn, found.alternative.lsn) == (first.same_until, second.same_until)
+
+
+def test_a_process_that_stopped_after_taking_its_timestamp_is_no_wrong_clock() -> None:
+    log = Log(60, offset_s=lambda number: -20 * (number == 40))
+    for number in (10, 30, 50):
+        assert log.before(log.ends[number][0]) == log.after(number)
 
 
 def test_a_long_transaction_in_between() -> None:

@@ -7,28 +7,34 @@ files.
 
 Every commit acknowledged before the time is included, because a later timestamp is written later.
 Timestamps are not strictly in WAL order: each is taken just before its record is inserted.
+
+A binary search finds where the timestamps pass the time. If the clock was set, they may do so
+elsewhere too. So the search also samples the WAL around that place and before its end, ever more
+sparsely, and follows up each step back that it sees. `clock_steps` chooses among the places.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from itertools import pairwise
 from typing import Final
 
 from boreal.engines.interface import ReadWal, TimePoint
+from boreal.engines.postgres.wal.clock_steps import DISORDER_US, Stamp, point_among
 from boreal.engines.postgres.wal.record import INFO_MASK, RECORD_HEADER, parse_record
 from boreal.engines.postgres.wal.rmgr import XACT_OPERATION_MASK, Rmgr, XactInfo
 from boreal.engines.postgres.wal.stream import RawRecord, RecordStream
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn
 
-DISORDER_US: Final = 2_000_000
-"""The longest assumed delay between taking a timestamp and inserting its record. Only a stopped
-process exceeds it.
-"""
 POSTGRES_EPOCH_US: Final = 946_684_800_000_000
 """2000-01-01, from where PostgreSQL counts."""
 _SEARCHED_BYTES: Final = 16 * PAGE_BYTES
 """The binary search stops at this range, which is then read sequentially."""
 _READ_BYTES: Final = 32 * PAGE_BYTES
+_NEAR_BYTES: Final = 32 * PAGE_BYTES
+"""Within this distance every timestamp is read, and not only samples."""
+_SAMPLE_BYTES: Final = 8 * PAGE_BYTES
+_NEVER_US: Final = 2**65
 _TIME_OFFSETS: Final[Mapping[int, int]] = {
     XactInfo.COMMIT: 0,
     XactInfo.ABORT: 0,
@@ -49,49 +55,94 @@ def ended_at(record: RawRecord) -> int | None:
     return int.from_bytes(data[offset : offset + 8], "little", signed=True) + POSTGRES_EPOCH_US
 
 
-def before(read: ReadWal, start: Lsn, end: Lsn, unix_us: int) -> TimePoint | None:
-    """Find a point in time in the WAL [start, end); None if it lies before `start`.
+def before(read: ReadWal, start: Lsn, end: Lsn, unix_us: int, end_us: int = 0) -> TimePoint | None:
+    """See `LogFormat.find_time`.
 
     `start` is a page boundary and `end` a record end. CorruptWal, and whatever `read` raises.
     """
-    low, high = start, end
-    while high - low > _SEARCHED_BYTES:
-        middle = Lsn((low + high) // 2 // PAGE_BYTES * PAGE_BYTES)
-        probe = _skip_switch_padding(read, middle)
-        first = next(_ended(read, probe, high), None)
-        if first is not None and first <= unix_us - DISORDER_US:
-            low = probe
-        else:
-            high = middle
-    last: Lsn | None = None
-    same_until = low
-    for record in _records(read, low, end):
-        time_us = ended_at(record)
-        if time_us is not None and time_us > unix_us:
-            return None if last is None else TimePoint(last, same_until, log_goes_on=True)
-        if time_us is not None:
-            last = record.end
-        same_until = record.end
-    return None if last is None else TimePoint(last, same_until, log_goes_on=False)
+    search = _Search(read, start, end, unix_us)
+    search.refine()
+    passed = next((stamp.end for stamp in search.stamps() if stamp.unix_us > unix_us), end)
+    search.sample_around(passed)
+    if passed != end:
+        search.sample_around(end)
+    search.refine()
+    return point_among(search.stamps(), end, unix_us, end_us)
 
 
-def _skip_switch_padding(read: ReadWal, page: Lsn) -> Lsn:
-    """`page`, or the next segment's start if `page` lies in the zeros after an XLOG_SWITCH."""
-    if any(read(page, Lsn(page + PAGE_BYTES))):
-        return page
-    return Lsn(page + -page % WAL_SEGMENT_BYTES)
+class _Search:
+    """Collects the timestamps of the WAL [start, end) that matter for one time."""
+
+    def __init__(self, read: ReadWal, start: Lsn, end: Lsn, unix_us: int) -> None:
+        self._read = read
+        self._start = start
+        self._end = end
+        self._unix_us = unix_us
+        self._stamps: dict[Lsn, Stamp] = {}
+        self._followed: set[Lsn] = set()
+        """The ends of the stamps whose successor is known."""
+
+    def stamps(self) -> list[Stamp]:
+        """In WAL order."""
+        return sorted(self._stamps.values())
+
+    def refine(self) -> None:
+        """Find the exact places at which the known timestamps pass the time, or step back."""
+        first, last = (
+            Stamp(self._start, self._start, -_NEVER_US),
+            Stamp(self._end, self._end, _NEVER_US),
+        )
+        for low, high in pairwise([first, *self.stamps(), last]):
+            self._bisect(low, high, high.end)
+
+    def sample_around(self, lsn: Lsn) -> None:
+        """Read the timestamps near `lsn`, and single ones at growing distances from it."""
+        for stamp in self._from_page(max(lsn - _NEAR_BYTES, self._start), lsn + _NEAR_BYTES):
+            self._stamps.setdefault(stamp.end, stamp)
+        places, distance = [int(self._start)], _NEAR_BYTES
+        while (distance := distance * 3 // 2) < self._end - self._start:
+            places += [lsn - distance, lsn + distance]
+        for place in sorted(places):
+            if self._start <= place < self._end:
+                self._probe(place, place + _SAMPLE_BYTES)
+
+    def _bisect(self, low: Stamp, high: Stamp, limit: int) -> None:
+        """No stamp lies between `limit` and `high`."""
+        passes = low.unix_us <= self._unix_us < high.unix_us + DISORDER_US
+        if low.end in self._followed or not (passes or high.unix_us < low.unix_us - DISORDER_US):
+            return
+        while limit - low.end > _SEARCHED_BYTES:
+            middle = (low.end + limit) // 2
+            found = self._probe(middle, limit)
+            if found is not None and found.end < high.end:
+                self._bisect(low, found, middle)
+                self._bisect(found, high, limit)
+                return
+            limit = middle
+        self._followed.add(low.end)
+        for stamp in _stamps(self._read, low.end, high.end):
+            self._stamps[stamp.end] = stamp  # that of a probe may lack the previous record's end
+            if stamp.end < high.end:
+                self._followed.add(stamp.end)
+
+    def _probe(self, start: int, end: int) -> Stamp | None:
+        found = next(self._from_page(start, end), None)
+        return found and self._stamps.setdefault(found.end, found)
+
+    def _from_page(self, start: int, end: int) -> Iterator[Stamp]:
+        page = Lsn(start - start % PAGE_BYTES)
+        if not any(self._read(page, Lsn(min(page + PAGE_BYTES, self._end)))):
+            page = Lsn(page + -page % WAL_SEGMENT_BYTES)  # the zeros after an XLOG_SWITCH
+        return _stamps(self._read, page, Lsn(min(end, self._end)))
 
 
-def _ended(read: ReadWal, start: Lsn, end: Lsn) -> Iterator[int]:
-    """The transaction end times from the page `start` on."""
-    for record in _records(read, start, end):
-        time_us = ended_at(record)
-        if time_us is not None:
-            yield time_us
-
-
-def _records(read: ReadWal, start: Lsn, end: Lsn) -> Iterator[RawRecord]:
-    """The records that begin at the page `start` or later and end by `end`."""
-    stream = RecordStream(start)
-    for at in range(start, end, _READ_BYTES):
-        yield from stream.feed(read(Lsn(at), Lsn(min(at + _READ_BYTES, end))))
+def _stamps(read: ReadWal, start: Lsn, end: Lsn) -> Iterator[Stamp]:
+    """Of the records that begin at `start`, a page or a record, or later, and end by `end`."""
+    stream, previous_end, size_bytes = RecordStream(start), start, PAGE_BYTES
+    while start < end:
+        upto = Lsn(min(start + size_bytes, end))
+        for record in stream.feed(read(start, upto)):
+            if (unix_us := ended_at(record)) is not None:
+                yield Stamp(record.end, previous_end, unix_us)
+            previous_end = record.end
+        start, size_bytes = upto, min(4 * size_bytes, _READ_BYTES)
