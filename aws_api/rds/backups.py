@@ -5,6 +5,8 @@ The replicator writes and expires the continuous backups.
 
 from __future__ import annotations
 
+import math
+from collections.abc import Sequence
 from typing import Final
 
 from aws_api import names
@@ -20,6 +22,7 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 _DAY_S: Final = 86_400.0
 _NOT_FOUND: Final = "DBClusterAutomatedBackupNotFoundFault"
+_INVALID_STATE: Final = "InvalidDBClusterAutomatedBackupStateFault"
 _SHOWN_OPTIONS: Final = (
     *("EngineVersion", "StorageEncrypted", "KmsKeyId", "StorageType", RETENTION),
     *("PreferredBackupWindow", "IAMDatabaseAuthenticationEnabled"),
@@ -28,23 +31,27 @@ _SHOWN_OPTIONS: Final = (
 _log = logs.Log()
 
 
-async def maintain(context: RdsContext) -> None:
-    """Delete the snapshots that have expired, and take those that are due."""
+async def maintain(context: RdsContext, settled_s: float = math.inf) -> None:
+    """Take the snapshots that are due, and delete those that had expired by `settled_s` too."""
     inventory = await context.inventory()
     for left in _left_snapshots(inventory):
-        await _expire(context, left, left[-1].options[RETENTION])
+        await _expire(context, left, left[-1].options[RETENTION], settled_s)
     for cluster in inventory.clusters.values():
         if context.status(cluster) == AVAILABLE and cluster.takes_clients:
             try:
-                await _back_up(context, inventory, cluster)
+                await _back_up(context, inventory, cluster, settled_s)
             except (AwsError, Refused) as error:
                 _log.error("the daily snapshot failed", cluster=cluster.name, why=error.message)
 
 
-async def _back_up(context: RdsContext, inventory: Inventory, cluster: Cluster) -> None:
+async def _back_up(
+    context: RdsContext, inventory: Inventory, cluster: Cluster, settled_s: float
+) -> None:
     taken, days = inventory.backups(cluster.resource_id), cluster.options[RETENTION]
-    await _expire(context, taken, days)
-    if days and context.clock() - (taken[-1] if taken else cluster).created_at >= _DAY_S:
+    await _expire(context, taken, days, settled_s)
+    # A time in the future, from a clock that was ahead, must not hold up the next one.
+    times = [each.created_at for each in (cluster, *taken)]
+    if days and all(abs(context.clock() - each) >= _DAY_S for each in times):
         spec = snapshot_spec(context, inventory, cluster, "%Y-%m-%d-%H-%M")
         password = master_user.password_at(context, inventory, cluster, context.clock())
         await provisioning.create_snapshot(context, spec, password)
@@ -58,19 +65,38 @@ def snapshot_spec(
     return provisioning.snapshot_spec(context, inventory, cluster, name, automated=True)
 
 
-async def _expire(context: RdsContext, taken: list[Snapshot], days: int) -> None:
+async def _expire(context: RdsContext, taken: list[Snapshot], days: int, settled_s: float) -> None:
     """Another fleet's snapshots never expire: they may be all that is left of it."""
-    oldest = context.clock() - max(days, 1) * _DAY_S
+    oldest = min(context.clock(), settled_s) - max(days, 1) * _DAY_S
     await delete_snapshots(context, [x for x in taken if x.created_at < oldest and not x.archived])
 
 
 async def delete_snapshots(context: RdsContext, snapshots: list[Snapshot]) -> None:
     """Begin to delete these, and no later snapshots of the same names."""
+    await _check_unused(context, snapshots, "InvalidDBClusterSnapshotStateFault")
     for each in snapshots:
         if not each.archived:
             await context.control.catalog.delete(each.spec.name, uid=each.spec.uid)
         if each.archived or each.spec.backup_retention_days:  # the replicator may be down now
             backup_deletions.request(context, each.spec.uid)
+
+
+async def _check_unused(
+    context: RdsContext, doomed: Sequence[Cluster | Snapshot], code: str
+) -> None:
+    """Refuse what is another running fleet's. A request would delete it once that fleet stops."""
+    uids = {each.spec.uid for each in doomed if each.archived}
+    if not uids:
+        return
+    own = {entry.spec.uid for entry in (await context.inventory()).listing.entries}
+    foreign = uids & {each.spec.uid for each in context.archive.backups if each.fleet not in own}
+    for backup in (await context.control.backups.listing()).backups if foreign else ():
+        if backup.spec.uid in foreign and backup.fleet_runs:
+            raise AwsError(
+                code,
+                f"{backup.spec.name} belongs to another fleet, which still writes to the archive. "
+                "Delete it through that fleet.",
+            )
 
 
 def _left_snapshots(inventory: Inventory) -> list[list[Snapshot]]:
@@ -117,12 +143,13 @@ async def delete(context: RdsContext, parameters: Parameters) -> Result:
     resource_id = parameters["DbClusterResourceId"]
     if any(each.resource_id == resource_id for each in inventory.clusters.values()):
         raise AwsError(
-            "InvalidDBClusterAutomatedBackupStateFault",
+            _INVALID_STATE,
             f"The DB cluster {resource_id} exists. Its automated backup is deleted with it.",
         )
     found = _retained(inventory).get(resource_id)
     if found is None:
         raise AwsError(_NOT_FOUND, f"No automated backup of {resource_id} is retained.")
+    await _check_unused(context, [found], _INVALID_STATE)
     await delete_snapshots(context, inventory.backups(resource_id))
     if isinstance(found, Cluster):
         backup_deletions.request(context, found.spec.uid)

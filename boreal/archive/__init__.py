@@ -4,6 +4,7 @@
     envelope, layout, objects the format: one object's bytes, the names, typed access
     index, history, plan      pure: what is there, what it restores, what a restore reads
     records, retention        pure: how a backup record changes, what may be deleted
+    clock_steps, continuity   pure: a clock that was set; WAL of two histories
     writer, reader            the two sides, for the replicator
     listing, verify, maintenance   what `boreal backups` and the hourly cleanup do
 

@@ -6,10 +6,10 @@ volume in use then has a base image from before it, and contiguous WAL from that
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
-from boreal.archive import layout
+from boreal.archive import clock_steps, layout
 from boreal.archive.index import Index, Span, joined
 from boreal.archive.layout import Image
 from boreal.rpc.generated.archive_pb2 import ArchivedRange, BackupRecord, VolumeRecord
@@ -96,9 +96,35 @@ class History:
         result = []
         for start, end, unix_us in spans:
             times = [each.until_unix_us for each in ranges if start <= each.end_lsn <= end]
+            # A name cannot be corrected after the clock was set back, and the record can.
+            recorded = next((each.until_unix_us for each in ranges if each.end_lsn == end), 0)
             images = [image for image in whole if start <= image.start and image.end <= end]
-            result.append(Stretch(volume, Span(start, end, max([unix_us, *times])), images))
+            span = Span(start, end, recorded or max([unix_us, *times]))
+            result.append(Stretch(volume, span, images))
         return result
+
+    @property
+    def retention_us(self) -> int:
+        """The retention period."""
+        return max(self.record.spec.backup_retention_days, 1) * DAY_US
+
+    def present_unix_us(self) -> int:
+        """The last reading of the replicator's clock; NO_LIMIT if none is known."""
+        stretches = [s for each in self.record.volumes[-1:] for s in self.stretches(each.volume_id)]
+        return (stretches[-1].span.unix_us if stretches else 0) or NO_LIMIT
+
+    def image_before(self, images: Iterable[Image], unix_us: int) -> Image | None:
+        """The newest of these ascending base images that was taken by that time.
+
+        One that is dated in the future, or before an older one, got its time from a wrong clock.
+        """
+        found, present = None, self.present_unix_us()
+        for image in images:
+            if unix_us < image.unix_us <= present:
+                break
+            if (found.unix_us if found else 0) <= image.unix_us <= unix_us:
+                found = image
+        return found
 
     def covering(self, volume: str, lsn: int) -> Image | None:
         """The newest base image from which the archived WAL leads to `lsn`."""
@@ -120,12 +146,18 @@ class History:
 
     def windows(self) -> list[Window]:
         """What a cluster's backup restores, by stretch, oldest first."""
-        found = []
-        for volume, since, until in self.periods(self.record.expired_unix_us):
+        found, expired, present = [], self.record.expired_unix_us, self.present_unix_us()
+        for volume, since, until in self.periods(expired):
             for stretch in self.stretches(volume.volume_id):
                 if stretch.images:
-                    first = max(since, min(image.unix_us for image in stretch.images))
-                    last = min(stretch.span.unix_us, until - 1)
+                    start, end, reached = stretch.span
+                    oldest = stretch.images[0]
+                    first = max(
+                        since, min(i.unix_us for i in stretch.images if i.end == oldest.end)
+                    )
+                    for unix_us in clock_steps.set_back_to(volume.clock_steps, start, end):
+                        first = min(first, max(unix_us, expired if expired <= present else 0))
+                    last = min(reached, until - 1, present)
                     if first <= last:
                         found.append(Window(first, last, stretch))
         return found

@@ -19,12 +19,16 @@ class Span(NamedTuple):
 
 
 def joined(spans: Iterable[Span]) -> list[Span]:
-    """The spans in ascending order, with those that overlap or touch made one."""
+    """The spans in ascending order, with those that overlap or touch made one.
+
+    Its time is that of its last part, not the highest: the clock may have been set back.
+    """
     result: list[Span] = []
     for span in sorted(spans):
         if result and span.start <= result[-1].end:
             last = result[-1]
-            result[-1] = Span(last.start, max(last.end, span.end), max(last.unix_us, span.unix_us))
+            lower, upper = sorted([(last.end, last.unix_us), (span.end, span.unix_us)])
+            result[-1] = Span(last.start, upper[0], upper[1] or lower[1])
         else:
             result.append(span)
     return result

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 from boreal.archive import layout
 from boreal.archive.history import History
 from boreal.archive.index import Index
 from boreal.archive.objects import Archive, Records, volumes_of
-from boreal.archive.retention import needed_objects, needs_of
+from boreal.archive.retention import needed_objects, needs_of, running_fleets
 from boreal.rpc.generated.catalog_pb2 import RestoreWindow
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
 
@@ -24,6 +25,9 @@ async def list_backups(archive: Archive) -> BackupListing:
         listing.problems.extend(history.problems())
         if not record.deleting:  # a snapshot's size takes a pass over its source's objects
             listing.backups.append(await asyncio.to_thread(backup_of, history))
+    running = running_fleets(records.readable, time.time_ns() // 1000)
+    for backup in listing.backups:
+        backup.fleet_runs = backup.fleet in running
     listing.problems[:] = dict.fromkeys(listing.problems)
     return listing
 

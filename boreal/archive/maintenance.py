@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from boreal.archive import layout, retention
 from boreal.archive.objects import Archive, Records, volumes_of
 from boreal.archive.store.directory import PARTIAL
-from boreal.errors import DamagedObject
+from boreal.errors import BadUsage, DamagedObject, NotNow
 from boreal.rpc.generated.archive_pb2 import BackupRecord
 
 
@@ -22,19 +22,45 @@ async def end_backup(archive: Archive, uid: str, now_unix_us: int, *, dropped: b
     if record is None or (record.ended_unix_us and record.dropped >= dropped):
         return
     record.ended_unix_us = record.ended_unix_us or now_unix_us
-    record.dropped = dropped
+    record.dropped, record.lease_unix_us = dropped, 0
     await archive.put_record(record)
 
 
-async def apply_retention(archive: Archive, fleet: str, now_unix_us: int) -> int:
+async def apply_retention(archive: Archive, fleet: str, now_unix_us: int, ran_s: float) -> int:
     """Delete what has expired of one fleet's backups; return the number of objects deleted.
 
+    `ran_s` is the monotonic time since the last call.
     DamagedObject, and nothing is deleted, while a record cannot be read.
     """
     records = _all_readable(await archive.records())
     own = [record for record in records if record.fleet == fleet]
+    for record in own:
+        record.retained_us += retention.expiring_us(ran_s)
     expired = [r for r in own if r.deleting or retention.is_expired(r, now_unix_us)]
-    return await _delete(archive, expired, volumes_of(*own), now_unix_us)
+    deleted = await _delete(archive, expired, volumes_of(*own), now_unix_us)
+    for record in own:
+        if ran_s and record.ended_unix_us:
+            stored = await archive.find_record(record.spec.uid)  # the deletion may have taken long
+            if stored and stored.ended_unix_us == record.ended_unix_us:
+                stored.retained_us = record.retained_us
+                await archive.put_record(stored)
+    return deleted
+
+
+async def check_unused(archive: Archive, uid: str, own_fleet: str = "") -> None:
+    """Refuse the deletion of a backup that another running fleet may rely on. BadUsage, NotNow."""
+    records, now_unix_us = (await archive.records()).readable, time.time_ns() // 1000
+    record = next((each for each in records if each.spec.uid == uid and not each.deleting), None)
+    if record is None:
+        return
+    # A copy of the fleet's disks has the same id, and a backup that has just ended still a lease.
+    is_own = record.fleet == own_fleet
+    if record.fleet in retention.running_fleets([record] if is_own else records, now_unix_us):
+        raise (NotNow if is_own else BadUsage)(
+            f"the backup of {record.spec.name} belongs to a fleet that still writes to this "
+            "archive: delete it through that fleet. If the fleet was lost a moment ago, run "
+            f"`boreal backups delete {uid} --archive {archive.url} --force`"
+        )
 
 
 async def delete_backup(archive: Archive, uid: str) -> None:

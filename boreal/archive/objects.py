@@ -51,6 +51,14 @@ class Archive:
         """Its URL, which has no secret."""
         return self.store.url
 
+    @property
+    def new_archive_advice(self) -> str:
+        """What to do about a backup that must not be continued."""
+        return (
+            f"`boreal up --archive {self.url}/continued` (in containers: BOREAL_ARCHIVE) begins "
+            "new backups there, and leaves the old ones as they are"
+        )
+
     async def put(self, name: layout.Name | str, payload: bytes, *, encrypt: bool) -> int:
         """Write an object, and return its stored size."""
         stored = await asyncio.to_thread(self.envelope.encode, str(name), payload, encrypt=encrypt)

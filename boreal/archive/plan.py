@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from boreal.archive.history import History
 from boreal.archive.layout import Bundle, Image, Wal
 from boreal.errors import BadUsage, Internal, MissingObject
+from boreal.rpc.generated.archive_pb2 import ClockStep
 from boreal.types import Lsn, format_lsn
 
 _SHOWN: Final = 5
@@ -37,6 +38,9 @@ class Plan:
     pieces: tuple[Piece, ...]
     bundles: tuple[Bundle, ...]
     """Ascending, above the image's own."""
+    end_unix_us: int = 0
+    """In the plan for a time: when the WAL last ended at `end`."""
+    clock_steps: tuple[ClockStep, ...] = ()
 
     @property
     def end(self) -> Lsn:
@@ -89,8 +93,13 @@ def _snapshot_plan(history: History, lsn: int, unix_us: int) -> Plan:
 def _time_plan(history: History, unix_us: int) -> Plan:
     for first, last, stretch in reversed(history.windows()):
         if first <= unix_us <= last:
-            image = [image for image in stretch.images if image.unix_us <= unix_us][-1]
-            return _plan(history, stretch.volume, image, stretch.span.end)
+            image = history.image_before(stretch.images, unix_us) or stretch.images[0]
+            plan = _plan(history, stretch.volume, image, stretch.span.end)
+            volumes = {ancestor.volume for ancestor in history.ancestry(stretch.volume)}
+            steps = (
+                s for v in history.record.volumes if v.volume_id in volumes for s in v.clock_steps
+            )
+            return replace(plan, end_unix_us=stretch.span.unix_us, clock_steps=tuple(steps))
     missing = [
         problem
         for period in history.periods(history.record.expired_unix_us)
@@ -137,12 +146,7 @@ def _latest_plan(history: History) -> Plan:
 
 def _plan(history: History, volume: str, image: Image, end: Lsn) -> Plan:
     ancestry = history.ancestry(volume)
-    candidates = [
-        Piece(wal, wal.start, min(wal.end, limit, end))
-        for ancestor, limit in ancestry
-        for wal in history.index[ancestor].wal
-        if wal.end > image.start and wal.start < min(limit, end)
-    ]
+    candidates = pieces_until(history, volume, end, image.start)
     pieces, at = [], image.start
     for piece in sorted(candidates, key=lambda piece: (piece.start, -piece.end)):
         if piece.start <= at < piece.end:
@@ -162,6 +166,17 @@ def _plan(history: History, volume: str, image: Image, end: Lsn) -> Plan:
         pieces=tuple(pieces),
         bundles=tuple(bundles[end] for end in sorted(bundles)),
     )
+
+
+def pieces_until(history: History, volume: str, end: Lsn, start: Lsn | None = None) -> list[Piece]:
+    """The WAL objects of a volume or its ancestors within [start, end), else those at `end`."""
+    above = end - 1 if start is None else min(start, end - 1)
+    return [
+        Piece(wal, wal.start, min(wal.end, limit, end))
+        for ancestor, limit in history.ancestry(volume)
+        for wal in history.index[ancestor].wal
+        if min(wal.end, limit) > above and wal.start < min(limit, end)
+    ]
 
 
 def _refusal(history: History, target: str, missing: list[str]) -> BadUsage | MissingObject:

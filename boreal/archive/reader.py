@@ -15,7 +15,7 @@ from boreal.archive.history import History
 from boreal.archive.objects import Archive, parsed, prefetched, settings_name, volumes_of
 from boreal.archive.plan import Piece, Plan, plan_for
 from boreal.archive.target import find_end
-from boreal.errors import Internal
+from boreal.errors import DamagedObject, Internal, MissingObject, NewerFormat, WrongMasterKey
 from boreal.quorum import Lineage
 from boreal.rpc.generated import archive_pb2 as pb
 from boreal.rpc.generated.storage_pb2 import ImportPagesRequest
@@ -28,6 +28,15 @@ class WalChunk(NamedTuple):
     start: Lsn
     data: bytes
     lineage: Lineage
+
+    @property
+    def end(self) -> Lsn:
+        """Where it ends."""
+        return Lsn(self.start + len(self.data))
+
+    def between(self, start: int, end: int) -> bytes:
+        """Its bytes from one LSN to another."""
+        return self.data[start - self.start : end - self.start]
 
 
 class ObjectReader:
@@ -65,6 +74,13 @@ class ObjectReader:
             raise damaged(str(name), "its lineage is invalid") from error
         data = data[piece.start - name.start : piece.end - name.start]
         return WalChunk(piece.start, data, lineage)
+
+    async def readable_wal(self, piece: Piece) -> WalChunk | None:
+        """As `wal`; None if the object is lost or cannot be decoded."""
+        try:
+            return await self.wal(piece)
+        except (DamagedObject, MissingObject, NewerFormat, WrongMasterKey):
+            return None
 
     async def image(self, name: layout.Image) -> pb.ArchivedImage:
         """A base image's own object."""

@@ -1,14 +1,15 @@
 """How a backup record changes. Pure.
 
-A writer stores the merge of its own record with the stored one. Volumes, ranges and times only
-grow, so what one writer overwrites of another's is back after the other's next save.
+A writer stores the merge of its own record with the stored one. Volumes and ranges only grow, and
+so do times until the clock is set back. So what one writer overwrites of another's is back after
+the other's next save.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from boreal.archive.history import DAY_US, History
+from boreal.archive.history import History
 from boreal.rpc.generated.archive_pb2 import ArchivedRange, BackupRecord, VolumeRecord
 from boreal.rpc.generated.replicator_pb2 import BackupTask
 
@@ -43,20 +44,39 @@ def merged(old: BackupRecord, new: BackupRecord) -> BackupRecord:
         master_key=new.master_key or old.master_key,
         settings=new.settings or old.settings,
         expired_unix_us=max(old.expired_unix_us, new.expired_unix_us),
+        lease_unix_us=old.lease_unix_us,
     )
     volumes: dict[str, VolumeRecord] = {}
     for volume in (*old.volumes, *new.volumes):
-        if volume.volume_id not in volumes:
-            volumes[volume.volume_id] = VolumeRecord()
-            volumes[volume.volume_id].CopyFrom(volume)
-        known = volumes[volume.volume_id]
-        known.left_unix_us = known.left_unix_us or volume.left_unix_us
-        add_ranges(known, volume.ranges)
+        volumes[volume.volume_id] = _merged_volume(volumes.get(volume.volume_id, volume), volume)
     # In the order of their first mention, which a clock that was set back does not change.
     result.volumes.extend(volumes.values())
     for record in (new, old):
         if record.HasField("snapshot"):
             result.snapshot.CopyFrom(record.snapshot)
+    return result
+
+
+def _merged_volume(old: VolumeRecord, new: VolumeRecord) -> VolumeRecord:
+    result = VolumeRecord(
+        volume_id=old.volume_id,
+        from_unix_us=old.from_unix_us,
+        parent_id=old.parent_id,
+        branch_lsn=old.branch_lsn,
+        left_unix_us=old.left_unix_us or new.left_unix_us,
+    )
+    earlier, later = sorted(
+        (old, new), key=lambda each: (each.times_set_back, len(each.clock_steps))
+    )
+    result.times_set_back = later.times_set_back
+    result.clock_steps.extend(later.clock_steps)
+    result.ranges.extend(earlier.ranges)
+    if earlier.times_set_back < later.times_set_back:
+        known_end = max((archived.end_lsn for archived in later.ranges), default=0)
+        for archived in result.ranges:
+            if archived.end_lsn <= known_end:
+                archived.until_unix_us = 0
+    add_ranges(result, later.ranges)
     return result
 
 
@@ -74,25 +94,50 @@ def add_ranges(volume: VolumeRecord, more: Iterable[ArchivedRange]) -> None:
     volume.ranges.extend(result)
 
 
-def note_progress(history: History) -> None:
+def note_progress(history: History, expiring_us: int) -> None:
     """Write into the record what the objects restore now, and what has expired by it.
 
     The retention period counts back from the newest restorable time, not from the clock: a backup
-    that is no longer written keeps its windows.
+    that is no longer written keeps its windows. At most `expiring_us` more of them expire.
     """
     record = history.record
     if record.spec.snapshot:
         return
     for period in history.periods(record.expired_unix_us):
         volume = period.volume
-        own = history.index[volume.volume_id].spans
-        add_ranges(
-            volume, (ArchivedRange(start_lsn=a, end_lsn=b, until_unix_us=t) for a, b, t in own)
+        recorded = {each.end_lsn for each in volume.ranges if each.until_unix_us}
+        listed = (
+            ArchivedRange(
+                start_lsn=start, end_lsn=end, until_unix_us=0 if end in recorded else unix_us
+            )
+            for start, end, unix_us in history.index[volume.volume_id].spans
         )
+        add_ranges(volume, listed)
         for _, span, images in history.stretches(volume.volume_id):
             for each in volume.ranges:
                 if images and not each.from_unix_us and span.start <= each.end_lsn <= span.end:
                     each.from_unix_us = min(image.unix_us for image in images)
-    newest = max((window.to_unix_us for window in history.windows()), default=0)
-    days = max(record.spec.backup_retention_days, 1)
-    record.expired_unix_us = max(record.expired_unix_us, newest - days * DAY_US)
+    record.expired_unix_us = _expired_unix_us(history, expiring_us)
+
+
+def _expired_unix_us(history: History, expiring_us: int) -> int:
+    windows, expired = history.windows(), history.record.expired_unix_us
+    if not windows:
+        return expired
+    newest = max(window.to_unix_us for window in windows)
+    due = max(newest - history.retention_us, 0)
+    if expired > newest:  # the clock was set back: what is still there has not expired after all
+        return max(due, _kept_since(history))
+    # Skipping the time before the backup began loses nothing.
+    empty_until = min(window.from_unix_us for window in windows) - history.retention_us
+    return max(expired, min(due, max(expired + expiring_us, empty_until)))
+
+
+def _kept_since(history: History) -> int:
+    """A time from which retention has deleted nothing."""
+    expired, volumes = history.record.expired_unix_us, history.record.volumes
+    volume = history.periods(expired)[0].volume
+    times = [image.unix_us for image in history.images(volume.volume_id)]
+    if volume.volume_id != volumes[0].volume_id:
+        times.append(volume.from_unix_us)
+    return max((unix_us for unix_us in times if unix_us <= expired), default=0)

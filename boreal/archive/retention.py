@@ -17,6 +17,7 @@ GRACE_US: Final = DAY_US // 4
 """How long objects outlive their window, for restores that began within it."""
 UPLOAD_US: Final = DAY_US
 """A part that nothing names is taken for an upload in progress until it is this old."""
+_CATCH_UP_FACTOR: Final = 10
 
 
 class Need(NamedTuple):
@@ -28,10 +29,24 @@ class Need(NamedTuple):
     end: Lsn
 
 
+def expiring_us(ran_s: float) -> int:
+    """How much of a retention period may pass while the replicator runs for `ran_s`.
+
+    The wall clock alone must delete nothing: a jump looks the same as a sleep or a long stop.
+    """
+    return round(ran_s * 1e6) * _CATCH_UP_FACTOR
+
+
 def is_expired(record: BackupRecord, now_unix_us: int) -> bool:
     """Whether a backup that is no longer written has outlived its retention period."""
     days = 0 if record.spec.snapshot else record.spec.backup_retention_days
-    return 0 < record.ended_unix_us <= now_unix_us - days * DAY_US - GRACE_US
+    age_us = min(now_unix_us - record.ended_unix_us, record.retained_us)
+    return record.ended_unix_us > 0 and age_us >= days * DAY_US + GRACE_US
+
+
+def running_fleets(records: Iterable[BackupRecord], now_unix_us: int) -> set[str]:
+    """The fleets that still write one of these backups."""
+    return {record.fleet for record in records if record.lease_unix_us > now_unix_us}
 
 
 def needs_of(history: History, grace_us: int = GRACE_US) -> list[Need]:
@@ -44,14 +59,15 @@ def needs_of(history: History, grace_us: int = GRACE_US) -> list[Need]:
         image = history.covering(point.volume_id, point.lsn)
         return [*_from_image(history, point.volume_id, image, Lsn(point.lsn))]
     needs: list[Need] = []
-    for volume, since, _ in history.periods(max(record.expired_unix_us - grace_us, 0)):
-        older = [
-            image
-            for stretch in history.stretches(volume.volume_id)
-            for image in stretch.images
-            if image.unix_us <= since and not record.spec.snapshot
-        ]
-        needs += _from_image(history, volume.volume_id, older[-1] if older else None, NO_LIMIT)
+    expired = record.expired_unix_us
+    if expired > (present := history.present_unix_us()):  # the clock was set back
+        expired = present - history.retention_us
+    kept_from = max(expired - grace_us, 0)
+    for volume, in_use_from, _ in history.periods(kept_from):
+        since = kept_from if volume.times_set_back or in_use_from > present else in_use_from
+        images = [i for stretch in history.stretches(volume.volume_id) for i in stretch.images]
+        base = None if record.spec.snapshot else history.image_before(images, since)
+        needs += _from_image(history, volume.volume_id, base, NO_LIMIT)
     return needs
 
 

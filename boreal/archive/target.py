@@ -14,6 +14,7 @@ from collections.abc import Callable, Coroutine
 from functools import lru_cache
 from typing import Any, Final
 
+from boreal.archive import clock_steps
 from boreal.archive.plan import Piece, Plan, format_time
 from boreal.engines.interface import LogFormat, ReadWal, TimePoint
 from boreal.engines.wal_tail import tail_starts
@@ -55,9 +56,17 @@ async def find_end(
 
 def _end_at_time(plan: Plan, read: ReadWal, log: LogFormat, unix_us: int) -> Lsn:
     def search(archived_unix_us: int) -> TimePoint | None:
-        ends = (p.end for p in plan.pieces if _reaches(plan, p, archived_unix_us))
-        end = _record_end(plan, read, log, next(ends, plan.end))
-        return log.find_time(read, plan.image.start, end, unix_us)
+        upto, end_us = _archived_after(plan, archived_unix_us)
+        end = _record_end(plan, read, log, upto)
+        if point := log.find_time(read, plan.image.start, end, unix_us, end_us):
+            point = clock_steps.resolved(point, plan.clock_steps, unix_us)
+            point.check_unambiguous()
+        elif plan.image.unix_us > unix_us:
+            raise BadUsage(
+                f"the clock was set back, and no commit shows which state {format_time(unix_us)} "
+                "means. Choose a later time, or an LSN"
+            )
+        return point
 
     # First only the WAL that had been archived by then, so that later damage does not matter.
     found = search(unix_us)
@@ -76,9 +85,18 @@ def _end_at_time(plan: Plan, read: ReadWal, log: LogFormat, unix_us: int) -> Lsn
     return max(found.lsn, plan.image.end)
 
 
-def _reaches(plan: Plan, piece: Piece, unix_us: int) -> bool:
-    """Whether every commit acknowledged before a time is below the piece's end."""
-    return piece.wal.volume == plan.volume and piece.wal.unix_us >= unix_us
+def _archived_after(plan: Plan, unix_us: int) -> tuple[Lsn, int]:
+    """An LSN above every commit that was acknowledged before a time, and when it was archived.
+
+    A name that is dated after a later one says nothing: the clock was set back since.
+    """
+    end, end_us = plan.end, plan.end_unix_us
+    for piece in reversed(plan.pieces):
+        if piece.wal.volume != plan.volume or 0 < piece.wal.unix_us < unix_us:
+            break
+        if 0 < piece.wal.unix_us <= end_us:
+            end, end_us = piece.end, piece.wal.unix_us
+    return end, end_us
 
 
 def _record_end(plan: Plan, read: ReadWal, log: LogFormat, upto: Lsn) -> Lsn:

@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import AsyncIterator
 from contextlib import aclosing
 from typing import Final
 
+from boreal import engines
 from boreal.archive import layout
+from boreal.archive.continuity import Continuity
 from boreal.archive.history import History
 from boreal.archive.index import Index
 from boreal.archive.listing import unnamed_volumes
 from boreal.archive.objects import Archive, Records, prefetched, volumes_of
-from boreal.archive.plan import Piece
-from boreal.archive.reader import ObjectReader, StoredBundle
+from boreal.archive.plan import Piece, pieces_until
+from boreal.archive.reader import ObjectReader, StoredBundle, WalChunk
 from boreal.archive.retention import needed_objects, needs_of
 from boreal.errors import DamagedObject, MissingObject, NewerFormat, WrongMasterKey
 from boreal.rpc.generated.replicator_pb2 import Verification
+from boreal.types import format_lsn
 
 _PROGRESS_S: Final = 0.5
 _PROBLEMS_PER_MESSAGE: Final = 100
@@ -31,8 +35,10 @@ async def verify(archive: Archive, uid: str = "") -> AsyncIterator[Verification]
     index = await archive.index(volumes_of(*records.readable) if uid else None)
     problems = [*records.problems, *([] if uid else await unnamed_volumes(archive, records, index))]
     readers: dict[layout.Name, ObjectReader] = {}
+    histories: dict[str, History] = {}
     for record in records.readable:
         history = History(record, index)
+        histories |= dict.fromkeys(volumes_of(record), history)
         reader = ObjectReader(archive, history)
         problems += history.problems()
         try:
@@ -42,15 +48,17 @@ async def verify(archive: Archive, uid: str = "") -> AsyncIterator[Verification]
         # Not what the grace period keeps: retention may delete that meanwhile.
         readers |= dict.fromkeys(needed_objects(index, needs_of(history, grace_us=0)), reader)
 
-    async def check(name: layout.Name) -> tuple[int, list[str]]:
-        return index.size_of(name), await _check(readers[name], index, name)
+    async def check(name: layout.Name) -> tuple[layout.Name, WalChunk | list[str]]:
+        return name, await _check(readers[name], index, name)
 
+    joins = _JoinCheck(archive, histories)
     progress = Verification(total_objects=len(readers), problems=dict.fromkeys(problems))
     seen, sent_s = set(problems), 0.0
-    async with aclosing(prefetched(check, readers)) as results:
-        async for size_bytes, found in results:
+    async with aclosing(prefetched(check, sorted(readers, key=str))) as results:
+        async for name, result in results:
+            found = await joins.check(name, result) if isinstance(result, WalChunk) else result
             progress.objects += 1
-            progress.size_bytes += size_bytes
+            progress.size_bytes += index.size_of(name)
             progress.problems.extend(problem for problem in found if problem not in seen)
             seen.update(found)
             many = len(progress.problems) >= _PROBLEMS_PER_MESSAGE
@@ -62,6 +70,34 @@ async def verify(archive: Archive, uid: str = "") -> AsyncIterator[Verification]
     yield progress
 
 
+class _JoinCheck:
+    """Finds where two histories were joined. It takes WAL objects in the order of their names."""
+
+    def __init__(self, archive: Archive, histories: dict[str, History]) -> None:
+        """`histories` has a backup for each volume."""
+        self._archive = archive
+        self._histories = histories
+        self._volume = ""
+        self._continuity: Continuity | None = None
+
+    async def check(self, name: layout.Name, chunk: WalChunk) -> list[str]:
+        if self._continuity is None or name.volume != self._volume:
+            history = self._histories[name.volume]
+            self._volume = name.volume
+            self._continuity = Continuity(engines.lookup(history.record.spec.engine).log)
+            for piece in pieces_until(history, name.volume, chunk.start)[:1]:  # a parent's
+                if before := await ObjectReader(self._archive, history).readable_wal(piece):
+                    self._continuity.add(before)
+        if await asyncio.to_thread(self._continuity.add, chunk):
+            return []
+        problem = (
+            f"{name} is of another history than the WAL before it, so states after "
+            f"{format_lsn(chunk.start)} cannot be relied on: the fleet's disks were copied, or put "
+            f"back to an earlier state. {self._archive.new_archive_advice}"
+        )
+        return [problem]
+
+
 async def _records(archive: Archive, uid: str) -> Records:
     if not uid:
         return await archive.records()
@@ -71,11 +107,12 @@ async def _records(archive: Archive, uid: str) -> Records:
         return Records([], [error.message])
 
 
-async def _check(reader: ObjectReader, index: Index, name: layout.Name) -> list[str]:
+async def _check(reader: ObjectReader, index: Index, name: layout.Name) -> WalChunk | list[str]:
+    """The problems of one object, or the content of an intact WAL object."""
     try:
         match name:
             case layout.Wal():
-                await reader.wal(Piece(name, name.start, name.end))
+                return await reader.wal(Piece(name, name.start, name.end))
             case layout.Image():
                 StoredBundle(reader, name, (await reader.image(name)).bundle)
             case layout.Bundle():

@@ -10,21 +10,20 @@ from contextlib import suppress
 from itertools import count
 from typing import Final, NamedTuple, Self
 
-from boreal.archive import layout, records
-from boreal.archive.history import History
+from boreal.archive import clock_steps, layout, records
+from boreal.archive.history import DAY_US, History
 from boreal.archive.index import Entry, Index
 from boreal.archive.listing import windows_of
 from boreal.archive.objects import Archive, settings_name, volumes_of
-from boreal.archive.plan import Piece
-from boreal.archive.reader import ObjectReader
-from boreal.archive.retention import is_retained, needed_objects, needs_of
+from boreal.archive.plan import pieces_until
+from boreal.archive.reader import ObjectReader, WalChunk
+from boreal.archive.retention import expiring_us, is_retained, needed_objects, needs_of
 from boreal.errors import (
     ArchiveFull,
     ArchiveUnavailable,
+    BadUsage,
     DamagedObject,
     Internal,
-    MissingObject,
-    WrongMasterKey,
 )
 from boreal.quorum import Lineage
 from boreal.rpc.edge import lineage_to_wire
@@ -41,6 +40,8 @@ _REUSE_S: Final = 3600.0
 
 ReadContent = Callable[[bytes], Awaitable[bytes]]
 """Returns the content of a bundle's file, by its SHA-256."""
+HasWal = Callable[[WalChunk], Awaitable[bool]]
+"""Tells whether the volume on the storage nodes has this archived WAL."""
 
 
 class _LastBundle(NamedTuple):
@@ -54,7 +55,9 @@ class BackupWriter:
     Calls may run side by side, and any that failed may be repeated. They raise the store's errors.
     """
 
-    def __init__(self, archive: Archive, fleet: str, *, encrypt: bool) -> None:
+    def __init__(
+        self, archive: Archive, fleet: str, monotonic: Callable[[], float], *, encrypt: bool
+    ) -> None:
         """Use `open`."""
         self._archive = archive
         self._fleet = fleet
@@ -66,14 +69,28 @@ class BackupWriter:
         """What was written while a listing is under way."""
         self._bundles: dict[str, _LastBundle] = {}
         self._saving = asyncio.Lock()
+        self._monotonic = monotonic
+        self._saved_at = monotonic()
+        self._compared: dict[str, Lsn] = {}
+        """For each volume, up to where the archived WAL is known to be its own."""
+        self.lease_s = 0.0
+        """For how long `advance` tells other fleets that this one runs."""
 
     @classmethod
-    async def open(cls, archive: Archive, task: BackupTask, fleet: str, *, encrypt: bool) -> Self:
+    async def open(
+        cls,
+        archive: Archive,
+        task: BackupTask,
+        fleet: str,
+        *,
+        encrypt: bool,
+        monotonic: Callable[[], float] = time.monotonic,
+    ) -> Self:
         """Create or continue the task's backup. BadUsage if `encrypt` lacks a master key.
 
         The objects of a complete snapshot are not listed: they are among all of its source's.
         """
-        writer = cls(archive, fleet, encrypt=encrypt)
+        writer = cls(archive, fleet, monotonic, encrypt=encrypt)
         await writer.update(task)
         if not writer.complete:
             await writer.refresh()
@@ -105,16 +122,33 @@ class BackupWriter:
         branch = Lsn(self._volume(volume).branch_lsn)
         return branch if self.history.covering(volume, branch) else None
 
-    async def lineage(self, volume: str) -> Lineage | None:
-        """The lineage in the volume's last WAL object; None if it has none that can be read."""
-        last = max(self._index[volume].wal, key=lambda wal: wal.end, default=None)
-        if last is None:
-            return None
-        reader = ObjectReader(self._archive, self.history)
-        try:
-            return (await reader.wal(Piece(last, last.start, last.end))).lineage
-        except (DamagedObject, MissingObject, WrongMasterKey):
-            return None
+    async def checked_end(self, volume: str, has_wal: HasWal) -> Lsn | None:
+        """As `end`, after comparing the WAL that this writer has not archived itself.
+
+        BadUsage if the archive has another history. That can begin at any time: a copy of the fleet
+        may run, or the machine was put back together with this process.
+        """
+        stored = await self._stored() or self._record
+        ranges = [r for each in stored.volumes if each.volume_id == volume for r in each.ranges]
+        if ranges and ranges[-1].end_lsn > (self.end(volume) or 0):
+            await self.refresh()
+        end, compared = self.end(volume), self._compared.get(volume)
+        was_left = volume == self._task.volumes[-1].volume_id and any(
+            each.volume_id == volume and each.left_unix_us for each in stored.volumes
+        )
+        if was_left or not (
+            end is None
+            or end == compared
+            or await self._matches(self.history, volume, end, has_wal, compared)
+        ):
+            raise BadUsage(
+                f"the archive has another history of volume {volume}: this fleet's disks were "
+                "copied, or put back to an earlier state, and its commits are not backed up. "
+                f"{self._archive.new_archive_advice}"
+            )
+        if end is not None:
+            self._compared[volume] = end
+        return end
 
     def last_bundle(self, volume: str) -> Lsn:
         """The end of the volume's newest archived bundle, or base image; 0 if there is none."""
@@ -161,6 +195,7 @@ class BackupWriter:
         wal = pb.ArchivedWal(lineage=lineage_to_wire(lineage.below(end)), data=data)
         await self._put(layout.Wal(volume, start, end, unix_us), wal.SerializeToString())
         self._note(volume, start, end, unix_us)
+        self._compared[volume] = end
 
     async def advance(self, volume: str, end: Lsn, unix_us: int) -> None:
         """Store that every commit acknowledged before `unix_us` is below `end`, which is archived.
@@ -168,7 +203,8 @@ class BackupWriter:
         This advances the window of an idle cluster, and lets a missing object be noticed.
         """
         self._note(volume, end, end, unix_us)
-        await self._save()
+        lease_unix_us = round((time.time() + self.lease_s) * 1e6) if self.lease_s else 0
+        await self._save(lease_unix_us=lease_unix_us)
 
     async def put_bundle(self, volume: str, manifest: BundleManifest, content: ReadContent) -> None:
         """Archive a bundle whose WAL is archived, with the contents that the last one lacked."""
@@ -220,13 +256,17 @@ class BackupWriter:
             raise
         await self._save()
 
-    async def link_snapshot(self, source_uid: str, volume: str, lsn: Lsn, unix_us: int) -> bool:
+    async def link_snapshot(
+        self, source_uid: str, volume: str, lsn: Lsn, unix_us: int, has_wal: HasWal
+    ) -> bool:
         """Archive a snapshot as a point in its source's backup; False if that does not cover it."""
         source = await self._archive.find_record(source_uid)
         if source is None or source.deleting or self._encrypt != bool(source.master_key):
             return False
         history = History(source, await self._archive.index(volumes_of(source)))
-        if not is_retained(history, volume, lsn):
+        if not (
+            is_retained(history, volume, lsn) and await self._matches(history, volume, lsn, has_wal)
+        ):
             return False
         ancestry = {ancestor.volume for ancestor in history.ancestry(volume)}
         linked = pb.BackupRecord(
@@ -252,6 +292,16 @@ class BackupWriter:
             raise Internal(f"the archive does not restore {volume} to {format_lsn(lsn)}")
         await self._save(pb.SnapshotPoint(volume_id=volume, lsn=lsn, unix_us=unix_us))
 
+    async def _matches(
+        self, history: History, volume: str, end: Lsn, has_wal: HasWal, start: Lsn | None = None
+    ) -> bool:
+        """Compare the objects of `pieces_until`. No restore gets past one that is unreadable."""
+        reader = ObjectReader(self._archive, history)
+        for piece in pieces_until(history, volume, end, start):
+            if (chunk := await reader.readable_wal(piece)) and not await has_wal(chunk):
+                return False
+        return True
+
     async def _discard(self, volume: str, upload: str, parts: int) -> None:
         """Delete a failed upload's parts, so that its retries do not fill the store."""
         names = [str(layout.Part(volume, upload, number)) for number in range(parts)]
@@ -267,23 +317,45 @@ class BackupWriter:
 
     def _note(self, volume: str, start: Lsn, end: Lsn, unix_us: int) -> None:
         archived = pb.ArchivedRange(start_lsn=start, end_lsn=end, until_unix_us=unix_us)
+        clock_steps.note_reading(self._volume(volume), end, unix_us)
         records.add_ranges(self._volume(volume), [archived])
 
-    async def _save(self, snapshot: pb.SnapshotPoint | None = None) -> None:
+    async def _stored(self) -> pb.BackupRecord | None:
+        try:
+            return await self._archive.find_record(self._record.spec.uid)
+        except DamagedObject:
+            return self._record  # writing it again repairs it
+
+    async def _save(
+        self, snapshot: pb.SnapshotPoint | None = None, *, lease_unix_us: int | None = None
+    ) -> None:
         async with self._saving:
-            try:
-                stored = await self._archive.find_record(self._record.spec.uid)
-            except DamagedObject:
-                stored = self._record  # writing it again repairs it
+            stored, now = await self._stored(), self._monotonic()
+            expiring, self._saved_at = expiring_us(now - self._saved_at), now
             if stored and not stored.deleting:
                 self._record = records.merged(stored, self._record)
+                days = stored.spec.backup_retention_days - self._record.spec.backup_retention_days
+                expiring += max(days, 0) * DAY_US  # a shorter period counts at once
             elif self._task.spec.uid:
                 await self._list()  # someone deleted the backup, so its objects may be gone too
-            records.note_progress(self.history)
+            records.note_progress(self.history, expiring)
             record = records.merged(pb.BackupRecord(snapshot=snapshot), self._record)
+            record.lease_unix_us = (
+                self._record.lease_unix_us if lease_unix_us is None else lease_unix_us
+            )
             await self._archive.put_record(record)
             if snapshot:
                 self._record.snapshot.CopyFrom(record.snapshot)
+            if await self._has_lost_image():  # deleted since the record was read
+                await self._list()
+
+    async def _has_lost_image(self) -> bool:
+        """Whether the newest base image is gone, with which a deletion begins."""
+        for volume in self._record.volumes[-1:]:
+            for image in self.history.images(volume.volume_id)[-1:]:
+                listing = self._archive.store.list(str(image).rpartition("/")[0])
+                return str(image) not in [stored.name async for stored in listing]
+        return False
 
     async def _list(self) -> None:
         self._added = []

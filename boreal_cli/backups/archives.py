@@ -83,8 +83,10 @@ class Direct:
         """This process reads the objects."""
         return verify(self._archive, uid)
 
-    async def delete(self, uid: str) -> None:
-        """Whether or not a fleet still writes it."""
+    async def delete(self, uid: str, *, force: bool = False) -> None:
+        """BadUsage if its fleet still runs, unless `force`."""
+        if not force:
+            await maintenance.check_unused(self._archive, uid)
         await maintenance.delete_backup(self._archive, uid)
 
 

@@ -86,7 +86,8 @@ def verify(data_dir: Path, name: str | None, url: str | None, master_key: Path |
 @click.argument("name")
 @_ARCHIVE
 @click.option("--yes", is_flag=True, help="Do not ask; for scripts.")
-def delete(data_dir: Path, name: str, url: str | None, yes: bool) -> None:
+@click.option("--force", is_flag=True, help="With --archive: even if its fleet seems to run.")
+def delete(data_dir: Path, name: str, url: str | None, yes: bool, force: bool) -> None:
     """Delete the backup or the archived snapshot with this name or id. Asks first."""
     import asyncio
 
@@ -96,13 +97,18 @@ def delete(data_dir: Path, name: str, url: str | None, yes: bool) -> None:
     from boreal_cli.printable import printable
 
     place = place_if_any(data_dir) if url else place_of(data_dir)
-    if isinstance(place, ClusterConfig) and url == archives.url_of(place):
+    if force and not url:
+        raise BadUsage("--force needs --archive URL")
+    if not force and isinstance(place, ClusterConfig) and url == archives.url_of(place):
         url = None  # the fleet knows which backups it still writes
     backup = asyncio.run(manage.find(place, url or "", name))
     what = printable(f"the backup of {backup.spec.name} (id {backup.spec.uid})")
     if not yes and not agrees(f"Delete {what}, which restores {windows_text(backup.windows)}?"):
         raise BadUsage("nothing was deleted; answer y, or say --yes in a script")
-    asyncio.run(manage.delete(place, url or "", backup))
+    if force and url:
+        asyncio.run(archives.Direct(url).delete(backup.spec.uid, force=True))
+    else:
+        asyncio.run(manage.delete(place, url or "", backup))
     click.echo(f"deleted {what}")
 
 

@@ -126,7 +126,7 @@ def _read_password(path: Path | None) -> str:
     "--data-dir",
     required=True,
     type=click.Path(path_type=Path, file_okay=False),
-    help="Used only without --archive.",
+    help="Holds the archive, or the note that the directory of --archive is in use.",
 )
 @click.option(
     "--archive",

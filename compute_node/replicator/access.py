@@ -19,7 +19,8 @@ class Access:
 
     def __init__(self, config: ReplicatorConfig) -> None:
         self._keys = config.keys
-        self.own = Archive(Store(config.archive_url), config.keys)
+        state_dir = config.data_dir if config.archive else None
+        self.own = Archive(Store(config.archive_url, state_dir=state_dir), config.keys)
         """The fleet's archive, with this process's credentials."""
         self._grants: dict[str, ArchiveAccess] = {}
         """By the new cluster's name, oldest first."""

@@ -25,6 +25,7 @@ from boreal.rpc.generated.catalog_pb2 import BackupState, ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupReport, BackupTask
 from boreal.types import Lsn
 from compute_node.replicator.context import Context
+from compute_node.replicator.history_check import has_wal
 from compute_node.replicator.uploads import Uploads, now_us
 from compute_node.replicator.volume_backup import VolumeBackup
 from compute_node.replicator.volume_source import VolumeSource
@@ -34,6 +35,7 @@ _BUSY_POLL_S: Final = 3.0
 _IDLE_POLL_S: Final = 15.0
 _PAUSED_TIMEOUTS: Final = 10
 """A cluster without instances advances its window once in so many archive timeouts."""
+_LEASE_MARGIN_S: Final = 60.0
 _STORAGE_GRACE_S: Final = 20.0
 """Failovers and restarts of storage nodes are shorter, and are no failure of the backup."""
 
@@ -66,6 +68,8 @@ class BackupJob:
         """When `backup` last came from its own writer."""
         self._writer: BackupWriter | None = None
         self._is_index_stale = False
+        self.is_stopping = False
+        """Set before the last flush, which then gives up the backup's lease."""
         self._open: dict[str, tuple[VolumeBackup, AsyncExitStack]] = {}
         self._finished: set[str] = set()
         self._wake = asyncio.Event()
@@ -80,6 +84,11 @@ class BackupJob:
         if task != self.task:
             self.task = task
             self._wake.set()
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether it must not continue the backup, which may then be another fleet's."""
+        return isinstance(self._error, BadUsage)
 
     def refresh(self) -> None:
         """List the backup's objects again, to learn what was deleted."""
@@ -203,6 +212,8 @@ class BackupJob:
         if task.spec.snapshot:
             await self._archive_snapshot(group, writer, task)
             return
+        lease_s = _PAUSED_TIMEOUTS * self._context.config.archive_timeout_s + _LEASE_MARGIN_S
+        writer.lease_s = 0.0 if self.is_stopping else lease_s
         *left, current = (each.volume_id for each in task.volumes)
         for volume in left:
             try:
@@ -240,7 +251,11 @@ class BackupJob:
         if not writer.complete and not self._open:
             if source := self._find(spec.origin.source_uid):
                 await source.flush()
-            await writer.link_snapshot(spec.origin.source_uid, own.parent_id, lsn, unix_us)
+            async with AsyncExitStack() as stack:
+                compare = partial(has_wal, await self._source(stack, own.volume_id))
+                await writer.link_snapshot(
+                    spec.origin.source_uid, own.parent_id, lsn, unix_us, compare
+                )
         if not writer.complete:
             backup = await self._backup(group, writer, own.volume_id)
             await backup.step(flush=True)
@@ -310,7 +325,8 @@ class BackupJob:
         self._uploads.failures += 1
         if self._error is None or error.code != self._error.code:
             _log.warning("archiving fails", cluster=self.task.spec.name, why=error.message)
-        self._error = error
+        if not (self.is_refused and error.retryable):  # a restart of a node must not hide that
+            self._error = error
 
     def _succeeded(self) -> None:
         if self._error is not None:

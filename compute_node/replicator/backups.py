@@ -10,10 +10,12 @@ from typing import Final, NoReturn
 
 from boreal.archive import maintenance
 from boreal.archive.listing import list_backups
+from boreal.archive.retention import expiring_us
 from boreal.errors import BadUsage, BorealError, NotNow
 from boreal.observability import logs
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
+from boreal.rpc.generated.archive_pb2 import BackupRecord
 from boreal.rpc.generated.replicator_pb2 import (
     ArchiveAccess,
     Backup,
@@ -49,12 +51,17 @@ class Backups:
         """Those whose task said `deleting`. One whose task merely ends is kept: the catalog may
         have been put back to an earlier state.
         """
+        self._dropped: set[str] = set()
+        """The clusters whose task said so. The backup of one that is merely absent is kept."""
+        self._refused: set[str] = set()
+        """The backups that had another history when their jobs ended. They are kept too."""
         self._listed: dict[str, Backup] = {}
         self._has_listed = False
         self._problems: list[str] = []
         self._changed = asyncio.Event()
         self._assigned = asyncio.Event()
         self._retention_at = 0.0
+        self._last_pass_at, self._last_pass_unix_us = time.monotonic(), now_us()
         self.retention_error = ""
         """Why the last pass over the archive failed; empty if it did not."""
 
@@ -75,6 +82,7 @@ class Backups:
             else:
                 job = BackupJob(self._context, self.uploads, task, self.jobs.get, self._list_again)
                 self.jobs[uid] = job
+                self._refused.discard(uid)
                 self._running[uid] = group.create_task(job.run(), name=task.spec.name)
         self._assigned.set()
 
@@ -83,6 +91,10 @@ class Backups:
         running.cancel()
         self._ending.add(running)
         running.add_done_callback(self._ending.discard)
+        if job.is_refused:
+            self._refused.add(uid)
+        elif job.task.spec.deleting and not job.task.spec.snapshot:
+            self._dropped.add(uid)
         if job.backup:
             self._listed[uid] = job.backup
             self._listed[uid].dropped_unix_ms = now_us() // 1000 if job.task.ended else 0
@@ -97,7 +109,9 @@ class Backups:
         return [report for job in self.jobs.values() if (report := job.report())]
 
     async def flush(self) -> None:
-        """Archive what is durable now of every backup, unless that fails."""
+        """Before the process ends: archive what is durable of every backup, unless that fails."""
+        for job in self.jobs.values():
+            job.is_stopping = True
         await asyncio.gather(*(job.flush() for job in self.jobs.values()))
 
     def cached_listing(self) -> BackupListing:
@@ -139,7 +153,9 @@ class Backups:
         await self._jobs_ended()
         if name := _restores(await self._entries()).get(uid):
             raise NotNow(f"{name} is being restored from this backup: wait for it, or drop it")
-        await maintenance.delete_backup(self._context.access.open(access), uid)
+        archive = self._context.access.open(access)
+        await maintenance.check_unused(archive, uid, self._context.fleet)
+        await maintenance.delete_backup(archive, uid)
         if is_own:
             self._listed.pop(uid, None)
             self._changed.set()
@@ -176,8 +192,9 @@ class Backups:
             await asyncio.wait(self._ending)
 
     async def _end_unassigned(self) -> None:
-        """Delete dropped snapshots, and let the backups that nobody writes begin to expire."""
+        """Delete dropped snapshots, and let the backups that the user ended begin to expire."""
         archive, gone = self._context.access.own, set(self._gone_snapshots)
+        dropped = set(self._dropped)
         await self._jobs_ended()
         records = (await archive.records()).readable
         # Read after the records, so that it has every entry that they name, unless it was deleted.
@@ -193,21 +210,35 @@ class Backups:
                     await maintenance.delete_backup(archive, uid)
                     self._listed.pop(uid, None)
                     _log.info("a dropped snapshot left the archive", snapshot=record.spec.name)
-            elif spec is None or not spec.backup_retention_days:
+            elif uid not in self._refused and (uid in dropped or _was_ended(record, spec)):
                 await maintenance.end_backup(archive, uid, now_us(), dropped=spec is None)
         self._gone_snapshots -= gone
+        self._dropped -= dropped
 
     async def _apply_retention(self) -> None:
         if time.monotonic() < self._retention_at:
             return
-        archive = self._context.access.own
-        if deleted := await maintenance.apply_retention(archive, self._context.fleet, now_us()):
+        archive, began, unix_us = self._context.access.own, time.monotonic(), now_us()
+        ran_s = began - self._last_pass_at
+        # After a jump of the clock, an upload in progress would look abandoned.
+        bounded_us = min(unix_us, self._last_pass_unix_us + expiring_us(ran_s))
+        self._last_pass_at, self._last_pass_unix_us = began, unix_us
+        if deleted := await maintenance.apply_retention(
+            archive, self._context.fleet, bounded_us, ran_s
+        ):
             _log.info("expired objects deleted", objects=deleted)
         if deleted or self._retention_at:  # at the start they have just listed their objects
             for job in self.jobs.values():
                 if not job.task.spec.snapshot:  # the listing that follows has their state
                     job.refresh()
         self._retention_at = time.monotonic() + RETENTION_EVERY_S
+
+
+def _was_ended(record: BackupRecord, spec: catalog_pb2.ClusterSpec | None) -> bool:
+    """Whether a cluster's backup was turned off. A lost or older catalog does not show that."""
+    if spec is None:
+        return record.ended_unix_us > 0
+    return not spec.backup_retention_days and spec.generation > record.spec.generation
 
 
 def _restores(entries: Iterable[catalog_pb2.CatalogEntry]) -> dict[str, str]:

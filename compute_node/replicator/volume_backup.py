@@ -9,14 +9,16 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import aclosing
+from functools import partial
 from typing import Final
 
 from boreal.archive.writer import BackupWriter
-from boreal.errors import BadUsage, BelowLogStart, BorealError, NoBundle
+from boreal.errors import BelowLogStart, BorealError, NoBundle
 from boreal.observability import logs
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, format_lsn, record_end_before, wal_segment_start
+from compute_node.replicator.history_check import has_wal
 from compute_node.replicator.uploads import Uploads, now_us
-from compute_node.replicator.volume_source import Reading, VolumeSource, acknowledged_bound
+from compute_node.replicator.volume_source import Reading, VolumeSource
 from compute_node.tasks import cause_of, task_group
 
 _BUNDLE_BYTES: Final = 64 * 1024 * 1024
@@ -46,8 +48,7 @@ class VolumeBackup:
         self._image_lsn: Lsn | None = None
         self._next_image_at = 0.0
         self._system_identifier = 0
-        self._is_checked = False
-        self._bundle_polls = 0
+        self._bundle_polls = 1
         """How often to look for a bundle without new WAL. One is stored after its WAL."""
 
     @property
@@ -72,15 +73,14 @@ class VolumeBackup:
 
         Returns whether every commit that was acknowledged before the call is archived.
         """
-        if not self._is_checked:
-            await self._check_history()
         reading = await self._source.poll()
         self.durable = reading.view.durable
         self._system_identifier = reading.view.system_identifier
         if not flush and self.lag_bytes < WAL_SEGMENT_BYTES:
             return False
+        archived = await self._checked_end()
         final = await self._source.final_end(reading)
-        start = self._writer.end(self.volume) or await self._image_start()
+        start = archived or await self._image_start()
         while start < final:
             start = await self._put_wal(reading, start, final)
             self._want_image()
@@ -114,19 +114,8 @@ class VolumeBackup:
             _log.warning("base image failed", volume=self.volume, why=self.image_error.message)
             await asyncio.sleep(min(max(took_s, self._uploads.retry_s), _MAX_IMAGE_RETRY_S))
 
-    async def _check_history(self) -> None:
-        """Refuse to continue WAL that a copy of this fleet's disks has continued differently."""
-        end, lineage = self._writer.end(self.volume), await self._writer.lineage(self.volume)
-        if end is not None and lineage is not None:
-            reading = await self._source.poll()
-            bound = acknowledged_bound(reading.view, reading.states)
-            if lineage != reading.view.lineage.below(end) or (bound is not None and bound < end):
-                raise BadUsage(
-                    f"the archive has another history of volume {self.volume}, up to "
-                    f"{format_lsn(end)}: this fleet's disks were copied, or put back to an earlier "
-                    "state. Give the fleet another archive, or restore that backup"
-                )
-        self._is_checked, self._bundle_polls = True, 1
+    async def _checked_end(self) -> Lsn | None:
+        return await self._writer.checked_end(self.volume, partial(has_wal, self._source))
 
     async def _image_start(self) -> Lsn:
         """Where the WAL must begin for a base image that is taken from now on."""
@@ -171,8 +160,9 @@ class VolumeBackup:
             _log.debug("a bundle is not archived", volume=self.volume, why=error.message)
 
     def _want_image(self) -> None:
-        writer = self._writer
-        if writer.image_due(self.volume, writer.last_bundle(self.volume), now_us()) and (
+        writer, history = self._writer, self._writer.history
+        aged_us = history.record.expired_unix_us + history.retention_us  # no jump of the clock
+        if writer.image_due(self.volume, writer.last_bundle(self.volume), aged_us) and (
             time.monotonic() >= self._next_image_at or not self.is_restorable
         ):
             self.image_wanted.set()

@@ -21,6 +21,7 @@ from boreal.errors import BelowLogStart, BorealError, NoBundle, NotNow, StaleEpo
 from boreal.quorum import SIX_WAY, SegmentState
 from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES, Epoch, InstanceName, Lsn, NodeName, format_lsn
+from boreal.wall_clock import newest_reading_us
 from compute_node.storage.client import VolumeEpoch, manifest_to_wire
 from compute_node.storage.kept_point import KeptPoint
 from compute_node.storage.log_view import LogView, view_log
@@ -101,7 +102,7 @@ class VolumeSource:
 
     async def poll(self) -> Reading:
         """Ask the nodes how far the WAL is durable. QuorumUnavailable."""
-        now_us = max(self._written_until_us(), self._complete_us)
+        now_us = newest_reading_us(self._complete_us, self._written_until_us())
         positions = await self._following(self._positions)
         view = view_log(positions)
         states = {name: position.state for name, position in positions.items()}

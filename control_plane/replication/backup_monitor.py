@@ -83,7 +83,10 @@ class BackupMonitor:
                 record = replace(record, failing_after_us=latest_us)
                 events.append((EventKind.BACKUP_FAILING, self.state.error))
         # A replicator that has just started has no error yet: only progress proves a recovery.
-        elif not failing and latest_us > saved.failing_after_us and self._has_settled(now):
+        # That is any other time, since the clock may have been set back.
+        elif (
+            not failing and latest_us not in {0, saved.failing_after_us} and self._has_settled(now)
+        ):
             record = replace(record, failing_after_us=None)
             message = f"the archive can restore up to {format_time(latest_us)}"
             events.append((EventKind.BACKUP_RESUMED, message))

@@ -69,6 +69,11 @@ def task_of(uid="shop", *, days=1, volume="vol-1", **spec):
     )
 
 
+async def same_history(chunk):
+    """A `HasWal` for tests without storage nodes."""
+    return True
+
+
 def bundle_of(redo, end):
     """A manifest with a directory, a file that never changes and one that does; its contents."""
     files = {"same": b"a secret file", "control": b"control %d" % end}

@@ -36,17 +36,19 @@ class Store:
         *,
         request_s: float = REQUEST_S,
         shared: bool = False,
+        state_dir: Path | None = None,
     ) -> None:
         """Without `credentials` it uses this process's, and follows their changes. BadUsage.
 
-        The files of a `shared` directory get the permissions that the umask allows.
+        The files of a `shared` directory get the permissions that the umask allows. With a
+        `state_dir`, a directory that once had backups is not made again when it is gone.
         """
         location = parse_url(url)
         self.url = str(location)
         self._request_s = request_s
         self._backend: Backend
         if location.scheme == "file":
-            self._backend = Directory(Path(location.prefix), shared=shared)
+            self._backend = Directory(Path(location.prefix), shared=shared, state_dir=state_dir)
         else:
             from boreal.archive.store.bucket import Bucket  # imports obstore
 

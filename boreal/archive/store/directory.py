@@ -9,6 +9,7 @@ import asyncio
 import errno
 import os
 import secrets
+import shlex
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import suppress
@@ -16,10 +17,10 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, TypeVar
 
-from boreal.archive.layout import VOLUMES
+from boreal.archive.layout import BACKUPS, VOLUMES
 from boreal.archive.store.backend import StoredObject, check_size
 from boreal.errors import ArchiveDenied, ArchiveFull, ArchiveUnreachable, MissingObject
-from boreal.files import PRIVATE, sync_directory
+from boreal.files import PRIVATE, sync_directory, write_atomic
 
 PARTIAL: Final = ".partial"
 """The suffix of a file that is being written. Retention deletes those that a crash left."""
@@ -28,6 +29,8 @@ RESERVE_BYTES: Final = 3 * 1024**3
 
 That is more than their WAL retention leaves free, so a full archive does not at once cause a gap.
 """
+_IN_USE: Final = "archive-in-use"
+"""The file in a `state_dir` that names the directory in which backups were last seen."""
 _PAGE_ENTRIES: Final = 1000
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _DENIED: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOTDIR, errno.EEXIST)
@@ -38,8 +41,10 @@ _T = TypeVar("_T")
 class Directory:
     """A `Backend` whose objects are files that only their owner can read, unless `shared`."""
 
-    def __init__(self, root: Path, *, shared: bool = False) -> None:
+    def __init__(self, root: Path, *, shared: bool = False, state_dir: Path | None = None) -> None:
         self._root = root
+        self._state_dir = state_dir
+        self._had_backups = False
         self._file_mode, self._directory_mode = (0o666, 0o777) if shared else (PRIVATE, 0o700)
 
     async def put(self, name: str, data: bytes) -> None:
@@ -61,8 +66,12 @@ class Directory:
         await self._run(lambda: self._unlink(names), f"delete {names[0]}")
 
     async def _run(self, work: Callable[[], _T], what: str) -> _T:
+        def checked() -> _T:
+            self._check_mounted()
+            return work()
+
         try:
-            return await asyncio.to_thread(work)
+            return await asyncio.to_thread(checked)
         except OSError as error:
             why = f"cannot {what} in {self._root}: {error.strerror}"
             if error.errno in _FULL:
@@ -70,6 +79,28 @@ class Directory:
             if error.errno in _DENIED:
                 raise ArchiveDenied(f"{why}. It must be a directory of Boreal's user") from error
             raise ArchiveUnreachable(f"{why}. Check its disk") from error
+
+    def _check_mounted(self) -> None:
+        """Nothing deletes the records' directory, so without it this is another file system."""
+        if self._state_dir is None:
+            return
+        marker, records, url = self._state_dir / _IN_USE, self._root / BACKUPS, self._root.as_uri()
+        if not self._had_backups:
+            self._had_backups = marker.exists() and marker.read_bytes() == url.encode()
+        try:
+            records.stat()
+        except FileNotFoundError:
+            if self._had_backups:
+                raise ArchiveUnreachable(
+                    f"{self._root} no longer has the archive: mount its disk again. To begin a "
+                    f"new archive there instead, run `mkdir -p {shlex.quote(str(records))}`"
+                ) from None
+            return
+        if not self._had_backups:
+            self._had_backups = True
+            with suppress(OSError):  # a full local disk must not stop backups; a restart retries
+                _make_directory(self._state_dir, self._directory_mode)
+                write_atomic(marker, url)
 
     def _write(self, name: str, data: bytes) -> None:
         path = self._root / name

@@ -41,19 +41,25 @@ class BackupRecord(_message.Message):
     ENDED_UNIX_US_FIELD_NUMBER: _builtins.int
     DROPPED_FIELD_NUMBER: _builtins.int
     DELETING_FIELD_NUMBER: _builtins.int
+    RETAINED_US_FIELD_NUMBER: _builtins.int
+    LEASE_UNIX_US_FIELD_NUMBER: _builtins.int
     fleet: _builtins.str
     master_key: _builtins.str
     """its fingerprint; empty: not encrypted"""
     settings: _builtins.bytes
     """ArchivedSettings in an envelope of its own, encrypted like the data"""
     expired_unix_us: _builtins.int
-    """earlier times are past the retention period; it never decreases"""
+    """earlier times are past the retention period"""
     ended_unix_us: _builtins.int
     """when its cluster was deleted, or its backup turned off"""
     dropped: _builtins.bool
     """it was deleted"""
     deleting: _builtins.bool
     """its objects are being deleted; it restores nothing"""
+    retained_us: _builtins.int
+    """the part of the retention period that has counted since it ended"""
+    lease_unix_us: _builtins.int
+    """Its writer will write it again by then. 0: that has stopped, or it is a snapshot."""
     @_builtins.property
     def spec(self) -> _catalog_pb2.ClusterSpec: ...
     @_builtins.property
@@ -77,10 +83,12 @@ class BackupRecord(_message.Message):
         ended_unix_us: _builtins.int = ...,
         dropped: _builtins.bool = ...,
         deleting: _builtins.bool = ...,
+        retained_us: _builtins.int = ...,
+        lease_unix_us: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot", "spec", b"spec"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["deleting", b"deleting", "dropped", b"dropped", "ended_unix_us", b"ended_unix_us", "expired_unix_us", b"expired_unix_us", "fleet", b"fleet", "master_key", b"master_key", "settings", b"settings", "snapshot", b"snapshot", "spec", b"spec", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deleting", b"deleting", "dropped", b"dropped", "ended_unix_us", b"ended_unix_us", "expired_unix_us", b"expired_unix_us", "fleet", b"fleet", "lease_unix_us", b"lease_unix_us", "master_key", b"master_key", "retained_us", b"retained_us", "settings", b"settings", "snapshot", b"snapshot", "spec", b"spec", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -138,6 +146,8 @@ class VolumeRecord(_message.Message):
     BRANCH_LSN_FIELD_NUMBER: _builtins.int
     RANGES_FIELD_NUMBER: _builtins.int
     LEFT_UNIX_US_FIELD_NUMBER: _builtins.int
+    CLOCK_STEPS_FIELD_NUMBER: _builtins.int
+    TIMES_SET_BACK_FIELD_NUMBER: _builtins.int
     volume_id: _builtins.str
     from_unix_us: _builtins.int
     parent_id: _builtins.str
@@ -145,9 +155,15 @@ class VolumeRecord(_message.Message):
     branch_lsn: _builtins.int
     left_unix_us: _builtins.int
     """When the cluster left it; 0: not known. The volume that followed may not be in the record."""
+    times_set_back: _builtins.int
+    """of two records, the one with more has the valid times"""
     @_builtins.property
     def ranges(self) -> _containers.RepeatedCompositeFieldContainer[Global___ArchivedRange]:
         """ascending; between two is a gap"""
+
+    @_builtins.property
+    def clock_steps(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClockStep]:
+        """the latest few, oldest first"""
 
     def __init__(
         self,
@@ -158,14 +174,44 @@ class VolumeRecord(_message.Message):
         branch_lsn: _builtins.int = ...,
         ranges: _abc.Iterable[Global___ArchivedRange] | None = ...,
         left_unix_us: _builtins.int = ...,
+        clock_steps: _abc.Iterable[Global___ClockStep] | None = ...,
+        times_set_back: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["branch_lsn", b"branch_lsn", "from_unix_us", b"from_unix_us", "left_unix_us", b"left_unix_us", "parent_id", b"parent_id", "ranges", b"ranges", "volume_id", b"volume_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["branch_lsn", b"branch_lsn", "clock_steps", b"clock_steps", "from_unix_us", b"from_unix_us", "left_unix_us", b"left_unix_us", "parent_id", b"parent_id", "ranges", b"ranges", "times_set_back", b"times_set_back", "volume_id", b"volume_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___VolumeRecord: _TypeAlias = VolumeRecord  # noqa: Y015
+
+@_typing.final
+class ClockStep(_message.Message):
+    """Two successive readings of the replicator's clock that descend, or are far apart."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LSN_FIELD_NUMBER: _builtins.int
+    BEFORE_UNIX_US_FIELD_NUMBER: _builtins.int
+    AFTER_UNIX_US_FIELD_NUMBER: _builtins.int
+    lsn: _builtins.int
+    """where the WAL ended at the second"""
+    before_unix_us: _builtins.int
+    after_unix_us: _builtins.int
+    def __init__(
+        self,
+        *,
+        lsn: _builtins.int = ...,
+        before_unix_us: _builtins.int = ...,
+        after_unix_us: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_unix_us", b"after_unix_us", "before_unix_us", b"before_unix_us", "lsn", b"lsn"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ClockStep: _TypeAlias = ClockStep  # noqa: Y015
 
 @_typing.final
 class ArchivedRange(_message.Message):

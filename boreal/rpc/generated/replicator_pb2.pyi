@@ -3,7 +3,7 @@
 isort:skip_file
 The replicator: one process of a fleet that copies a volume's durable WAL, its bundles and a base
 image from a source to a target. It does continuous backup (volume to archive), restore (archive
-to a new volume) and physical import (PostgreSQL to a new volume). It keeps nothing on disk.
+to a new volume) and physical import (PostgreSQL to a new volume). It keeps no position on disk.
 
 Its tasks come from the control plane (Control.ReplicatorHeartbeat). The control plane also serves
 `Replicator` and forwards each call, so clients need only its address. A local fleet starts the
@@ -226,6 +226,7 @@ class Backup(_message.Message):
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
     MASTER_KEY_FIELD_NUMBER: _builtins.int
     DROPPED_UNIX_MS_FIELD_NUMBER: _builtins.int
+    FLEET_RUNS_FIELD_NUMBER: _builtins.int
     fleet: _builtins.str
     """ReplicatorHeartbeatResponse.fleet of the fleet that wrote it"""
     size_bytes: _builtins.int
@@ -234,6 +235,8 @@ class Backup(_message.Message):
     """the fingerprint of the key that a restore needs; empty: not encrypted"""
     dropped_unix_ms: _builtins.int
     """when its cluster was deleted; 0: not as far as the archive knows"""
+    fleet_runs: _builtins.bool
+    """its fleet still writes to the archive; not kept current in a cached listing"""
     @_builtins.property
     def spec(self) -> _catalog_pb2.ClusterSpec:
         """As last archived. `spec.uid` identifies the backup; names can repeat."""
@@ -251,10 +254,11 @@ class Backup(_message.Message):
         size_bytes: _builtins.int = ...,
         master_key: _builtins.str = ...,
         dropped_unix_ms: _builtins.int = ...,
+        fleet_runs: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["spec", b"spec"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dropped_unix_ms", b"dropped_unix_ms", "fleet", b"fleet", "master_key", b"master_key", "size_bytes", b"size_bytes", "spec", b"spec", "windows", b"windows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dropped_unix_ms", b"dropped_unix_ms", "fleet", b"fleet", "fleet_runs", b"fleet_runs", "master_key", b"master_key", "size_bytes", b"size_bytes", "spec", b"spec", "windows", b"windows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -90,7 +90,8 @@ class ReplicatorServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DeleteBackup(self, request, context):
-        """Deletes a backup. BadUsage: there is none, or this fleet is still writing it.
+        """Deletes a backup. BadUsage: there is none, this fleet is still writing it, or it is of another
+        fleet that runs.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

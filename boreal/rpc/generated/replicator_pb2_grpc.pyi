@@ -3,7 +3,7 @@
 isort:skip_file
 The replicator: one process of a fleet that copies a volume's durable WAL, its bundles and a base
 image from a source to a target. It does continuous backup (volume to archive), restore (archive
-to a new volume) and physical import (PostgreSQL to a new volume). It keeps nothing on disk.
+to a new volume) and physical import (PostgreSQL to a new volume). It keeps no position on disk.
 
 Its tasks come from the control plane (Control.ReplicatorHeartbeat). The control plane also serves
 `Replicator` and forwards each call, so clients need only its address. A local fleet starts the
@@ -44,7 +44,9 @@ class ReplicatorStub:
     VerifyBackups: _grpc.UnaryStreamMultiCallable[_replicator_pb2.VerifyBackupsRequest, _replicator_pb2.Verification]
     """Reads every object that the backups need, and checks it. The last message has `done`."""
     DeleteBackup: _grpc.UnaryUnaryMultiCallable[_replicator_pb2.DeleteBackupRequest, _replicator_pb2.DeleteBackupResponse]
-    """Deletes a backup. BadUsage: there is none, or this fleet is still writing it."""
+    """Deletes a backup. BadUsage: there is none, this fleet is still writing it, or it is of another
+    fleet that runs.
+    """
     GrantAccess: _grpc.UnaryUnaryMultiCallable[_replicator_pb2.GrantAccessRequest, _replicator_pb2.GrantAccessResponse]
     """Gives the replicator the caller's credentials and master key for one restore, whose origin has
     `needs_grant`. They stay in its memory until that restore ends, so the call is repeated after a
@@ -67,7 +69,9 @@ class ReplicatorAsyncStub(ReplicatorStub):
     VerifyBackups: _aio.UnaryStreamMultiCallable[_replicator_pb2.VerifyBackupsRequest, _replicator_pb2.Verification]  # type: ignore[assignment]
     """Reads every object that the backups need, and checks it. The last message has `done`."""
     DeleteBackup: _aio.UnaryUnaryMultiCallable[_replicator_pb2.DeleteBackupRequest, _replicator_pb2.DeleteBackupResponse]  # type: ignore[assignment]
-    """Deletes a backup. BadUsage: there is none, or this fleet is still writing it."""
+    """Deletes a backup. BadUsage: there is none, this fleet is still writing it, or it is of another
+    fleet that runs.
+    """
     GrantAccess: _aio.UnaryUnaryMultiCallable[_replicator_pb2.GrantAccessRequest, _replicator_pb2.GrantAccessResponse]  # type: ignore[assignment]
     """Gives the replicator the caller's credentials and master key for one restore, whose origin has
     `needs_grant`. They stay in its memory until that restore ends, so the call is repeated after a
@@ -105,7 +109,9 @@ class ReplicatorServicer(metaclass=_abc_1.ABCMeta):
         request: _replicator_pb2.DeleteBackupRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_replicator_pb2.DeleteBackupResponse, _abc.Awaitable[_replicator_pb2.DeleteBackupResponse]]:
-        """Deletes a backup. BadUsage: there is none, or this fleet is still writing it."""
+        """Deletes a backup. BadUsage: there is none, this fleet is still writing it, or it is of another
+        fleet that runs.
+        """
 
     @_abc_1.abstractmethod
     def GrantAccess(

@@ -14,6 +14,7 @@ from boreal.errors import CorruptData, Internal
 from boreal.quorum import Lineage
 from boreal.rpc.generated.region_data_pb2 import WalAck
 from boreal.types import Lsn, format_lsn
+from boreal.wall_clock import newest_reading_us
 from compute_node.replicator.cross_region.upstream import Upstream
 from compute_node.replicator.replica_volume import ReplicaVolume
 
@@ -92,7 +93,7 @@ class Receiver:
         reception, pending, vdl = self._reception, self._pending, self._replica.vdl
         reception.durable = max(reception.durable, vdl)
         while pending and pending[0][0] <= vdl:
-            reception.complete_us = max(reception.complete_us, pending.popleft()[1])
+            reception.complete_us = newest_reading_us(reception.complete_us, pending.popleft()[1])
 
     async def _acks(self, lineage: Lineage) -> AsyncIterator[WalAck]:
         first = self._next_ack()

@@ -6,6 +6,7 @@ from bisect import bisect_right
 from typing import Final, NamedTuple
 
 from boreal.types import Lsn
+from boreal.wall_clock import newest_reading_us
 
 _MAX_RANGES: Final = 2048
 _PRECISION: Final = 16
@@ -37,11 +38,11 @@ class WalTimes:
         """Record that commits acknowledged before the Unix time `complete_us` end by `end`."""
         ranges = self._ranges
         if ranges and end <= ranges[-1].end:
-            if complete_us > ranges[-1].complete_us:
-                ranges[-1] = ranges[-1]._replace(complete_us=complete_us)
+            complete_us = newest_reading_us(ranges[-1].complete_us, complete_us)
+            ranges[-1] = ranges[-1]._replace(complete_us=complete_us)
             return
         self.origin = self.origin or end
-        ranges.append(_Range(end, now, now, max(complete_us, self.complete_us(end))))
+        ranges.append(_Range(end, now, now, newest_reading_us(self.complete_us(end), complete_us)))
         if len(ranges) > _MAX_RANGES:
             self._merge(now)
 

@@ -205,9 +205,6 @@ def test_a_paused_cluster_stays_restorable_and_a_lost_image_is_replaced(fleet, a
     assert len(windows(fleet, name)) == 1
     assert objects(archive, volume, "wal") == wal
 
-    # One more round follows a change, and then a long pause. A round that is stopped while it saves
-    # the record would write it again without noticing the loss.
-    await_restorable(fleet, name=name)
     with frozen(fleet):
         shutil.rmtree(archive / "volumes" / volume)
         (archive / "backups" / spec.uid).unlink()
@@ -234,6 +231,7 @@ def test_a_start_expires_a_dropped_backup_and_repairs_a_damaged_record(fleet, ar
         opened = Archive(Store(archive.as_uri()))
         record = await opened.record(uid)
         record.ended_unix_us -= 2 * DAY_US
+        record.retained_us = 2 * DAY_US
         await opened.put_record(record)
 
     asyncio.run(age())

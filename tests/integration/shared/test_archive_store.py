@@ -93,6 +93,26 @@ async def test_a_directory_leaves_a_reserve_that_only_records_may_use(
     assert [each async for each in store.list("volumes")] == []
 
 
+@pytest.mark.parametrize("has_mount_point", [False, True])
+async def test_an_unmounted_directory_is_not_made_again(tmp_path, has_mount_point):
+    root, state_dir = tmp_path / "archive", tmp_path / "state"
+    running = Store(root.as_uri(), state_dir=state_dir)
+    await running.put("backups/a", b"")
+    await running.delete(["backups/a"])
+    await running.put("backups/b", b"")
+    root.rename(tmp_path / "unmounted")
+    if has_mount_point:
+        root.mkdir()
+    for store in (running, Store(root.as_uri(), state_dir=state_dir)):
+        for call in (store.put("backups/b", b""), store.get("backups/b")):
+            with pytest.raises(ArchiveUnreachable, match=f"mount.*mkdir -p {root}/backups"):
+                await call
+    assert root.exists() == has_mount_point
+    (root / "backups").mkdir(parents=True)
+    await running.put("backups/b", b"")
+    await Store((tmp_path / "another").as_uri(), state_dir=state_dir).put("backups/b", b"")
+
+
 async def test_a_write_without_room_keeps_the_old_object(tmp_path):
     store = Store(tmp_path.as_uri())
     await store.put("backups/a", b"old")

@@ -12,7 +12,7 @@ import pytest
 
 from boreal.archive.objects import Archive
 from boreal.archive.writer import BackupWriter
-from boreal.errors import NotNow
+from boreal.errors import BadUsage, NotNow
 from boreal.rpc.generated.catalog_pb2 import CatalogListing
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess
 from compute_node.replicator.backups import Backups
@@ -24,6 +24,7 @@ from tests.support.archive_kit import (
     START,
     MemoryStore,
     put_image,
+    same_history,
     task_of,
 )
 from tests.support.waiting import TIMEOUT_S
@@ -82,7 +83,7 @@ async def running(directory, snapshots):
     tasks = [task_of(f"s{n}", volume=f"vol-s{n}", snapshot=True) for n in range(snapshots)]
     for task in tasks:
         writer = await BackupWriter.open(fleet.archive, task, FLEET, encrypt=False)
-        assert await writer.link_snapshot("shop", "vol-1", START + 160, BEGIN_US + 5)
+        assert await writer.link_snapshot("shop", "vol-1", START + 160, BEGIN_US + 5, same_history)
     fleet.store.listed.clear()
     async with asyncio.TaskGroup() as fleet.group:
         maintenance = fleet.group.create_task(fleet.maintain())
@@ -127,3 +128,29 @@ async def test_complete_snapshots_share_one_listing(tmp_path):
         await fleet.flush()
         assert [len(report.state.windows) for report in fleet.reports()] == [0] * 5
         assert fleet.store.listed.count("volumes/vol-1") == 2
+
+
+@pytest.mark.parametrize(("generation", "ends"), [(None, False), (4, False), (6, True)])
+async def test_only_a_newer_catalog_lets_a_backup_expire(tmp_path, generation, ends):
+    async with running(tmp_path, 0) as (fleet, _):
+        await BackupWriter.open(fleet.archive, task_of(generation=5), FLEET, encrypt=False)
+        if generation:
+            fleet.catalog.entries.add(spec={"uid": "shop", "generation": generation})
+        await fleet.after([])
+        assert bool((await fleet.archive.record("shop")).ended_unix_us) == ends
+
+
+async def test_the_backups_of_another_fleet_can_be_deleted_only_once_it_has_stopped(tmp_path):
+    async with running(tmp_path, 0) as (fleet, _):
+        tasks = [task_of("kept", volume="vol-3", snapshot=True), task_of("theirs", volume="vol-2")]
+        for task in tasks:
+            writer = await BackupWriter.open(fleet.archive, task, "fleet-2", encrypt=False)
+        writer.lease_s = 3600
+        await writer.advance("vol-2", START, BEGIN_US)
+        await fleet.after([])
+        for task in tasks:
+            with pytest.raises(BadUsage, match="still writes"):
+                await fleet.delete(ArchiveAccess(), task.spec.uid)
+        writer.lease_s = 0
+        await writer.advance("vol-2", START, BEGIN_US)
+        await fleet.delete(ArchiveAccess(), "theirs")

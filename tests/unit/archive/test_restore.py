@@ -7,18 +7,21 @@ read for each kind of target, and with each object missing, damaged or under ano
 from __future__ import annotations
 
 import hashlib
+import random
 import struct
 
 import pytest
 
 from boreal.archive import layout
+from boreal.archive.continuity import Continuity
 from boreal.archive.listing import list_backups
 from boreal.archive.objects import Archive
-from boreal.archive.reader import BackupReader
+from boreal.archive.reader import BackupReader, WalChunk
 from boreal.archive.verify import verify
 from boreal.archive.writer import BackupWriter
 from boreal.encryption import Keys
-from boreal.engines.postgres.wal.rmgr import Rmgr, XactInfo
+from boreal.engines.postgres import log_format
+from boreal.engines.postgres.wal.rmgr import Rmgr, XactInfo, XlogInfo
 from boreal.engines.postgres.wal.times import POSTGRES_EPOCH_US
 from boreal.errors import ArchiveFull, BadUsage, DamagedObject, MissingObject, WrongMasterKey
 from tests.support.archive_kit import (
@@ -30,6 +33,7 @@ from tests.support.archive_kit import (
     MemoryStore,
     bundle_of,
     put_image,
+    same_history,
     task_of,
 )
 from tests.support.wal_builder import WalBuilder, body
@@ -167,7 +171,7 @@ async def test_an_encrypted_snapshot_accepts_no_object_in_clear_text():
     backup = await Backup().write(encrypt=True)
     task = task_of("monday", volume="vol-9", snapshot=True)
     writer = await BackupWriter.open(backup.archive, task, FLEET, encrypt=True)
-    assert await writer.link_snapshot("shop", "vol-1", backup.commits[4], at(4))
+    assert await writer.link_snapshot("shop", "vol-1", backup.commits[4], at(4), same_history)
     await backup.restore("monday")
     name = backup.store.named("wal")[1]
     await backup.archive.put(name, await backup.archive.get(name), encrypt=False)
@@ -179,10 +183,10 @@ async def test_a_snapshot_is_a_point_of_its_source_if_that_covers_it():
     backup = await Backup().write()
     task = task_of("monday", volume="vol-9", snapshot=True)
     writer = await BackupWriter.open(backup.archive, task, FLEET, encrypt=False)
-    assert not await writer.link_snapshot("shop", "vol-1", backup.commits[-1], at(9))
+    assert not await writer.link_snapshot("shop", "vol-1", backup.commits[-1], at(9), same_history)
     with pytest.raises(BadUsage, match="not completely archived"):
         await backup.restore("monday")
-    assert await writer.link_snapshot("shop", "vol-1", backup.commits[4], at(4))
+    assert await writer.link_snapshot("shop", "vol-1", backup.commits[4], at(4), same_history)
     assert (await backup.restore("monday"))[0].end == backup.commits[4]
     snapshot, source = (await list_backups(backup.archive)).backups
     assert writer.state().size_bytes == snapshot.size_bytes < source.size_bytes
@@ -261,3 +265,36 @@ async def test_two_writers_with_a_data_key_each_make_one_backup():
     await second.advance("vol-1", end, at(10))
     assert (await backup.restore())[1] == backup.wal.data
     assert await backup.problems() == []
+
+
+@pytest.mark.parametrize("volume", ["vol-1", "vol-2"])
+@pytest.mark.parametrize("overlap_bytes", [0, 4000])
+async def test_verify_finds_where_two_histories_were_joined(volume, overlap_bytes):
+    backup, other = await Backup().write(), WalBuilder()
+    other.add(Rmgr.LOGICALMSG, 0, body(b"another history"))
+    for second in range(2 * SECONDS):
+        commit(other, second)
+    start = backup.writer.end("vol-1") - overlap_bytes
+    if volume == "vol-2":
+        backup.task.volumes.add(
+            volume_id=volume, from_unix_ms=at(9) // 1000, parent_id="vol-1", branch_lsn=start
+        )
+        await backup.writer.update(backup.task)
+    await backup.writer.put_wal(volume, start, bytes(other.data[start - START :]), LINEAGE, at(20))
+    (problem,) = await backup.problems()
+    assert problem.startswith(f"{backup.store.named('wal')[-1]} is of another history")
+
+
+def test_one_history_fits_wherever_its_objects_are_cut():
+    dice, wal = random.Random(0), WalBuilder()
+    for number in range(300):
+        wal.add(Rmgr.LOGICALMSG, 0, body(bytes(dice.choice([8, 200, 5000, 40_000]))))
+        if number == 150:
+            wal.add(Rmgr.XLOG, XlogInfo.SWITCH, b"")
+            wal.fill_segment()
+    continuity, start = Continuity(log_format), 0
+    while start < len(wal.data):
+        size = dice.choice([8, 104, 8192, 20_000, 8192 - start % 8192, 100_000])
+        data = bytes(wal.data[start : start + size + dice.choice([0, 0, 64, 30_000])])
+        assert continuity.add(WalChunk(START + start, data, LINEAGE))
+        start += size

@@ -31,6 +31,7 @@ from tests.support.archive_kit import (
     MemoryStore,
     bundle_of,
     put_image,
+    same_history,
     task_of,
 )
 
@@ -66,7 +67,9 @@ class Cluster:
         return self
 
     async def restart(self):
-        self.writer = await BackupWriter.open(self.archive, self.task, FLEET, encrypt=False)
+        self.writer = await BackupWriter.open(
+            self.archive, self.task, FLEET, encrypt=False, monotonic=lambda: self.store.now_us / 1e6
+        )
 
     def pass_time(self, hours=6):
         self.store.now_us += self.random.randint(1, hours * 60) * 60_000_000
@@ -117,7 +120,7 @@ class Cluster:
         uid = f"snapshot-{self.random.getrandbits(32)}"
         task = task_of(uid, volume=f"vol-{uid}", snapshot=True)
         writer = await BackupWriter.open(self.archive, task, FLEET, encrypt=False)
-        assert await writer.link_snapshot("shop", volume, lsn, unix_us)
+        assert await writer.link_snapshot("shop", volume, lsn, unix_us, same_history)
         self.snapshots[uid] = lsn
 
     async def drop_snapshot(self):
@@ -127,7 +130,7 @@ class Cluster:
     async def expire(self):
         self.store.deletions_left = self.random.choice([None, 1, 3])
         try:
-            await maintenance.apply_retention(self.archive, FLEET, self.store.now_us)
+            await maintenance.apply_retention(self.archive, FLEET, self.store.now_us, 0)
         except ArchiveUnreachable:
             assert self.store.deletions_left == 0
         self.store.deletions_left = None
@@ -215,11 +218,13 @@ async def test_old_objects_go_after_the_grace_period_and_only_those_of_this_flee
     store, writer = cluster.store, cluster.writer
     old, new = store.named("images")
     expires_us = layout.parse_name(new).unix_us + DAY_US + GRACE_US
+    store.now_us = expires_us - 1
     await writer.advance("vol-1", cluster.end, expires_us - 1)
-    assert await maintenance.apply_retention(cluster.archive, FLEET, expires_us) == 0
+    assert await maintenance.apply_retention(cluster.archive, FLEET, expires_us, 0) == 0
+    store.now_us += 1000
     await writer.advance("vol-1", cluster.end, expires_us)
-    assert await maintenance.apply_retention(cluster.archive, "another", expires_us) == 0
-    await maintenance.apply_retention(cluster.archive, FLEET, expires_us)
+    assert await maintenance.apply_retention(cluster.archive, "another", expires_us, 0) == 0
+    await maintenance.apply_retention(cluster.archive, FLEET, expires_us, 0)
     assert (store.named("images"), len(store.named("wal"))) == ([new], 1)
     assert not any(layout.parse_name(old).upload in name for name in store.objects)
 
@@ -229,10 +234,11 @@ async def test_a_lost_fleets_backup_keeps_its_window_and_a_dropped_clusters_expi
     archive, now = cluster.archive, cluster.store.now_us + 100 * DAY_US
     (before,) = (await list_backups(archive)).backups
     await maintenance.end_backup(archive, "shop", now, dropped=True)
-    await maintenance.apply_retention(archive, FLEET, now + DAY_US)
+    await maintenance.apply_retention(archive, FLEET, now + 30 * DAY_US, 8)  # a wrong clock
+    await maintenance.apply_retention(archive, FLEET, now + DAY_US, 86_400)
     (dropped,) = (await list_backups(archive)).backups
     assert (dropped.windows, dropped.dropped_unix_ms) == (before.windows, now // 1000)
-    await maintenance.apply_retention(archive, FLEET, now + DAY_US + GRACE_US)
+    await maintenance.apply_retention(archive, FLEET, now + DAY_US + GRACE_US, 0)
     assert cluster.store.objects == {}
 
 
@@ -292,3 +298,17 @@ async def test_a_stale_writer_takes_nothing_from_the_record():
     await stale.put_wal("vol-1", stale_end - 8, bytes(8), LINEAGE, 0)
     await stale.advance("vol-1", stale_end, BEGIN_US)
     await cluster.check()
+
+
+async def test_a_backup_that_is_deleted_while_its_record_is_saved_is_not_called_restorable():
+    cluster = await Cluster(0).start()
+
+    async def put_after_deletion(name, data):
+        del cluster.store.put
+        await maintenance.delete_backup(cluster.archive, "shop")
+        await cluster.store.put(name, data)
+
+    cluster.store.put = put_after_deletion
+    await cluster.idle()
+    assert not cluster.writer.state().windows
+    assert cluster.writer.image_due("vol-1", cluster.end, cluster.store.now_us)

@@ -6,6 +6,7 @@ memory. The test plays the writer, and calls each step itself.
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -14,6 +15,7 @@ from boreal.archive.reader import BackupReader
 from boreal.archive.writer import BackupWriter
 from boreal.errors import BadUsage, CorruptData, NoBundle
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, wal_segment_start
+from compute_node.replicator.history_check import has_wal
 from compute_node.replicator.uploads import Uploads
 from compute_node.replicator.volume_backup import VolumeBackup
 from compute_node.replicator.volume_source import VolumeSource
@@ -113,18 +115,65 @@ async def test_a_failed_export_is_repeated_on_another_node(fleet):
     assert await fleet.restored(fleet.end) == (OLD_PAGE, fleet.log)
 
 
-@pytest.mark.parametrize("written_since", [False, True])
-async def test_disks_that_were_put_back_do_not_continue_the_backup(fleet, written_since):
+async def archive_and_put_back(fleet):
+    """Archive a record that the nodes then lose; return the archived WAL's end and bytes."""
     copies = [(node, node.state, node.log[:]) for node in fleet.nodes]
     end, wal = fleet.write(), fleet.log
-    await archive_with_image(await fleet.start_backup())
+    await (await fleet.start_backup()).step(flush=True)
     for node, state, log in copies:
         node.state, node.log = state, log
-    if written_since:
-        fleet.new_writer(2)
-        assert fleet.write(500, b"y") > end
+    return end, wal
+
+
+@pytest.mark.parametrize("restarted", [True, False], ids=["disks", "disks and memory"])
+@pytest.mark.parametrize("new_epoch", [False, True])
+async def test_a_fleet_that_was_put_back_does_not_continue_the_backup(fleet, restarted, new_epoch):
     backup = await fleet.start_backup()
-    for _ in range(2):  # the job repeats a failed step
-        with pytest.raises(BadUsage, match="another history"):
+    await archive_with_image(backup)
+    end, wal = await archive_and_put_back(fleet)
+    backup = await fleet.start_backup() if restarted else backup
+    if new_epoch:
+        fleet.new_writer(2)
+    for _ in range(3):  # before, at and beyond the archive's end
+        with pytest.raises(BadUsage, match=r"another history.*boreal up --archive"):
             await backup.step(flush=True)
-    assert await fleet.restored(end) == (OLD_PAGE, wal)
+        fleet.write(fill=b"y")
+    assert await fleet.restored(0) == await fleet.restored(end) == (OLD_PAGE, wal)
+
+
+async def test_no_snapshot_or_backtrack_is_attached_to_another_history(fleet):
+    await archive_with_image(await fleet.start_backup())
+    common = fleet.end
+    await archive_and_put_back(fleet)
+    own, compare = (
+        fleet.write(fill=b"y"),
+        partial(has_wal, VolumeSource(fleet.storage, positions_s=TIMEOUT_S)),
+    )
+    task = task_of("monday", volume="vol-9", snapshot=True)
+    writer = await BackupWriter.open(fleet.archive, task, FLEET, encrypt=False)
+    assert not await writer.link_snapshot("shop", "vol-1", own, 1, compare)
+    assert await writer.link_snapshot("shop", "vol-1", common, 1, compare)
+
+    task = task_of()
+    task.volumes.add(volume_id="vol-2", parent_id="vol-1", branch_lsn=own)
+    writer = await BackupWriter.open(fleet.archive, task, FLEET, encrypt=False)
+    with pytest.raises(BadUsage, match="another history"):
+        await writer.checked_end("vol-2", compare)
+
+
+async def test_a_volume_that_the_archive_saw_left_is_not_continued(fleet):
+    await archive_with_image(await fleet.start_backup())
+    backtracked = task_of()
+    backtracked.left_unix_ms["vol-1"] = 1
+    await BackupWriter.open(fleet.archive, backtracked, FLEET, encrypt=False)
+    with pytest.raises(BadUsage, match="another history"):
+        await (await fleet.start_backup()).step(flush=True)
+
+
+async def test_two_replicators_of_one_fleet_take_turns(fleet):
+    first, second = await fleet.start_backup(), await fleet.start_backup()
+    await archive_with_image(first)
+    for backup in (second, first, second):
+        fleet.write()
+        await backup.step(flush=True)
+    assert await fleet.restored(0) == (OLD_PAGE, fleet.log)

@@ -295,3 +295,29 @@ def test_statuses_during_and_after_a_long_restore(rds, fails):
         assert statuses() == ("available", "creating")
         rds.now += 601
         assert statuses() == ("available", "failed")
+
+
+def test_a_clock_that_was_ahead_neither_deletes_nor_stops_daily_snapshots(rds):
+    create_with_instance(rds, BackupRetentionPeriod=7)
+    advance(rds, DAY_S)
+    before, true_s = rds.snapshots().keys(), rds.now
+    rds.now += 30 * DAY_S
+    asyncio.run(backups.maintain(rds.context, true_s))
+    rds.now = true_s
+    advance(rds, DAY_S)
+    assert before < rds.snapshots().keys()
+    assert len(rds.snapshots()) == 3
+
+
+def test_nothing_of_another_fleet_is_deleted_while_it_runs(rds):
+    rds.catalog.add(ClusterSpec(name="kept", snapshot=True, origin={"source": "main"}))
+    for name in ("main", "kept"):
+        archive(rds, name, (0, 0), fleet_runs=True)
+    lose_fleet(rds)
+    (snapshot,), resource_id = rds.snapshots(), retained(rds)[0]["DbClusterResourceId"]
+    for refused in (
+        rds.refusal("DeleteDBClusterAutomatedBackup", DbClusterResourceId=resource_id),
+        rds.refusal("DeleteDBClusterSnapshot", DBClusterSnapshotIdentifier=snapshot),
+    ):
+        assert "another fleet" in refused.message
+    assert rds.records.every(BackupDeletion) == []

@@ -33,6 +33,13 @@ def test_a_long_history_is_bounded_and_never_understates_a_lag():
     assert times.lag_s(history[-1][0], now + 5) == 0
 
 
+def test_the_complete_time_follows_a_clock_that_is_set_back():
+    times = WalTimes()
+    for end, complete_us in ((100, 10**15), (100, 10**12), (200, 10**9)):
+        times.add(end, complete_us, 1.0)
+        assert times.complete_us(end) == complete_us
+
+
 def test_an_idle_source_advances_only_the_complete_time_of_its_end():
     times = WalTimes()
     times.add(100, 1, 1.0)

@@ -73,3 +73,9 @@ def test_an_archived_snapshot_does_not_fail_with_the_store():
     backup = Backup(snapshot=True)
     assert backup.reports(1, (5, 5)) + backup.reports(10, error="down") == []
     assert not backup.monitor.state.error
+
+
+def test_a_failure_while_the_clock_was_ahead_ends_too():
+    backup = Backup()
+    assert backup.reports(10, (1, 10**12), error="down") == [FAILING]
+    assert backup.reports(10, (1, 4)) == [RESUMED]

@@ -14,6 +14,7 @@ from boreal.engines.mysql.volume_state import VolumeFile, VolumeState
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import Lsn
+from boreal.wall_clock import SettledClock
 from compute_node.engines.mysql.context import InstanceContext
 from compute_node.engines.mysql.replication.binlog_dump import MAGIC, binlogs_of
 from compute_node.engines.mysql.replication.integrations import held_binlogs
@@ -103,6 +104,7 @@ class BinlogPurger:
         self._publisher = publisher
         self._needs = BinlogNeeds()
         self._retention_hours = 0
+        self._clock: Callable[[], float] = SettledClock()
 
     async def run(self, mysqld: Mysqld) -> NoReturn:
         """Purge until cancelled."""
@@ -115,7 +117,7 @@ class BinlogPurger:
                     _log.warning("cannot purge binlogs for now", reason=str(error))
 
     async def _purge(self, session: Session) -> None:
-        context, state = self._context, self._state()
+        context, state, now_s = self._context, self._state(), self._clock()
         binlogs = binlogs_of(state)
         names = [file.name for file in binlogs]
         horizon = readers_horizon(
@@ -130,7 +132,7 @@ class BinlogPurger:
             _log.info("binlogs are kept for their retention period", hours=hours)
         self._retention_hours = hours
         if hours:
-            oldest_s = time.time() - hours * 3600
+            oldest_s = now_s - hours * 3600
             count = await self._closed_before(session, names[: count + 1], oldest_s)
         if count:
             await session.execute("PURGE BINARY LOGS TO %s", (names[count],))

@@ -15,6 +15,7 @@ import pytest
 
 from boreal.engines.mysql.items import NO_SPACE
 from boreal.engines.mysql.volume_state import VolumeFile
+from boreal.wall_clock import SettledClock
 from compute_node.engines.mysql.replication.binlog_purge import BinlogPurger
 from compute_node.engines.mysql.replication.integrations import grant
 from compute_node.engines.mysql.server.accounts import REPLICATION
@@ -37,6 +38,7 @@ async def oldest_after_purge(server):
         lambda: SimpleNamespace(files=files, end=1),
         SimpleNamespace(followers=()),
     )
+    purger._clock = SettledClock(settle_s=0)
     purger._needs.unneeded([name for name, *_ in listed], 1, None, now=-math.inf)
     with server.own_session() as session:
         await purger._purge(session)
