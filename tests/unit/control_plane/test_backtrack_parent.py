@@ -18,4 +18,4 @@ def test_a_switch_that_is_dated_in_the_future_has_happened(switched_ms, parent):
         volume_history=(("left", 0), ("new", switched_ms)),
         complete_volumes={"left", "new"},
     )
-    assert parent_of(durable, RecoveryTarget(unix_us=50_000), now_ms=100) == parent
+    assert parent_of(durable, RecoveryTarget(lsn=0, unix_us=50_000), now_ms=100) == parent
