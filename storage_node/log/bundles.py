@@ -39,6 +39,7 @@ THINNED_BYTES = 64 * 1024 * 1024
 """Older bundles are thinned to one per this much WAL, which bounds the replay of a restore."""
 _FREE_BYTES = 2 * 1024**3
 """With less room on the disk, and less than a tenth of it, nothing is kept for a backup."""
+_CLOCK_JUMP_S = 600
 _HASH_BYTES = 32
 _CRC_BYTES = 4
 _MANIFEST = re.compile(r"[0-9A-F]{16}-[0-9A-F]{16}")
@@ -378,8 +379,17 @@ def bundles_for_backup(ends: Sequence[int], backup_lsn: int, limit_bytes: int) -
 
 
 def count_within_age(taken: Sequence[float], history_s: float) -> int:
-    """How many bundles, given their times newest first, a restore by `history_s` needs. Pure."""
-    within = sum(each >= taken[0] - history_s for each in taken)
+    """How many bundles, given their times newest first, a restore by `history_s` needs. Pure.
+
+    A long pause at the window's start may be a jump of the clock, so the window before it stays.
+    """
+
+    def count_from(newest_s: float) -> int:
+        return max(n for n, each in enumerate(taken, 1) if each >= newest_s - history_s)
+
+    within = count_from(taken[0])
+    if within < len(taken) and taken[within - 1] - taken[within] > _CLOCK_JUMP_S:
+        within = count_from(taken[within])
     return max(KEPT_BUNDLES, within + 1)
 
 

@@ -92,6 +92,13 @@ def test_a_window_keeps_what_it_takes_to_go_back_so_far() -> None:
     assert count_within_age(taken, 0) == KEPT_BUNDLES
 
 
+@pytest.mark.parametrize("offset_s", [3e6, -3e6])
+@pytest.mark.parametrize("wrong", [range(4), range(2, 6)], ids=["still wrong", "corrected"])
+def test_a_jump_of_the_clock_does_not_shorten_the_window(offset_s: float, wrong: range) -> None:
+    taken = [1e9 - 30 * number + offset_s * (number in wrong) for number in range(20)]
+    assert count_within_age(taken, 310) >= 12
+
+
 def test_what_a_window_lets_go_is_deleted(store: BundleStore) -> None:
     store.history_bytes, store.history_s = 1 << 40, 60
     began = datetime(2026, 12, 20, tzinfo=UTC)
