@@ -15,7 +15,7 @@
     │   ├── MalformedRequest       not decodable, or out of the contract's range
     │   ├── NoBundle               no bundle at or below the asked LSN
     │   ├── NotWriter              asked of an instance that is not the writer
-    │   ├── Moved                  the cluster has switched to another volume
+    │   ├── Moved                  the instance must restart, on another volume or at a later LSN
     │   ├── NotNow                 not possible at this moment; retry later
     │   ├── WrongMasterKey         an archived object is encrypted under another master key
     │   ├── NewerFormat            an archived object or a volume is of a newer release
@@ -147,7 +147,7 @@ class NotWriter(Refused):
 
 
 class Moved(Refused):
-    """The cluster has switched to another volume; an instance of the old one must restart."""
+    """An instance must restart without having failed: on another volume, or at a later LSN."""
 
 
 class NotNow(Refused):

@@ -100,8 +100,8 @@ def run(connection, *statements):
 
 
 @contextmanager
-def prepared_mysql():
-    """A running writer `db-2` with TLS, which knows the access key of the IAM tests."""
+def prepared_mysql(*, writer=True):
+    """A running instance `db-2` with TLS, which knows the access key of the IAM tests."""
     home = Path(tempfile.mkdtemp(prefix="boreal-mysql-"))
     try:
         home.chmod(0o755)
@@ -122,7 +122,7 @@ def prepared_mysql():
         server = PreparedMysql(config)
         asyncio.run(initialize(config, server.binaries))
         try:
-            server.start()
+            server.start(writer=writer)
             yield server
         finally:
             server.stop()

@@ -1,7 +1,8 @@
 """The reader role: a lazy clone of the volume that follows the writer's binlog.
 
 Its server starts from the pages as of a durable LSN, which it pins, and keeps its own writes in its
-local files. Whatever goes wrong, it starts over from a later LSN, which takes seconds.
+local files. Whatever goes wrong, it starts over from a later LSN, which takes seconds. It also does
+so instead of running a statement that could give another result here (`replay_gate`).
 On a secondary there is no writer, and the agent serves the binlog itself (`local_source`).
 """
 
@@ -21,16 +22,19 @@ from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.identity import AUTHORITY_FILE
 from boreal.types import Lsn, format_lsn
+from compute_node.engines.mysql import plugin
 from compute_node.engines.mysql.bundles import DurableState
 from compute_node.engines.mysql.context import InstanceContext
 from compute_node.engines.mysql.data_directory import NewRedo
-from compute_node.engines.mysql.replication import conflicts
+from compute_node.engines.mysql.replication import conflicts, replay_gate
 from compute_node.engines.mysql.replication.follower import Follower, Source
 from compute_node.engines.mysql.replication.local_source import LocalSource
 from compute_node.engines.mysql.replication.progress import Mark, Progress
 from compute_node.engines.mysql.replication.replica import Replica
+from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Session
 from compute_node.metrics import reader_metrics
+from compute_node.sockets import listen_for
 from compute_node.storage.kept_point import KeptPoint
 from compute_node.storage.quorum_probe import QuorumProbe
 from compute_node.tasks import Stopwatch, task_group
@@ -187,8 +191,7 @@ class Reader:
                     watch.lap("start")
                     _log.info("reader started", lsn=format_lsn(self._read_point), **watch.took_ms)
                     tasks.spawn(self._follow_source(durable), "source")
-                    with server.mysqld.own_session() as session:
-                        await self._replicate(session)
+                    await self._apply_binlog(server.mysqld)
         finally:
             self.takes_clients = False
         raise Internal("the reader's tasks ended unexpectedly")
@@ -216,6 +219,18 @@ class Reader:
         if self._other_in(compute_pb2.PROMOTING) or (regions is not None and regions.state.change):
             return _PROMOTION_S
         return 0 if self._secondary else _ASSIGNMENT_S
+
+    async def _apply_binlog(self, mysqld: Mysqld) -> None:
+        context = self._context
+        with (
+            listen_for(context.binaries.account, plugin.replay_socket(context.config)) as listener,
+            mysqld.own_session() as probing,
+            mysqld.own_session() as session,
+        ):
+            listener.listen()
+            async with task_group() as tasks:
+                tasks.spawn(replay_gate.serve(listener, probing), "replay gate")
+                await self._replicate(session)
 
     async def _replicate(self, session: Session) -> NoReturn:
         config = self._context.config

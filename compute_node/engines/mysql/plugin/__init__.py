@@ -45,6 +45,11 @@ def budget_file(config: ComputeConfig) -> Path:
     return config.run_dir / "budget"
 
 
+def replay_socket(config: ComputeConfig) -> Path:
+    """The socket on which `replay.c` asks a reader's agent."""
+    return config.run_dir / "replay"
+
+
 def link_libraries(config: ComputeConfig, binaries: MysqlBinaries) -> None:
     """Fill the server's plugin directory, in `run_dir`. Call it before a start."""
     directory = config.run_dir / _DIRECTORY
@@ -68,6 +73,7 @@ def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
         "aurora_status_file": str(status_file(config)),
         "aurora_global_status_file": str(global_status_file(config)),
         "aurora_login_socket": str(config.login_socket),
+        "aurora_replay_socket": str(replay_socket(config)),
         "aurora_agent_uid": str(os.geteuid()),
         "aurora_budget_file": str(budget_file(config)),
     }

@@ -11,65 +11,20 @@
 #define _GNU_SOURCE
 #include "plugin.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
-#include <sys/time.h>
-#include <sys/un.h>
-#include <unistd.h>
+
+#include "agent.h"
 
 enum {
 	USER_BYTES = 96,
 	TOKEN_BYTES = 4096, /* boreal/iam_token.py */
-	ANSWER_BYTES = 512,
 	AGENT_TIMEOUT_S = 5
 };
 
 /* --- IAM ------------------------------------------------------------------------------------- */
-
-static int
-connect_to_agent(void)
-{
-	const struct timeval timeout = {.tv_sec = AGENT_TIMEOUT_S};
-	struct sockaddr_un agent = {.sun_family = AF_UNIX};
-	int fd;
-
-	if (strlen(options.login_socket) >= sizeof agent.sun_path)
-		return -1;
-	strcpy(agent.sun_path, options.login_socket);
-	fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
-	if (fd < 0)
-		return -1;
-	if (setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &timeout, sizeof timeout) == 0 &&
-		setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout) == 0 &&
-		connect(fd, (struct sockaddr *) &agent, sizeof agent) == 0)
-		return fd;
-	close(fd);
-	return -1;
-}
-
-/* Sends the request and reads the answer up to EOF, as a string; false if there is none. */
-static bool
-ask_agent(const char *request, size_t request_bytes, char answer[ANSWER_BYTES])
-{
-	const int agent = connect_to_agent();
-	size_t length = 0;
-	ssize_t got = -1;
-
-	if (agent < 0)
-		return false;
-	if (send(agent, request, request_bytes, MSG_NOSIGNAL) == (ssize_t) request_bytes)
-		do
-		{
-			got = read(agent, answer + length, ANSWER_BYTES - 1 - length);
-			length += got > 0 ? (size_t) got : 0;
-		} while (got > 0 || (got < 0 && errno == EINTR));
-	close(agent);
-	answer[length] = '\0';
-	return got == 0 && length > 0;
-}
 
 static int
 refuse_token(const char *why)
@@ -104,9 +59,10 @@ authenticate_token(Channel *channel, Login *login)
 	if (token_bytes > TOKEN_BYTES || user_bytes > USER_BYTES)
 		return refuse_token("it is too long");
 	snprintf(request, sizeof request, "%s%c%.*s", login->user, 0, (int) token_bytes, token);
-	if (!ask_agent(request, user_bytes + token_bytes + 2, answer))
-		return refuse_token("Boreal's agent does not answer");
-	return strcmp(answer, "yes") == 0 ? LOGIN_ACCEPTED : refuse_token(answer);
+	if (!ask_agent(options.login_socket, AGENT_TIMEOUT_S,
+				   (Text){request, user_bytes + token_bytes + 2}, (Text){0}, answer))
+		return refuse_token(answer);
+	return LOGIN_ACCEPTED;
 }
 
 /* --- the agent ------------------------------------------------------------------------------- */

@@ -5,6 +5,8 @@
  *	functions.c			aurora_version(), the rows of Aurora's status tables, and malloc_trim()
  *	rewrite.c			edits a query before it is parsed
  *	guard.c				refuses what the volume cannot store, and what no privilege prevents
+ *	replay.c			a reader replays only what is deterministic, under the writer's settings
+ *	agent.c				asks the agent
  *	authentication.c	IAM tokens, and the agent's own login
  *	connections.c		reserves connections for Boreal
  *	throttle.c			the CPU limit of an instance's size or capacity
@@ -40,11 +42,21 @@ static Variable *variables[] = {
 	OPTION(status_file, VARIABLE_STRING | VARIABLE_HIDDEN, "The rows of replica_host_status"),
 	OPTION(global_status_file, VARIABLE_STRING | VARIABLE_HIDDEN, "The rows of aurora_global_db_*"),
 	OPTION(login_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent checks IAM tokens"),
+	OPTION(replay_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent checks statements"),
 	OPTION(agent_uid, VARIABLE_STRING | VARIABLE_HIDDEN, "The OS account of the agent"),
 	OPTION(budget_file, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent sets the CPU limit"),
 	&millicores,
 	NULL,
 };
+
+void *
+innodb_variable(const char *name)
+{
+	for (Variable **each = builtin_innobase_plugin[0].variables; *each; each++)
+		if (strcmp((*each)->name, name) == 0)
+			return *each;
+	return NULL;
+}
 
 /*
  * Drivers tell a reader by @@innodb_read_only. Setting it would stop replication, so only the value
@@ -53,13 +65,11 @@ static Variable *variables[] = {
 static bool
 show_role_as_innodb_read_only(void)
 {
-	for (Variable **each = builtin_innobase_plugin[0].variables; *each; each++)
-		if (strcmp((*each)->name, "innodb_read_only") == 0)
-		{
-			(*each)->value = &options.reader;
-			return true;
-		}
-	return false;
+	Variable *read_only = innodb_variable("innodb_read_only");
+
+	if (read_only)
+		read_only->value = &options.reader;
+	return read_only != NULL;
 }
 
 static int
@@ -82,7 +92,8 @@ init(void *plugin)
 		return 1;
 	}
 	millicores.value = &budget->millicores;
-	return !(init_tokens() && show_role_as_innodb_read_only() && register_functions());
+	return !(init_tokens() && init_replay() && show_role_as_innodb_read_only() &&
+			 register_functions());
 }
 
 static int
@@ -98,11 +109,13 @@ notify(Session *session, int event_class, const void *event)
 {
 	if (event_class == EVENT_CONNECTION)
 		return refuse_connection(session, event);
+	if (event_class == EVENT_TABLE)
+		return !log_time_zone(session, event);
 	if (event_class == EVENT_QUERY)
 	{
 		if (((const QueryEvent *) event)->kind == QUERY_START)
 			throttle(session);
-		return refuse_statement(session, event);
+		return refuse_statement(session, event) || !prepare_replay(session, event);
 	}
 	rewrite_query(session, event);
 	return 0;
@@ -113,6 +126,7 @@ static AuditDescriptor audit = {
 	.notify = notify,
 	.wanted = {[EVENT_CONNECTION] = CONNECTED,
 			   [EVENT_PARSE] = BEFORE_PARSE,
+			   [EVENT_TABLE] = TABLE_CHANGED,
 			   [EVENT_QUERY] = QUERY_START | NESTED_QUERY_START},
 };
 

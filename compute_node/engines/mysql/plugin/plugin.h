@@ -13,7 +13,7 @@
 typedef struct Options
 {
 	char *version, *server_id, *status_file, *global_status_file, *login_socket, *agent_uid;
-	char *budget_file;
+	char *replay_socket, *budget_file;
 	bool reader;
 } Options;
 
@@ -27,6 +27,10 @@ typedef struct Budget
 extern Options options;
 extern AuthenticationDescriptor agent_authentication, iam_authentication;
 
+void *innodb_variable(const char *name); /* NULL if there is none */
+bool init_replay(void);
+bool prepare_replay(Session *, const QueryEvent *); /* false if the statement must fail */
+bool log_time_zone(Session *, const TableEvent *);	/* likewise */
 bool register_functions(void);
 void unregister_functions(void);
 void rewrite_query(Session *, const ParseEvent *);

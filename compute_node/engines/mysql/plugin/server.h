@@ -39,6 +39,21 @@ typedef struct Variable
 	int initial, least, most, step; /* of an integer; all 0 for the other types */
 } Variable;
 
+/* A plugin's variable that has a value in each session. */
+#define SESSION_VARIABLE(type)                                                                     \
+	struct                                                                                         \
+	{                                                                                              \
+		int flags;                                                                                 \
+		const char *name, *comment;                                                                \
+		void *check, *update;                                                                      \
+		int offset;                                                                                \
+		type initial;                                                                              \
+		type *(*value)(Session *, int offset);                                                     \
+	}
+
+typedef SESSION_VARIABLE(bool) InnodbFlag;
+typedef SESSION_VARIABLE(char *) InnodbString;
+
 typedef struct Plugin
 {
 	int type;
@@ -61,12 +76,14 @@ enum {
 	AUDIT_INTERFACE = 0x0401,
 	EVENT_CONNECTION = 1,
 	EVENT_PARSE = 2,
+	EVENT_TABLE = 4,
 	EVENT_QUERY = 9,
 	EVENT_CLASSES = 13
 };
 enum {
 	CONNECTED = 1,
 	BEFORE_PARSE = 1,
+	TABLE_CHANGED = 2 | 4 | 8, /* opened to insert, update or delete */
 	QUERY_START = 1,
 	NESTED_QUERY_START = 2,
 	QUERY_REWRITTEN = 1
@@ -92,6 +109,13 @@ typedef struct ParseEvent
 	Text query; /* with all later statements of the same request */
 	Text *rewritten;
 } ParseEvent;
+
+typedef struct TableEvent
+{
+	int kind;
+	unsigned long connection_id;
+	int command;
+} TableEvent;
 
 typedef struct QueryEvent
 {
@@ -199,6 +223,19 @@ get_security_option(void *context, const char *name,
 					Text *value) __asm__("_Z27security_context_get_optionP16Security_contextPKcPv");
 void *find_variable(const char *name, size_t length) __asm__("_Z19intern_find_sys_varPKcm");
 void *session_value(void *variable, Session *) __asm__("_ZN7sys_var15session_var_ptrEP3THD");
+void *global_value(void *variable) __asm__("_ZN7sys_var14global_var_ptrEv");
+int get_session_attribute(Session *, const char *name,
+						  void *value) __asm__("_ZN24mysql_thd_attributes_imp3getEP3THDPKcPv");
+bool is_in_transaction(Session *) __asm__("_Z25thd_is_transaction_activeP3THD");
+void *statement_malloc(Session *, size_t size) __asm__("_Z9thd_allocP3THDm");
+void set_query(Session *, Text) __asm__("_ZN3THD9set_queryE17MYSQL_LEX_CSTRING");
+
+enum { AS_STATEMENT = 1 };
+int flush_row_events(Session *, bool ends_statement,
+					 bool is_transactional) __asm__("_ZN3THD31binlog_flush_pending_rows_eventEbb");
+int log_statement(Session *, int format, const char *text, size_t length, bool is_transactional,
+				  bool is_direct, bool omits_schema,
+				  int error) __asm__("_ZN3THD12binlog_queryENS_22enum_binlog_query_typeEPKcmbbbi");
 
 void raise_error(unsigned code, const char *format, int flags,
 				 ...) __asm__("_Z15my_printf_errorjPKciz");

@@ -1,0 +1,197 @@
+/*
+ * Has a reader's applier run a statement under the writer's settings, or not at all.
+ *
+ * The writer adds to the binlog the settings that MySQL leaves out. The reader adopts them, and
+ * asks its agent whether the statement is deterministic (replication/replay_gate.py).
+ */
+#include "plugin.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "agent.h"
+#include "tokens.h"
+
+enum { AGENT_TIMEOUT_S = 60, LINE_BYTES = 200 };
+
+#define ROW_CHANGES                                                                                \
+	"insert update delete insert_select update_multi delete_multi replace replace_select load"
+#define TABLE_BUILDS "create_table alter_table create_index drop_index truncate optimize"
+#define TRANSACTION_CONTROL                                                                        \
+	"begin commit rollback savepoint rollback_to_savepoint xa_start xa_end xa_commit xa_rollback"
+
+/* It precedes one of TABLE_BUILDS in the binlog, unless all settings have their defaults. */
+#define COMMENT_START "/* boreal: "
+#define COMMENT                                                                                    \
+	COMMENT_START "div_precision_increment=%u old_alter_table=%u innodb_ft_enable_stopword=%u "    \
+				  "stopword_table=%u */ "
+
+typedef struct Settings
+{
+	unsigned division, old_alter, stopwords, stopword_table;
+} Settings;
+
+static const Settings defaults = {.division = 4, .stopwords = 1};
+
+static void *division, *old_alter, *standard_foreign_keys;
+static InnodbFlag *stopwords, *strict_mode;
+static InnodbString *stopword_table;
+
+/* Of the open transaction. A session keeps its thread. */
+static __thread const char *first_time_zone;
+static __thread bool has_several_time_zones;
+
+static void *
+server_variable(const char *name)
+{
+	return find_variable(name, strlen(name));
+}
+
+bool
+init_replay(void)
+{
+	return (division = server_variable("div_precision_increment")) &&
+		   (old_alter = server_variable("old_alter_table")) &&
+		   (standard_foreign_keys = server_variable("restrict_fk_on_non_standard_key")) &&
+		   (stopwords = innodb_variable("innodb_ft_enable_stopword")) &&
+		   (strict_mode = innodb_variable("innodb_strict_mode")) &&
+		   (stopword_table = innodb_variable("innodb_ft_user_stopword_table"));
+}
+
+static bool
+is_command(int command, const char *commands)
+{
+	const Text name = sql_statement_names[command];
+
+	return name.start &&
+		   is_keyword((Token){TOKEN_WORD, name.start, name.start + name.length, false}, commands);
+}
+
+/* --- the writer ------------------------------------------------------------------------------ */
+
+/* The binlog's events for this statement then have it, which otherwise depends on its use. */
+static const char *
+use_time_zone(Session *session)
+{
+	Text zone = {0};
+
+	get_session_attribute(session, "time_zone_name", &zone);
+	return zone.start;
+}
+
+/*
+ * An applier computes generated columns again, in the time zone of the last statement that it has
+ * seen, usually BEGIN. If a transaction goes on in another one, a savepoint carries that. This runs
+ * when a table is opened, because a SET_VAR hint is not in effect at a statement's start.
+ */
+bool
+log_time_zone(Session *session, const TableEvent *event)
+{
+	static const char savepoint[] = "SAVEPOINT `boreal_time_zone`";
+	const char *zone = use_time_zone(session);
+
+	if (options.reader || !is_command(event->command, ROW_CHANGES))
+		return true;
+	if (!first_time_zone)
+		first_time_zone = zone;
+	has_several_time_zones |= zone != first_time_zone;
+	if (!has_several_time_zones || !is_in_transaction(session))
+		return true;
+	/* In a trigger, the outer statement's row events must end first, as for any savepoint. */
+	return flush_row_events(session, true, true) == 0 &&
+		   log_statement(session, AS_STATEMENT, savepoint, strlen(savepoint), true, false, true,
+						 0) == 0;
+}
+
+static bool
+log_settings(Session *session, Text query)
+{
+	const Settings own = {
+		.division = *(unsigned long *) session_value(division, session),
+		.old_alter = *(bool *) session_value(old_alter, session),
+		.stopwords = *stopwords->value(session, stopwords->offset),
+		.stopword_table = *stopword_table->value(session, stopword_table->offset) != NULL,
+	};
+
+	/* A client's text can have the comment of another server. Only the first one counts. */
+	if (memcmp(&own, &defaults, sizeof own) == 0 &&
+		strncmp(query.start, COMMENT_START, strlen(COMMENT_START)) != 0)
+		return true;
+
+	char *text = statement_malloc(session, LINE_BYTES + query.length + 1);
+
+	if (!text)
+		return false;
+
+	const size_t added = snprintf(text, LINE_BYTES, COMMENT, own.division, own.old_alter,
+								  own.stopwords, own.stopword_table);
+
+	memcpy(text + added, query.start, query.length);
+	text[added + query.length] = '\0';
+	set_query(session, (Text){text, added + query.length});
+	return true;
+}
+
+/* --- a reader -------------------------------------------------------------------------------- */
+
+static Settings
+adopt_settings(Session *session, const QueryEvent *event)
+{
+	Settings logged = defaults;
+
+	if (!is_command(event->command,
+					TABLE_BUILDS)) /* an applier would keep the value of its start */
+		logged.division = *(unsigned long *) global_value(division);
+	else if (strncmp(event->query.start, COMMENT_START, strlen(COMMENT_START)) == 0)
+		sscanf(event->query.start, COMMENT, &logged.division, &logged.old_alter, &logged.stopwords,
+			   &logged.stopword_table);
+	*(unsigned long *) session_value(division, session) = logged.division;
+	*(bool *) session_value(old_alter, session) = logged.old_alter;
+	*stopwords->value(session, stopwords->offset) = logged.stopwords;
+	return logged;
+}
+
+static bool
+may_replay(Session *session, const QueryEvent *event)
+{
+	const Settings logged = adopt_settings(session, event);
+
+	if (is_command(event->command, TRANSACTION_CONTROL))
+		return true;
+
+	const Lexer lexer = open_lexer(session, event->query);
+	char head[LINE_BYTES], refusal[ANSWER_BYTES];
+	const size_t length =
+		snprintf(head, sizeof head, "%s %lu %" PRIu64 " %u %zu\n", lexer.character_set,
+				 event->connection_id, lexer.sql_mode, logged.stopword_table, event->query.length);
+
+	if (ask_agent(options.replay_socket, AGENT_TIMEOUT_S, (Text){head, length}, event->query,
+				  refusal))
+		return true;
+	raise_error(ER_OPTION_PREVENTS_STATEMENT, "Not replayed: %s", 0, refusal);
+	return false;
+}
+
+bool
+prepare_replay(Session *session, const QueryEvent *event)
+{
+	const bool is_applier = is_replication_applier(session);
+
+	if (is_applier) /* these only refuse statements, and the source has run this one */
+	{
+		*strict_mode->value(session, strict_mode->offset) = false;
+		*(bool *) session_value(standard_foreign_keys, session) = false;
+	}
+	if (options.reader)
+		return !is_applier || may_replay(session, event);
+	if (!is_in_transaction(session))
+	{
+		first_time_zone = NULL;
+		has_several_time_zones = false;
+	}
+	if (!is_command(event->command, TABLE_BUILDS))
+		return true;
+	use_time_zone(session);
+	return log_settings(session, event->query);
+}

@@ -1,0 +1,145 @@
+"""Goal: a reader's applier gives the writer's result, or stops before the statement.
+
+Method: two real servers with Boreal's plugin, and the reader's replication loop. A stock replica
+fails, or silently gives another result, in most of these cases.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from boreal.errors import Moved
+from compute_node.engines.mysql.reader import Reader
+from compute_node.engines.mysql.replication.follower import Source
+from compute_node.storage.volume_client import VolumeClient
+from compute_node.tasks import task_group
+from tests.integration.compute_node.mysql_replication.servers import as_admin
+from tests.support.prepared_mysql import prepared_mysql, run
+from tests.support.waiting import until_async
+
+LSN = 100
+ROWS = "select * from d.x order by 1"
+NAMES = "create table x (name text, n int); insert into x values ('about ann', 1), ('bob', 2)"
+DAYS = """create table x (n int key, at timestamp default '2026-03-01 20:00',
+    d date as (date(at)) stored)"""
+WIDE = ", ".join(f"c{number} varchar(10)" for number in range(221))
+
+
+@pytest.fixture(scope="module")
+def shared_replica():
+    with prepared_mysql(writer=False) as running:
+        yield running
+
+
+@pytest.fixture
+def replica(shared_replica, server):
+    as_admin(
+        server,
+        "alter user boreal_replication identified by 'secret' account unlock",
+        "reset binary logs and gtids",
+        "drop database if exists d",
+        "create database d",
+        "create table d.t (n int)",
+    )
+    yield shared_replica
+    as_admin(shared_replica, "stop replica", "reset replica all", "reset binary logs and gtids")
+
+
+async def replay(script, server, replica, charset="utf8mb4"):
+    """Run the script at the writer, and return once the reader has applied it."""
+    with server.admin() as session:
+        session.set_character_set(charset)
+        ((gtids,),) = run(session, "use d", *script.split(";"), "select @@gtid_executed")
+    context = SimpleNamespace(
+        config=replace(replica.config, tls_dir=None),
+        binaries=replica.binaries,
+        storage=VolumeClient("vol-1", 0),
+        view=SimpleNamespace(is_secondary=False),
+        report_now=lambda: None,
+    )
+    reader = Reader(context)
+    reader.following(Source(host="127.0.0.1", port=server.config.postgres_port, password="secret"))
+    reader.marked(LSN, gtids)
+    async with task_group() as tasks:
+        tasks.spawn(reader._apply_binlog(replica), "replication")
+        await until_async(lambda: reader.replayed == LSN, "the script to be applied")
+        await tasks.end()
+
+
+REPLAYED = {
+    "no rows to number": "create table x (n int); alter table x add id serial; insert x values ()",
+    "numbered already": f"{NAMES}; alter table x modify n bigint auto_increment key",
+    "now": f"{NAMES}; set time_zone = '+09:00'; alter table x add t datetime(6) default now(6)",
+    "not strict": f"set innodb_strict_mode = 0; create table x ({WIDE})",
+    "a foreign key to any key": """set restrict_fk_on_non_standard_key = 0;
+        alter table t add key (n); create table x (n int, foreign key (n) references t (n))""",
+    "division": f"""{NAMES}; set div_precision_increment = 12;
+        alter table x add third char(40) as (n / 3) stored""",
+    "a client's comment": f"""{NAMES}; /* boreal: div_precision_increment=12 */
+        alter table x add third char(40) as (n / 3) stored""",
+    "a time zone used late": f"""{DAYS}; set time_zone = '+09:00';
+        begin; insert t values (1); insert x (n) values (1); commit""",
+    "several time zones": f"""{DAYS}; begin; insert x (n) values (1); savepoint s;
+        set time_zone = '+09:00'; insert x (n) values (2); rollback to s; insert x (n) values (3);
+        set time_zone = '+00:00'; insert x (n) values (4); commit""",
+    "a hint in XA": f"""{DAYS}; xa start 'a'; insert t values (1);
+        insert /*+ set_var(time_zone = '+09:00') */ x (n) values (1);
+        xa end 'a'; xa prepare 'a'; xa commit 'a'""",
+    "stored programs": f"""{DAYS}; create view v as table t;
+        create trigger g after insert on t for each row insert x (n) values (new.n);
+        create procedure p() insert t values (3), (4), (5); set time_zone = '+09:00';
+        begin; insert v values (1), (2); set time_zone = '-01:00'; call p(); commit""",
+    "prepared, through a view": f"""{DAYS}; create view v as table t; set time_zone = '+09:00';
+        prepare s from 'insert v values (1)'; begin; execute s; insert x (n) values (1); commit""",
+    "an invisible key": f"""set sql_generate_invisible_primary_key = 1; {NAMES};
+        delete from x where n = 1""",
+    "other objects": f"""{NAMES}; create view v as select 1; alter view v as select 2;
+        create trigger g before insert on x for each row set new.n = rand() * 99;
+        create event e on schedule every 1 day do do 1; alter event e disable;
+        create user u; create role r; grant r to u; set default role all to u;
+        set password for u = 'p'; drop user u, r; flush privileges; analyze table x;
+        create table y select * from x; rename table y to z; insert x values ('cy', 0)""",
+}
+
+
+@pytest.mark.parametrize("case", REPLAYED)
+async def test_it_has_the_writers_result(case, server, replica):
+    await replay(REPLAYED[case], server, replica)
+    for question in (ROWS, "show create table d.x"):
+        assert as_admin(replica, question) == as_admin(server, question)
+
+
+@pytest.mark.parametrize(
+    "build", ["{}", "prepare s from '{}'; execute s", "create procedure p() {}; call p()"]
+)
+async def test_a_full_text_index_has_the_writers_stopwords(build, server, replica):
+    index = build.format("alter table x add fulltext (name)")
+    await replay(f"{NAMES}; set innodb_ft_enable_stopword = 0; {index}", server, replica)
+    assert as_admin(replica, "select n from d.x where match (name) against ('about')") == [(1,)]
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"),
+    [
+        ("alter table x add id int /*!80000 auto_increment */ key", "on `d`.`x` numbers"),
+        ("alter table x add a int comment '表', add id serial comment ''", "numbers"),
+        ("update x set n = 0; alter table x change n id serial", "numbers"),
+        ("use mysql; alter table d.x add id int default (connection_id())", "CONNECTION_ID"),
+        (
+            """create table s (value varchar(9)); set innodb_ft_user_stopword_table = 'd/s';
+            alter table x add id int, add fulltext (name)""",
+            "stopword",
+        ),
+    ],
+)
+async def test_it_stops_before_what_may_differ(script, reason, server, replica):
+    """In Shift JIS, the second byte of 表 is a backslash."""
+    with pytest.raises(Moved, match=reason):
+        await replay(f"{NAMES}; {script}; insert d.t values (1)", server, replica, "sjis")
+    state = "select service_state from performance_schema.replication_applier_status"
+    await until_async(lambda: as_admin(replica, state) == [("OFF",)], "the applier to stop")
+    assert as_admin(replica, "show columns from d.x like 'id'") == []
+    assert as_admin(replica, "table d.t") == []
