@@ -1,4 +1,4 @@
-"""`boreal verify`: does storage hold the pages that the database server holds, on every node?"""
+"""`boreal verify`: does every storage node have the writer's pages, and every reader its rows?"""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from boreal.local.command_lines import key_option
 from boreal.names import is_storage_node
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Fork, format_lsn
+from boreal_cli.reader_rows.run import ReaderComparison, Totals
 
 _BETWEEN_NODES = "compared between nodes only"
 _UNKNOWN = "Of what was not compared nothing is known: it need not be wrong."
@@ -34,8 +35,10 @@ _DATABASE_REMEDY = (
 )
 
 
-async def verify(config: ClusterConfig, nodes: Sequence[str], console: Console) -> int:
-    """Run it, show it, and return how often pages differ or could not be compared."""
+async def verify(
+    config: ClusterConfig, nodes: Sequence[str], console: Console, *, readers: bool
+) -> int:
+    """Run it, show it, and return how often pages or tables differ or could not be compared."""
     began = time.monotonic()
     summary: compute_pb2.VerifySummary | None = None
     remedies: set[str] = set()
@@ -59,12 +62,17 @@ async def verify(config: ClusterConfig, nodes: Sequence[str], console: Console) 
                         remedies.add(_NODE_REMEDY if event.not_compared.node else _DATABASE_REMEDY)
                     case "summary":
                         summary = event.summary
-    if summary is None:
-        raise Internal("the writer ended the comparison without a result")
-    console.print(_totals(summary, config.engine, time.monotonic() - began))
+        if summary is None:
+            raise Internal("the writer ended the comparison without a result")
+        table, rows = _totals(summary, config.engine, time.monotonic() - began), Totals()
+        if readers and len(config.instance_names) > 1:
+            with console.status("the readers' rows"):
+                rows = await ReaderComparison(config, remote, writer.instance, console).run()
+            _add_reader_totals(table, rows)
+    console.print(table)
     if summary.not_compared:
         console.print(_UNKNOWN, *sorted(remedies), style="yellow")
-    return summary.differences + summary.not_compared
+    return summary.differences + summary.not_compared + rows.different + rows.errors
 
 
 def _progress(console: Console) -> Progress:
@@ -126,6 +134,18 @@ def _totals(summary: compute_pb2.VerifySummary, engine: str, seconds: float) -> 
     if summary.not_compared:
         table.add_row(f"{summary.not_compared}", "not compared, see above", style="bold yellow")
     return table
+
+
+def _add_reader_totals(table: Table, rows: Totals) -> None:
+    table.add_row(f"{len(rows.readers)}", f"readers compared: {', '.join(rows.readers) or 'none'}")
+    table.add_row(f"{rows.equal}", "tables on readers equal the writer's")
+    left_out = rows.skipped + rows.errors
+    sound = "bold yellow" if left_out else "bold green"
+    table.add_row(
+        f"{rows.different}", "tables differ", style="bold red" if rows.different else sound
+    )
+    if left_out:
+        table.add_row(f"{left_out}", "tables or readers left out, see above", style="bold yellow")
 
 
 def verify_offline(data_dir: Path, place: str, master_key: Path | None = None) -> int:

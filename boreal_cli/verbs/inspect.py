@@ -118,6 +118,7 @@ def events(data_dir: Path, follow: bool, as_json: bool) -> None:
 @click.command()
 @cluster_option
 @click.option("--node", "nodes", multiple=True, metavar="NAME", help="Only this storage node.")
+@click.option("--no-readers", is_flag=True, help="Do not compare the readers' rows.")
 @click.option(
     "--offline",
     metavar="NAME|DIR",
@@ -130,12 +131,16 @@ def events(data_dir: Path, follow: bool, as_json: bool) -> None:
     help="The key of an encrypted storage node, with --offline.  [default: the cluster's]",
 )
 def verify(
-    data_dir: Path, nodes: tuple[str, ...], offline: str | None, master_key: Path | None
+    data_dir: Path,
+    nodes: tuple[str, ...],
+    no_readers: bool,
+    offline: str | None,
+    master_key: Path | None,
 ) -> None:
     """Compare every page that storage materializes with the database server's own.
 
-    Every storage node is compared with its peers, too. Names each page that differs, and fails if
-    there is any.
+    Every storage node is compared with its peers, too, and every reader's rows with the writer's.
+    Names each page or table that differs, and fails if there is any.
     """
     import asyncio
 
@@ -160,7 +165,8 @@ def verify(
 
     async def differs() -> bool:
         async with resumed(config):
-            return bool(await run(cluster.load(data_dir), nodes, Console()))
+            readers = not (no_readers or nodes)
+            return bool(await run(cluster.load(data_dir), nodes, Console(), readers=readers))
 
     if asyncio.run(differs()):
         sys.exit(1)

@@ -6,6 +6,7 @@ instances show; CHECKSUM TABLE compares whole tables.
 
 from __future__ import annotations
 
+import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
@@ -15,10 +16,12 @@ import pytest
 from boreal.client.catalog import is_serving
 from boreal.local.processes import LocalProcesses
 from boreal.types import format_lsn
+from compute_node.config import ADMIN
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import NODES
 from tests.e2e.mysql.cluster import rows
 from tests.e2e.roles import await_new_life, settled
+from tests.e2e.verifying import repeating, verify
 from tests.support import mysql_workload
 from tests.support.incidents import expect
 from tests.support.waiting import TIMEOUT_S, until
@@ -121,6 +124,50 @@ def test_a_reader_refuses_writes_and_reports_its_progress(cluster):
 
     until(reported, "the writer to know the reader's progress")
     until(lambda: cluster.instance_status(reader).replay_lag_us == 0, "no lag")
+
+
+def test_rows_that_ddl_numbers_come_from_the_volume(cluster):
+    """Without a key, the writer has the rows in the order of insertion, the reader of commit."""
+    reader = reader_of(cluster)
+    began = incarnation(cluster, reader)
+    cluster.run("create table people (name text)")
+    with cluster.connect(autocommit=False) as first:
+        rows(first, "insert into people values ('ann')")
+        cluster.run("insert into people values ('bob')")
+        first.commit()
+    cluster.run(
+        "alter table people add id int auto_increment primary key",
+        "delete from people where name = 'ann'",
+    )
+    cluster.await_replay()
+    assert cluster.query("table people", cluster.dsn_of(reader)) == [("bob", 2)]
+    await_new_life(cluster, reader, began)
+
+
+def test_verify_names_only_the_tables_that_differ_while_clients_write(cluster):
+    reader = reader_of(cluster)
+    changes = {
+        "rounded": "update rounded set f = 1.0000002",
+        "cased%": "update `cased%` set s = 'A'",
+        "doubled": "insert into doubled select doubled.* from doubled, (values row(1), row(2)) v",
+        "busy": "update busy set s = null where n = 0",
+        "widened": "alter table widened modify n bigint",
+    }
+    for table in (*changes, "toggled"):
+        create = f"create table `{table}` (n int, f float, s text)"
+        cluster.run(create, f"insert into `{table}` values (0, 1.0000001, 'a'), (1, 0, '')")
+    cluster.await_replay()
+    socket = cluster.directory / reader / "run" / "mysql"
+    with pymysql.connect(unix_socket=str(socket), user=ADMIN, database="boreal") as admin:
+        rows(admin, "set sql_log_bin = 0, global super_read_only = 0")
+        for change in (*changes.values(), "create table extra (n int)"):
+            rows(admin, change)
+        rows(admin, "set global super_read_only = 1")
+    with repeating(cluster, "update toggled set n = -n", "update busy set n = n + 1 where n > 0"):
+        code, text = verify(cluster)
+    cluster.run("drop table if exists extra, " + ", ".join(f"`{table}`" for table in changes))
+    named = set(re.findall(rf"{reader}: boreal\.(\S+) has other rows", text))
+    assert (code, named) == (1, {*changes, "extra"}), text
 
 
 def test_a_switchover_loses_nothing(cluster):
@@ -327,4 +374,5 @@ def test_readers_and_storage_equal_the_writer_after_a_wide_workload(cluster):
                     began,
                     joined,
                 )
-    cluster.boreal("verify")
+    code, text = verify(cluster)
+    assert (code, "1  readers compared" in text, "left out" in text) == (0, True, False), text

@@ -7,9 +7,8 @@ or on one node under a right checksum. The long tests add load, a restart and ga
 from __future__ import annotations
 
 import re
-import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing
 
 import pymysql
 import pytest
@@ -19,8 +18,8 @@ from boreal.engines.mysql.pages import PAGE_FORMAT
 from boreal.types import parse_lsn
 from storage_node.index.imported_pages import PageStore
 from tests.e2e.local import NODES, local_cluster
-from tests.e2e.mysql.cluster import MysqlCluster, rows
-from tests.e2e.verifying import NODE, caught_up, verify, volume
+from tests.e2e.mysql.cluster import MysqlCluster
+from tests.e2e.verifying import NODE, caught_up, repeating, verify, volume
 from tests.support import mysql_workload
 from tests.support.storage_node.image_kit import change_page, contents_of
 from tests.support.waiting import until
@@ -71,26 +70,6 @@ def test_only_the_changed_page_and_binlog_block_differ(cluster):
     assert "1 bytes differ, the first at offset 9000" in " ".join(text.split())
     assert total(text, "of them equal") > 300
     assert cluster.query("select @@innodb_max_dirty_pages_pct") == [(90,)]
-
-
-@contextmanager
-def repeating(cluster, *statements):
-    """Run the statements over and over in a session of their own."""
-    stop = threading.Event()
-
-    def repeat():
-        with cluster.connect() as connection:
-            while not stop.is_set():
-                for statement in statements:
-                    rows(connection, statement)
-
-    with ThreadPoolExecutor(1) as pool:
-        running = pool.submit(repeat)
-        try:
-            yield
-        finally:
-            stop.set()
-        running.result()
 
 
 @pytest.mark.long
