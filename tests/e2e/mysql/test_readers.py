@@ -126,10 +126,8 @@ def test_a_reader_refuses_writes_and_reports_its_progress(cluster):
     until(lambda: cluster.instance_status(reader).replay_lag_us == 0, "no lag")
 
 
-def test_rows_that_ddl_numbers_come_from_the_volume(cluster):
+def number_keyless_rows(cluster):
     """Without a key, the writer has the rows in the order of insertion, the reader of commit."""
-    reader = reader_of(cluster)
-    began = incarnation(cluster, reader)
     cluster.run("create table people (name text)")
     with cluster.connect(autocommit=False) as first:
         rows(first, "insert into people values ('ann')")
@@ -139,6 +137,12 @@ def test_rows_that_ddl_numbers_come_from_the_volume(cluster):
         "alter table people add id int auto_increment primary key",
         "delete from people where name = 'ann'",
     )
+
+
+def test_rows_that_ddl_numbers_come_from_the_volume(cluster):
+    reader = reader_of(cluster)
+    began = incarnation(cluster, reader)
+    number_keyless_rows(cluster)
     cluster.await_replay()
     assert cluster.query("table people", cluster.dsn_of(reader)) == [("bob", 2)]
     await_new_life(cluster, reader, began)

@@ -18,7 +18,14 @@ from boreal.names import REPLICATOR
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import NODES
 from tests.e2e.mysql.cluster import rows
-from tests.e2e.mysql.test_readers import READ_ONLY, binlogs, fill, incarnation, paused
+from tests.e2e.mysql.test_readers import (
+    READ_ONLY,
+    binlogs,
+    fill,
+    incarnation,
+    number_keyless_rows,
+    paused,
+)
 from tests.e2e.regions.mysql import assert_equal, next_id, reader_of, server_uuid
 from tests.e2e.regions.test_global_endpoint import global_sessions_move
 from tests.e2e.regions.test_instances import await_topology, check_that_the_rpo_blocks_commits
@@ -69,6 +76,13 @@ def test_a_reader_applies_the_primarys_commits_and_refuses_its_own(pair):
                 rows(session, "insert into notes values (2)")
         assert refusal.value.args[0] == READ_ONLY
         until(lambda: secondary.instance_status(reader).replay_lag_us == 0, "no lag")
+
+
+def test_rows_that_ddl_numbers_come_from_the_regions_volume(pair):
+    began = incarnation(pair.secondary, reader := reader_of(pair.secondary))
+    number_keyless_rows(pair.primary)
+    await_new_life(pair.secondary, reader, began)
+    assert_equal(pair.primary, pair.secondary)
 
 
 def test_the_secondary_of_an_encrypted_primary_is_encrypted(pair):
