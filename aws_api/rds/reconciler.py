@@ -24,6 +24,7 @@ from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage, BorealError
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState
+from boreal.wall_clock import SettledClock
 
 _RETRY_S: Final = 1.0
 _LONGEST_RETRY_S: Final = 30.0
@@ -67,9 +68,10 @@ async def run(context: RdsContext) -> NoReturn:
 
 async def keep_backups(context: RdsContext) -> NoReturn:
     """Take and expire the daily snapshots."""
+    settled = SettledClock(context.clock)
     while True:
         try:
-            await backups.maintain(context)
+            await backups.maintain(context, settled())
         except BorealError as error:
             _log.warning("cannot maintain the backups", why=error.message)
         await asyncio.sleep(_BACKUP_CHECK_S)

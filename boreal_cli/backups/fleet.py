@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from pathlib import Path
 from typing import Final
 
 from boreal.errors import BorealError
@@ -40,7 +41,7 @@ def renew_replicator(config: ClusterConfig, options: UpOptions, processes: Local
 def check_archive(config: ClusterConfig, reporter: Reporter) -> None:
     """Tell the user if the archive cannot be written. The database serves all the same."""
     try:
-        asyncio.run(_write_probe(config.fleet.archive_url))
+        asyncio.run(_write_probe(config.fleet.archive_url, config.fleet.local_archive.parent))
     except BorealError as error:
         again = f"boreal up{where_option(config.data_dir)} --archive URL"
         reporter.notice(
@@ -50,10 +51,10 @@ def check_archive(config: ClusterConfig, reporter: Reporter) -> None:
         )
 
 
-async def _write_probe(url: str) -> None:
+async def _write_probe(url: str, state_dir: Path) -> None:
     from boreal.archive.store import Store  # loads obstore
 
-    store = Store(url, request_s=stretched_s(_CHECK_S))
+    store = Store(url, request_s=stretched_s(_CHECK_S), state_dir=state_dir)
     await store.put(_PROBE, b"")
     await store.delete([_PROBE])
 
