@@ -7,6 +7,10 @@ There are three levels of keys:
 - The session key is derived from the data key and a random salt for one process, and is never
   stored.
 
+A rotation replaces only the master key. The *key history* has each former master key, wrapped by
+its successor, under the name `FORMER-SUCCESSOR` of their fingerprints. It is no secret, and lets
+the present key alone open what cannot be rewritten: archived objects, and a disk that was away.
+
 A block is salt (16 bytes), nonce counter (8), AES-256-GCM ciphertext and tag (16). Its location is
 the associated data (AAD), so a block that was altered or moved does not decrypt. Each session key
 counts nonces from zero and every process draws a new salt, so no nonce is reused, however often a
@@ -30,9 +34,11 @@ from __future__ import annotations
 
 import base64
 import binascii
+import json
 import os
 import shlex
 import subprocess
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from hmac import digest as hmac_digest
@@ -46,6 +52,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from boreal.errors import BadUsage, CorruptData
+from boreal.files import write_atomic
 
 KEY_BYTES: Final = 32
 SALT_BYTES: Final = 16
@@ -59,6 +66,7 @@ _NONCE_START: Final = bytes(_NONCE_BYTES - _NUMBER_BYTES)
 _CIPHERS: Final = 256
 """The number of cached session keys, one per process that wrote the data."""
 _COMMAND_S: Final = 60.0
+_HISTORY_FORMAT: Final = 1
 
 
 class VolumeCipher:
@@ -145,7 +153,8 @@ NO_CIPHER: Final = NoCipher()
 class Keys:
     """The source of a master key, if any. It wraps data keys.
 
-    Each process reads the master key once, on first use.
+    Each process reads the master key once, on first use. Further lines of the file, or of the
+    command's output, are former master keys.
     """
 
     file: Path | None = None
@@ -154,6 +163,8 @@ class Keys:
     """Prints the key. It is run without a shell."""
     key: bytes | None = field(default=None, repr=False)
     """The key itself, as a client hands it over for a restore."""
+    history_file: Path | None = None
+    """Has the key history, if it exists."""
     on_request: bool = False
     """Encrypt only the volumes that require it. The key need not exist before the first one."""
 
@@ -161,18 +172,25 @@ class Keys:
         """Whether there is a master key."""
         return self.file is not None or self.command is not None or self.key is not None
 
-    @cached_property
+    @property
     def _master(self) -> bytes:
+        return self._given[0]
+
+    @cached_property
+    def _given(self) -> list[bytes]:
         if self.key is not None:
-            return self.key if len(self.key) == KEY_BYTES else parse_key(self.key, "the given key")
+            is_raw = len(self.key) == KEY_BYTES
+            return [self.key] if is_raw else _parse_keys(self.key, "the given key")
         if self.file is not None and self.command is not None:
             raise BadUsage("give --master-key or --master-key-command, not both")
         if self.file is not None:
             try:
-                return parse_key(self.file.read_bytes(), str(self.file))
+                return _parse_keys(self.file.read_bytes(), str(self.file))
             except OSError as error:
-                raise BadUsage(f"cannot read the master key {self.file}: {error}") from error
-        return parse_key(_run_key_command(self.command or ""), "what --master-key-command prints")
+                raise BadUsage(
+                    f"cannot read the master key {self.file}: {error.strerror}"
+                ) from error
+        return _parse_keys(_run_key_command(self.command or ""), "what --master-key-command prints")
 
     def check(self) -> None:
         """Raise BadUsage if a master key is needed now and cannot be read."""
@@ -196,14 +214,76 @@ class Keys:
         except (InvalidTag, ValueError):
             return None
 
+    def replacing(self, former: Keys) -> dict[str, bytes]:
+        """The entry of the key history for a rotation from `former` to this key."""
+        name = f"{former.name}-{self.name}"
+        return {name: self.wrap(former._master, _history_aad(name))}
+
+    def history(self) -> dict[str, bytes]:
+        """The key history: that of the file, and an entry for each former key that was given."""
+        history = _read_history(self.history_file) if self.history_file else {}
+        for key in set(self._given) - {self._master}:
+            history |= self.replacing(Keys(key=key))
+        return history
+
+    def former(self, more_history: Mapping[str, bytes] | None = None) -> dict[str, Keys]:
+        """The master keys that this one has replaced, directly or not, by fingerprint."""
+        history = {**(more_history or {}), **self.history()}
+        found: dict[str, Keys] = {}
+        successors = [self]
+        while successors:
+            successor = successors.pop()
+            suffix = f"-{successor.name}"
+            for name in [name for name in history if name.endswith(suffix)]:
+                if key := successor.unwrap(history.pop(name), _history_aad(name)):
+                    successors.append(Keys(key=key))
+                    found[name.removesuffix(suffix)] = successors[-1]
+        return found
+
+    def find(self, name: str, more_history: Mapping[str, bytes] | None = None) -> Keys | None:
+        """The master key with this fingerprint, if it is the present one or a former one."""
+        return self if name == self.name else self.former(more_history).get(name)
+
     @property
     def _wrapping(self) -> AESGCM:
         return AESGCM(_derive(self._master, b"wrapping"))
 
 
+def write_history(file: Path, history: Mapping[str, bytes]) -> None:
+    """Store a key history, durably."""
+    keys = {name: wrapped.hex() for name, wrapped in history.items()}
+    write_atomic(file, json.dumps({"format": _HISTORY_FORMAT, "keys": keys}, indent=2) + "\n")
+
+
+def _read_history(file: Path) -> dict[str, bytes]:
+    try:
+        content = json.loads(file.read_bytes())
+        if (number := content["format"]) != _HISTORY_FORMAT:
+            raise BadUsage(f"{file} is of format {number}: a newer Boreal wrote it; use that")
+        return {name: bytes.fromhex(wrapped) for name, wrapped in content["keys"].items()}
+    except FileNotFoundError:
+        return {}
+    except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
+        raise BadUsage(
+            f"the key history {file} cannot be read. Put a copy back; or delete it, if every "
+            "storage node has started since the last rotation"
+        ) from error
+
+
+def _history_aad(name: str) -> bytes:
+    return b"boreal former master key " + name.encode()
+
+
 def parse_key(text: bytes, source: str) -> bytes:
-    """Parse a hex or base64 key. BadUsage names the source and never quotes the text."""
-    text = text.strip()
+    """The present key in a key file. BadUsage names the source and never quotes the text."""
+    return _parse_keys(text, source)[0]
+
+
+def _parse_keys(text: bytes, source: str) -> list[bytes]:
+    return [_parse_line(line, source) for line in text.split() or [b""]]
+
+
+def _parse_line(text: bytes, source: str) -> bytes:
     try:
         key = bytes.fromhex(text.decode()) if len(text) == 2 * KEY_BYTES else _from_base64(text)
     except (ValueError, binascii.Error):

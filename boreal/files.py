@@ -45,6 +45,12 @@ def make_directory(directory: Path, mode: int | None = None) -> None:
         sync_directory(directory.parent)
 
 
+def sync_file(path: Path) -> None:
+    """Make the content of a file durable, whoever wrote it."""
+    with path.open("rb") as file:
+        os.fsync(file.fileno())
+
+
 def sync_directory(directory: Path) -> None:
     """Make names that were made, changed or removed in a directory durable."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)

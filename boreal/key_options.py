@@ -12,13 +12,13 @@ from boreal.encryption import Keys
 
 
 def key_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a click command the two options, as `master_key` and `master_key_command`."""
+    """Give a click command the options `master_key`, `master_key_command` and `key_history`."""
     file = click.option(
         "--master-key",
         metavar="FILE",
         type=click.Path(path_type=Path, dir_okay=False),
         help="Holds 32 random bytes as hex or base64 (`openssl rand -hex 32`). Under them volumes "
-        "are encrypted on the disk, each with a key of its own.",
+        "are encrypted on the disk, each with a key of its own. Further lines are former keys.",
     )
     printed = click.option(
         "--master-key-command",
@@ -26,12 +26,25 @@ def key_options(command: Callable[..., Any]) -> Callable[..., Any]:
         help="Prints the master key instead, from a KMS for example. Run without a shell, once by "
         "each process.",
     )
-    return file(printed(command))
+    history = click.option(
+        "--key-history",
+        metavar="FILE",
+        type=click.Path(path_type=Path, dir_okay=False),
+        help="Holds former master keys, wrapped by the present one; `boreal rotate-key` writes it.",
+    )
+    return file(printed(history(command)))
 
 
 def keys_of(
-    master_key: Path | None, master_key_command: str | None, *, on_request: bool = False
+    master_key: Path | None,
+    master_key_command: str | None,
+    key_history: Path | None,
+    *,
+    on_request: bool = False,
 ) -> Keys:
     """Build `Keys` from the option values."""
     file = master_key.absolute() if master_key else None
-    return Keys(file=file, command=master_key_command, on_request=on_request)
+    history_file = key_history.absolute() if key_history else None
+    return Keys(
+        file=file, command=master_key_command, history_file=history_file, on_request=on_request
+    )

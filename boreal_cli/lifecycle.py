@@ -21,6 +21,7 @@ from boreal.local.command_lines import (
     listed,
 )
 from boreal.local.data_dir import delete_files, has_cluster, prepared, remove_partial
+from boreal.local.master_key import check_master_key
 from boreal.local.pending_change import PendingChange
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
@@ -37,6 +38,7 @@ from boreal_cli.aws import serve, serve_if_used
 from boreal_cli.backups.fleet import check_archive, renew_replicator
 from boreal_cli.capacity import set_capacity
 from boreal_cli.interrupt import on_interrupt
+from boreal_cli.key_rotation import restart_with_key
 from boreal_cli.prepare import UpOptions, prepare_config
 from boreal_cli.regions import current, joining, members
 from boreal_cli.regions.membership import is_secondary
@@ -73,6 +75,7 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
         with on_interrupt(lambda: _undo(start.started, processes, reporter, where)):
             renewed = renew_replicator(config, options, processes)
             config = start.run()
+            restart_with_key(config, processes, reporter)
             asyncio.run(_send_options(config, options, pending))
             serve_if_used(config)
     # Only then does the replicator have this command's credentials.
@@ -218,6 +221,8 @@ def restart(
         )
     if name == WAREHOUSE:
         warehouse.check_installed()
+    if (name == REPLICATOR or is_storage_node(name)) and processes.status(name).alive:
+        check_master_key(config.fleet)  # it has the key now, and would come back without
     certify(config)
     if cold:
         (config.data_dir / name / CACHE_RECORD).unlink(missing_ok=True)

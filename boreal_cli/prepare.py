@@ -14,11 +14,10 @@ from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.mysql import installation as mysql_installation
 from boreal.engines.postgres import installation as postgres_installation
 from boreal.errors import BadUsage
-from boreal.local import allocation, cluster, pending_change, ports, replicator, storage
+from boreal.local import allocation, cluster, master_key, pending_change, ports, replicator, storage
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs, ports_of
 from boreal.local.fleet import MASTER_KEY
-from boreal.local.master_key import ensure_master_key
 from boreal.local.pending_change import PendingChange
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
@@ -153,18 +152,15 @@ def prepare_config(
     if options.cache_bytes and engine == MYSQL:
         reporter.notice("--cache-size bounds only PostgreSQL instances; MySQL's keep all pages")
     copies = config.fleet.page_copies
-    config = config.with_fleet(master_key=_master_key(options, before))
+    config = _with_same_key(config, options) if before else _with_first_key(config, options)
+    has_key = _check_key(config, reporter)
     if options.page_copies not in {None, copies}:
         raise BadUsage(
             f"{copies} storage nodes have the pages of this cluster, and that stays so. Make "
             f"another one with --page-copies, and bring the data there with {_DUMP_TOOLS[engine]}"
         )
-    if before and before.fleet.postgres != config.fleet.postgres:
-        _check_instances_stopped(before, POSTGRES)
-    if before and before.fleet.mysql != config.fleet.mysql:
-        _check_instances_stopped(before, MYSQL)
-    if before and before.fleet.insecure is not config.fleet.insecure:
-        _check_stopped(before, processes)
+    if before:
+        _check_can_change(before, config, processes)
     if before and not any(processes.status(name).alive for name in config.names):
         # The records of dead processes would restart them with their old command lines.
         processes.stop(*processes.names())
@@ -183,7 +179,20 @@ def prepare_config(
     pending_change.write(options.data_dir, change)
     if change or config != before:
         config.save()
+    if has_key:
+        master_key.record_master_key(config.fleet)
     return config
+
+
+def _check_can_change(
+    before: ClusterConfig, config: ClusterConfig, processes: LocalProcesses
+) -> None:
+    if before.fleet.postgres != config.fleet.postgres:
+        _check_instances_stopped(before, POSTGRES)
+    if before.fleet.mysql != config.fleet.mysql:
+        _check_instances_stopped(before, MYSQL)
+    if before.fleet.insecure is not config.fleet.insecure:
+        _check_stopped(before, processes)
 
 
 def _check_region(config: ClusterConfig, options: UpOptions) -> None:
@@ -284,28 +293,48 @@ def check_prerequisites(engine: str, installation: str, engine_dir: Path) -> Non
         postgres_installation.obtain(installation, engine_dir)
 
 
-def _master_key(options: UpOptions, before: ClusterConfig | None) -> str:
-    """The master key path to record; empty for an unencrypted cluster."""
-    wanted = options.encrypt or options.master_key is not None
-    if before and wanted and not before.fleet.encrypted:
+def _with_first_key(config: ClusterConfig, options: UpOptions) -> ClusterConfig:
+    if options.master_key:
+        master_key.check_is_key(options.master_key)
+        return config.with_fleet(master_key=str(options.master_key.absolute()))
+    if not options.encrypt:
+        return config
+    master_key.make_key_file(options.data_dir / MASTER_KEY)
+    return config.with_fleet(master_key=MASTER_KEY)
+
+
+def _with_same_key(config: ClusterConfig, options: UpOptions) -> ClusterConfig:
+    """For a fleet that exists, --master-key can only say where its key has moved."""
+    fleet, file = config.fleet, options.master_key
+    needed = master_key.needed_fingerprint(fleet)
+    if not fleet.encrypted and (options.encrypt or (file and not needed)):
         raise BadUsage(
             "this cluster is not encrypted on its disks, and that stays so. Make another one with "
             "`boreal create NAME --encrypt`, and bring the data there with "
-            f"{_DUMP_TOOLS[before.engine]}"
+            f"{_DUMP_TOOLS[config.engine]}"
         )
-    if options.master_key is not None:
-        if not options.master_key.is_file():
-            raise BadUsage(
-                f"there is no file {options.master_key}. To make a new master key: "
-                f"(umask 077; openssl rand -hex 32 > {shlex.quote(str(options.master_key))})"
-            )
-        return str(options.master_key.absolute())
-    if before:
-        return before.fleet.master_key
-    if not wanted:
-        return ""
-    ensure_master_key(options.data_dir / MASTER_KEY, options.data_dir)
-    return MASTER_KEY
+    if file is None:
+        return config
+    moved = master_key.with_key_file(config, file)
+    if needed and moved != config and not master_key.keys_of(moved.fleet).find(needed):
+        raise BadUsage(
+            f"this fleet's data is encrypted under the master key {needed}, and {file} has another "
+            "one. Leave out --master-key; or change the key with `boreal rotate-key"
+            f"{cluster.where_option(fleet.directory)} {shlex.quote(str(file))}`"
+        )
+    return moved
+
+
+def _check_key(config: ClusterConfig, reporter: Reporter) -> bool:
+    """Whether the fleet has a master key, and it is there. BadUsage if nothing works without."""
+    try:
+        master_key.check_master_key(config.fleet)
+    except BadUsage as error:
+        if config.fleet.encrypted:
+            raise
+        reporter.notice(f"only the unencrypted clusters can start: {error.message}")
+        return False
+    return config.fleet.encrypted or bool(master_key.needed_fingerprint(config.fleet))
 
 
 def _new(options: UpOptions) -> ClusterConfig:

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import math
-import os
 import signal
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from pathlib import Path
 
 import click
@@ -35,6 +32,7 @@ from storage_node.config import (
     SCRUB_INTERVAL_S,
     StorageConfig,
 )
+from storage_node.disk import only_process_of
 from storage_node.index.image_format import lz4_library
 from storage_node.log.append import AppendHandler
 from storage_node.log.append_stream import append_server
@@ -52,29 +50,13 @@ from storage_node.log.rebuild import Rebuild
 from storage_node.log.service import BundlesService, StorageLogService
 from storage_node.log.volumes import Volumes
 from storage_node.node_id import node_id
+from storage_node.rewrap import rewrap_all
 from storage_node.scrub.metrics import scrub_metrics
 from storage_node.scrub.scrubber import Scrubber
 
 _GRACE_SECONDS = 0.5
 
 _log = logs.Log()
-
-
-@contextmanager
-def only_process_of(data_dir: Path) -> Iterator[None]:
-    """Lock the data directory. BadUsage if another storage node holds it."""
-    data_dir.mkdir(parents=True, exist_ok=True)
-    descriptor = os.open(data_dir / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            raise BadUsage(
-                f"{data_dir} is in use by another storage node; stop it or choose another directory"
-            ) from error
-        yield
-    finally:
-        os.close(descriptor)
 
 
 async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | None) -> None:
@@ -170,6 +152,8 @@ def run(
         if config.keeps_pages:
             lz4_library()
         with only_process_of(config.data_dir):
+            if count := rewrap_all(config.data_dir, config.keys):
+                _log.info("data keys rewrapped", volumes=count, master_key=config.keys.name)
             uvloop.run(serve(config, start_pages))
     except BorealError as error:
         _log.error("storage node cannot run", code=error.code, why=error.message)
@@ -285,6 +269,7 @@ def main(
     scrub_interval: int,
     master_key: Path | None,
     master_key_command: str | None,
+    key_history: Path | None,
     encrypt_on_request: bool,
     tls_dir: Path | None,
     insecure: bool,
@@ -314,7 +299,7 @@ def main(
         scrub_interval_s=scrub_interval,
         pressure=Backpressure(soft_bytes=index_lag_mib << 20),
         tls_dir=tls_dir.absolute() if tls_dir else None,
-        keys=keys_of(master_key, master_key_command, on_request=encrypt_on_request),
+        keys=keys_of(master_key, master_key_command, key_history, on_request=encrypt_on_request),
     )
     run(config, None if log_only else process.make_starter(config), insecure=insecure)
 

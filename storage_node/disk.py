@@ -18,7 +18,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from boreal.errors import DiskFull
+from boreal.errors import BadUsage, DiskFull
+from boreal.files import make_directory
 
 _NO_SPACE = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
 _DIRECT_ALIGNMENT_BYTES = 4096
@@ -117,3 +118,20 @@ def write_durably(path: Path, data: bytes) -> None:
         os.fsync(file.fileno())
     scratch.replace(path)
     sync_directory(path.parent)
+
+
+@contextmanager
+def only_process_of(data_dir: Path) -> Iterator[None]:
+    """Lock the data directory. BadUsage if another storage node holds it."""
+    make_directory(data_dir)
+    descriptor = os.open(data_dir / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise BadUsage(
+                f"{data_dir} is in use by another storage node; stop it or choose another directory"
+            ) from error
+        yield
+    finally:
+        os.close(descriptor)

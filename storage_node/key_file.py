@@ -27,20 +27,37 @@ def new_cipher(keys: Keys, directory: Path, volume: str, *, required: bool = Fal
     if not required and (not keys or keys.on_request):
         return NO_CIPHER
     data_key = os.urandom(KEY_BYTES)
-    wrapped = keys.wrap(data_key, _key_aad(volume))
-    content = {"format": _FORMAT, "master": keys.name, "wrapped": wrapped.hex()}
-    write_durably(directory / "key", json.dumps(content).encode() + b"\n")
+    _write(keys, directory, volume, data_key)
     return VolumeCipher(data_key)
 
 
 def load_cipher(keys: Keys, directory: Path, volume: str) -> VolumeCipher:
     """Load an encrypted volume's cipher. VolumeLocked without the right key, CorruptData."""
+    return VolumeCipher(_read(keys, directory, volume)[1])
+
+
+def rewrap(keys: Keys, directory: Path, volume: str) -> bool:
+    """Replace a key file that is under a former master key, atomically; whether it was."""
+    master, data_key = _read(keys, directory, volume)
+    if master != keys.name:
+        _write(keys, directory, volume, data_key)
+    return master != keys.name
+
+
+def _write(keys: Keys, directory: Path, volume: str, data_key: bytes) -> None:
+    wrapped = keys.wrap(data_key, _key_aad(volume))
+    content = {"format": _FORMAT, "master": keys.name, "wrapped": wrapped.hex()}
+    write_durably(directory / "key", json.dumps(content).encode() + b"\n")
+
+
+def _read(keys: Keys, directory: Path, volume: str) -> tuple[str, bytes]:
+    """The fingerprint of the master key that wraps the data key, and the data key."""
     path = directory / "key"
     try:
         content = json.loads(path.read_bytes())
         number, master, wrapped = (
             content["format"],
-            content["master"],
+            str(content["master"]),
             bytes.fromhex(content["wrapped"]),
         )
     except (ValueError, LookupError, TypeError) as error:
@@ -54,15 +71,16 @@ def load_cipher(keys: Keys, directory: Path, volume: str) -> VolumeCipher:
             f"volume {volume} is encrypted under the master key {master}, and this storage "
             "node has none: start it with --master-key or --master-key-command"
         )
-    if master != keys.name:
+    wrapping = keys.find(master)
+    if wrapping is None:
         raise VolumeLocked(
             f"volume {volume} is encrypted under the master key {master}, and this storage "
             f"node was given {keys.name}: start it with the other one"
         )
-    data_key = keys.unwrap(wrapped, _key_aad(volume))
+    data_key = wrapping.unwrap(wrapped, _key_aad(volume))
     if data_key is None:
         raise _unusable_key_file(path, "was altered, or is another volume's")
-    return VolumeCipher(data_key)
+    return master, data_key
 
 
 def _unusable_key_file(path: Path, what: str) -> CorruptData:

@@ -40,18 +40,20 @@ class Envelope:
     """Encodes and decodes objects. Thread-safe; call it in a thread, as it works on megabytes."""
 
     def __init__(self, keys: Keys) -> None:
-        self._keys = keys
+        self.keys = keys
+        self.key_history: dict[str, bytes] = {}
+        """The archive's, once it was needed. Replaced, never changed in place."""
         self._cipher_of = lru_cache(maxsize=256)(self._unwrap)
 
     @property
     def master_key(self) -> str:
         """The fingerprint of the master key. BadUsage if there is none, or it cannot be read."""
-        if not self._keys:
+        if not self.keys:
             raise BadUsage(
                 "the backup of an encrypted cluster needs a master key: start the replicator "
                 "with --master-key or --master-key-command"
             )
-        return self._keys.name
+        return self.keys.name
 
     def encode(self, name: str, payload: bytes, *, encrypt: bool) -> bytes:
         """The bytes to store under `name`."""
@@ -80,8 +82,8 @@ class Envelope:
         if flags != _ENCRYPTED or len(stored) < body_at + _CHECKSUM.size:
             raise damaged(name, "its header is invalid")
         fingerprint, wrapped = _KEY.unpack_from(stored, _HEADER.size)
-        self._require_key(name, fingerprint.hex())
-        cipher, aad = self._cipher_of(wrapped), name.encode() + stored[:body_at]
+        keys = self.require_key(name, fingerprint.hex())
+        cipher, aad = self._cipher_of(keys, wrapped), name.encode() + stored[:body_at]
         body = cipher.try_decrypt(stored[body_at : -_CHECKSUM.size], aad) if cipher else None
         if body is None:
             raise damaged(name, "it was altered, and does not decrypt")
@@ -90,23 +92,24 @@ class Envelope:
     @cached_property
     def _own_key(self) -> tuple[bytes, VolumeCipher]:
         fingerprint, data_key = bytes.fromhex(self.master_key), os.urandom(KEY_BYTES)
-        return _KEY.pack(fingerprint, self._keys.wrap(data_key, _KEY_AAD)), VolumeCipher(data_key)
+        return _KEY.pack(fingerprint, self.keys.wrap(data_key, _KEY_AAD)), VolumeCipher(data_key)
 
-    def _unwrap(self, wrapped: bytes) -> VolumeCipher | None:
-        data_key = self._keys.unwrap(wrapped, _KEY_AAD)
+    def _unwrap(self, keys: Keys, wrapped: bytes) -> VolumeCipher | None:
+        data_key = keys.unwrap(wrapped, _KEY_AAD)
         return None if data_key is None else VolumeCipher(data_key)
 
-    def _require_key(self, name: str, needed: str) -> None:
+    def require_key(self, name: str, needed: str) -> Keys:
+        """The present or former master key that the object `name` needs. WrongMasterKey."""
         try:
-            given = self._keys.name if self._keys else ""
-            instead = f"the one given is {given}" if given else "none was given"
+            if self.keys and (found := self.keys.find(needed, self.key_history)):
+                return found
+            instead = f"the one given is {self.keys.name}" if self.keys else "none was given"
         except BadUsage as error:  # a local fleet has no key file before its first use
-            given, instead = "", error.message
-        if given != needed:
-            raise WrongMasterKey(
-                f"{name} is encrypted under the master key {needed}, and {instead}. Give the key "
-                "of the fleet that wrote it, with --master-key"
-            )
+            instead = error.message
+        raise WrongMasterKey(
+            f"{name} is encrypted under the master key {needed}, and {instead}. Give the key "
+            "of the fleet that wrote it, with --master-key"
+        )
 
 
 def damaged(name: str, why: str) -> DamagedObject:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from boreal.archive import layout
+from boreal.archive import key_history, layout
 from boreal.archive.history import History
 from boreal.archive.index import Index
 from boreal.archive.objects import Archive, Records, volumes_of
@@ -29,6 +29,10 @@ async def list_backups(archive: Archive) -> BackupListing:
     for backup in listing.backups:
         backup.fleet_runs = backup.fleet in running
     listing.problems[:] = dict.fromkeys(listing.problems)
+    if encrypted := [backup for backup in listing.backups if backup.master_key]:
+        rotations = await key_history.rotations(archive.store)
+        for backup in encrypted:
+            backup.later_master_keys[:] = key_history.successors(backup.master_key, rotations)
     return listing
 
 

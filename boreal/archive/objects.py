@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
 from contextlib import aclosing
 from typing import Final, NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
-from boreal.archive import layout
+from boreal.archive import key_history, layout
 from boreal.archive.envelope import Envelope, damaged
 from boreal.archive.index import Entry, Index
 from boreal.archive.store import Store
 from boreal.encryption import Keys
-from boreal.errors import BadUsage, DamagedObject, MissingObject, NewerFormat
+from boreal.errors import BadUsage, DamagedObject, MissingObject, NewerFormat, WrongMasterKey
 from boreal.rpc.generated.archive_pb2 import BackupRecord
 
 PREFETCH: Final = 4
@@ -45,6 +45,7 @@ class Archive:
     def __init__(self, store: Store, keys: Keys | None = None) -> None:
         self.store = store
         self.envelope = Envelope(keys or Keys())
+        self._has_stored_key_history = False
 
     @property
     def url(self) -> str:
@@ -70,7 +71,56 @@ class Archive:
     ) -> bytes:
         """Read an object's payload. See `Store.get` and `Envelope.decode`."""
         stored = await self.store.get(str(name), size_bytes)
-        return await asyncio.to_thread(self.envelope.decode, str(name), stored, encrypted=encrypted)
+        return await self.decode(str(name), stored, encrypted=encrypted)
+
+    async def decode(self, name: str, stored: bytes, *, encrypted: bool) -> bytes:
+        """`Envelope.decode`, also of what was written before a rotation of the master key."""
+        return await self._with_key(lambda: self.envelope.decode(name, stored, encrypted=encrypted))
+
+    async def has_key(self, fingerprint: str) -> bool:
+        """Whether that is the master key, or one that it has replaced."""
+        try:
+            await self._with_key(lambda: self.envelope.require_key(self.url, fingerprint))
+        except WrongMasterKey:
+            return False
+        return True
+
+    async def _with_key(self, work: Callable[[], _T]) -> _T:
+        """Do `work` in a thread; if it lacks a master key, again with the archive's key history."""
+        try:
+            return await asyncio.to_thread(work)
+        except WrongMasterKey:
+            if not self.envelope.keys:
+                raise
+        history, damage = {}, None
+        for rotation in await key_history.rotations(self.store):
+            name = f"{key_history.PREFIX}/{rotation}"
+            try:
+                history[rotation] = self.envelope.decode(name, await self.store.get(name))
+            except DamagedObject as error:  # it may be another fleet's
+                damage = error
+        self.envelope.key_history = history
+        try:
+            return await asyncio.to_thread(work)
+        except WrongMasterKey as error:
+            raise damage or error from None
+
+    async def put_key_history(self, history: Mapping[str, bytes]) -> None:
+        """Store entries of a key history, so that the last key alone opens every object."""
+        for rotation, wrapped in history.items():
+            await self.put(f"{key_history.PREFIX}/{rotation}", wrapped, encrypt=False)
+
+    async def store_key_history(self) -> None:
+        """`put_key_history` for the archive's own master key, unless that was done."""
+        keys = self.envelope.keys
+        if not keys or self._has_stored_key_history:
+            return
+        try:
+            history = await asyncio.to_thread(keys.history)
+        except BadUsage:  # a fleet has no key before its first use; a backup that needs it says so
+            return
+        await self.put_key_history(history)
+        self._has_stored_key_history = True
 
     async def index(self, volumes: Iterable[str] | None = None) -> Index:
         """List the objects of some volumes, or of all.

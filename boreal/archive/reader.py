@@ -56,8 +56,8 @@ class ObjectReader:
     async def settings(self) -> dict[str, str]:
         """The cluster's settings, as last archived."""
         record = self._history.record
-        name, decode = settings_name(record.spec.uid), self._archive.envelope.decode
-        data = await asyncio.to_thread(decode, name, record.settings, encrypted=self._encrypted)
+        name = settings_name(record.spec.uid)
+        data = await self._archive.decode(name, record.settings, encrypted=self._encrypted)
         return dict(parsed(pb.ArchivedSettings, name, data).settings)
 
     async def wal(self, piece: Piece) -> WalChunk:

@@ -150,7 +150,7 @@ def _replicator_options(config: ClusterConfig) -> tuple[str, ...]:
         f"--metrics-port={config.fleet.replicator_metrics_port}",
         f"--password-file={config.fleet.directory / config.password_file.name}",
         *_region_options(config),
-        f"--master-key={config.fleet.master_key_file}",
+        *_key_files(config),
         *(() if config.fleet.encrypted else ("--encrypt-on-request",)),
         *((f"--archive={config.fleet.archive_url}",) if config.fleet.archive_url else ()),
         *(
@@ -211,7 +211,7 @@ def _storage_options(config: ClusterConfig, entry: StorageEntry) -> tuple[str, .
         *((f"--history-seconds={config.fleet.history_s}",) if config.fleet.history_s else ()),
         *_backup_option(config.fleet.backup_wal_bytes),
         *_option("scrub-interval", config.fleet.scrub_interval_s),
-        f"--master-key={config.fleet.master_key_file}",
+        *_key_files(config),
         *(() if config.fleet.encrypted else ("--encrypt-on-request",)),
     )
 
@@ -219,7 +219,15 @@ def _storage_options(config: ClusterConfig, entry: StorageEntry) -> tuple[str, .
 def key_option(config: ClusterConfig) -> tuple[str, ...]:
     """The option that passes the master key to a storage node's tools, if there is a key."""
     has_key = config.fleet.encrypted or config.fleet.master_key_file.exists()
-    return (f"--master-key={config.fleet.master_key_file}",) if has_key else ()
+    return _key_files(config) if has_key else ()
+
+
+def _key_files(config: ClusterConfig) -> tuple[str, ...]:
+    history = config.fleet.key_history_file
+    return (
+        f"--master-key={config.fleet.master_key_file}",
+        *((f"--key-history={history}",) if history.exists() else ()),
+    )
 
 
 def _history_option(history_bytes: int | None) -> tuple[str, ...]:

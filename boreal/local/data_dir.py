@@ -11,7 +11,7 @@ from pathlib import Path
 from boreal.errors import BadUsage
 from boreal.local import cluster, pending_change
 from boreal.local.aws import NAME as AWS
-from boreal.local.fleet import ENGINE, MASTER_KEY
+from boreal.local.fleet import ENGINE, KEY_FINGERPRINT, KEY_HISTORY, MASTER_KEY
 from boreal.names import CONTROL, INSTANCE_NAMES, REPLICATOR, WAREHOUSE, is_storage_node
 
 _CLUSTER_FILE = "cluster.json"
@@ -38,6 +38,8 @@ _DATA = frozenset(
         AWS,
         REPLICATOR,
         WAREHOUSE,
+        KEY_FINGERPRINT,
+        KEY_HISTORY,
         _CUSTOM_ENDPOINTS,
         cluster.CLUSTERS,
         *INSTANCE_NAMES,

@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
 MASTER_KEY = "master-key"
 """The file of the master key, made for the first encrypted volume."""
+KEY_FINGERPRINT = "master-key-fingerprint"
+"""The file that says which master key the fleet's data needs."""
+KEY_HISTORY = "key-history.json"
 ENGINE = "engine"
 """The directory of the server binaries that all instances run."""
 
@@ -28,6 +31,7 @@ _OPTIONAL = (
     "last_storage_number",
     "replace_after_s",
     "scrub_interval_s",
+    "encrypt_on_request",
 )
 """Fields that are written only if set, so that a release without them can still read the file."""
 
@@ -93,6 +97,8 @@ class FleetConfig:
     """The master key file for encryption at rest, relative to the fleet's directory. Empty: only
     volumes that require it are encrypted.
     """
+    encrypt_on_request: bool = False
+    """Only those are encrypted although `master_key` is set: the key was rotated or moved."""
     archive_url: str = ""
     """The fleet's archive; empty: backups go into `local_archive`."""
     retention_days: int = 0
@@ -123,12 +129,17 @@ class FleetConfig:
     @property
     def encrypted(self) -> bool:
         """Whether its storage nodes encrypt every volume."""
-        return bool(self.master_key)
+        return bool(self.master_key) and not self.encrypt_on_request
 
     @property
     def master_key_file(self) -> Path:
         """The file of the master key. It need not exist while no volume is encrypted."""
         return self.directory / (self.master_key or MASTER_KEY)
+
+    @property
+    def key_history_file(self) -> Path:
+        """The former master keys (boreal.encryption). It exists from the first rotation on."""
+        return self.directory / KEY_HISTORY
 
     @property
     def local_archive(self) -> Path:

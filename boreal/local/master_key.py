@@ -1,22 +1,142 @@
-"""The master key of a local fleet, made when the first volume needs it."""
+"""The master key of a local fleet: its creation, the check that it is the right one, its change.
+
+Invariant: the key that `cluster.json` names opens all that the fleet ever encrypted, by itself or
+through the key history. So a fleet never gets a second key beside one that is missing.
+"""
 
 from __future__ import annotations
 
+import re
 import secrets
+import shlex
+from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
+from boreal.encryption import KEY_BYTES, Keys, write_history
 from boreal.errors import BadUsage
-from boreal.files import write_atomic
+from boreal.files import sync_directory, sync_file, write_atomic
+from boreal.local import process_record
+from boreal.local.cluster import ClusterConfig, where_option
+from boreal.local.fleet import KEY_FINGERPRINT, FleetConfig
+from boreal.names import CONTROL
 
 
-def ensure_master_key(file: Path, fleet: Path) -> None:
-    """Make `file` unless it exists. The caller holds a lock against others who would.
+def keys_of(fleet: FleetConfig) -> Keys:
+    """The fleet's master key, with those that it replaced."""
+    return Keys(file=fleet.master_key_file, history_file=fleet.key_history_file)
 
-    BadUsage if it is missing although volumes in `fleet` are encrypted: with a second key, putting
-    the first one back would lock the newer volumes.
+
+def ensure_master_key(fleet: FleetConfig) -> None:
+    """Make the key file, unless the fleet has or had a key. The caller holds `cluster.locked`.
+
+    BadUsage if the file is missing or has another key than the fleet's data needs.
     """
-    if file.exists():
+    if not needed_fingerprint(fleet):
+        make_key_file(fleet.master_key_file)
+    check_master_key(fleet)
+    record_master_key(fleet)
+
+
+def make_key_file(file: Path) -> None:
+    """Write a new key, unless there is a file, or a link to a disk that may not be mounted."""
+    if not (file.exists() or file.is_symlink()):
+        write_atomic(file, secrets.token_hex(KEY_BYTES) + "\n")
+
+
+def check_master_key(fleet: FleetConfig) -> None:
+    """Raise BadUsage if the fleet needs a key, and its key file does not have that one."""
+    needed, keys = needed_fingerprint(fleet), keys_of(fleet)
+    if not needed:
+        if fleet.encrypted:
+            keys.check()
         return
-    if any(fleet.glob("sn-*/volumes/*/key")):
-        raise BadUsage(f"the master key {file} is missing, and volumes need it: put it back")
-    write_atomic(file, secrets.token_hex(32) + "\n")
+    try:
+        if keys.find(needed):
+            return
+        problem = f"{fleet.master_key_file} has another one, {keys.name}"
+    except BadUsage as error:
+        problem = error.message if fleet.master_key_file.exists() else f"{keys.file} is missing"
+    where = where_option(fleet.directory)
+    raise BadUsage(
+        f"this fleet's data is encrypted under the master key {needed}, and {problem}. Put that "
+        f"key back, or name its file with `boreal up{where} --master-key FILE`. With it in place, "
+        f"`boreal rotate-key{where} NEW_FILE` changes the key"
+    )
+
+
+def record_master_key(fleet: FleetConfig) -> None:
+    """Remember which key the fleet has, once that is checked. The caller holds `cluster.locked`."""
+    keys = keys_of(fleet)
+    if _recorded_fingerprint(fleet) != keys.name:
+        _sync_key_file(fleet.master_key_file)
+        if history := keys.history():
+            write_history(fleet.key_history_file, history)
+        write_atomic(fleet.directory / KEY_FINGERPRINT, keys.name + "\n")
+
+
+def with_key_file(config: ClusterConfig, file: Path) -> ClusterConfig:
+    """Name another key file. Which volumes the fleet encrypts stays as it is. BadUsage."""
+    check_is_key(file)
+    _sync_key_file(file)
+    if file.absolute() == config.fleet.master_key_file:
+        return config
+    if not config.fleet.encrypted:
+        check_control_plane(config.fleet.directory)
+    return config.with_fleet(
+        master_key=str(file.absolute()), encrypt_on_request=not config.fleet.encrypted
+    )
+
+
+def check_control_plane(fleet: Path) -> None:
+    """Raise BadUsage if it is of a release that knows no key history or `encrypt_on_request`."""
+    record = process_record.read(fleet, CONTROL)
+    if record and record.lives and record.format < process_record.KNOWS_KEY_HISTORY:
+        raise BadUsage(
+            "an earlier release of Boreal started this fleet, and it cannot change its master "
+            f"key; stop it first with `boreal down{where_option(fleet)}`"
+        )
+
+
+def check_is_key(file: Path) -> None:
+    """Raise BadUsage unless a file that the user names has a master key."""
+    if not file.is_file():
+        raise BadUsage(
+            f"there is no file {file}. To make a new master key: "
+            f"(umask 077; openssl rand -hex {KEY_BYTES} > {shlex.quote(str(file))})"
+        )
+    Keys(file=file).check()
+
+
+def _sync_key_file(file: Path) -> None:
+    """A key that the user has just written must not be less durable than the data under it."""
+    with suppress(OSError):  # a read-only mount, or a directory that cannot be listed
+        sync_file(file)
+        sync_directory(file.resolve().parent)
+
+
+def needed_fingerprint(fleet: FleetConfig) -> str:
+    """The fingerprint of the fleet's key; empty if it never had one."""
+    if recorded := _recorded_fingerprint(fleet):
+        return recorded
+    # Earlier releases recorded none. By majority, because one file may be damaged.
+    used = Counter(name for node in fleet.storage_names for name in fingerprints_on(fleet, node))
+    return used.most_common(1)[0][0] if used else ""
+
+
+def fingerprints_on(fleet: FleetConfig, node: str) -> set[str]:
+    """The master keys that the key files of a storage node name (storage_node.key_file)."""
+    files = (fleet.directory / node).glob("volumes/*/key")
+    return {_search(file, rb'"master": "([0-9a-f]{8})"') for file in files} - {""}
+
+
+def _recorded_fingerprint(fleet: FleetConfig) -> str:
+    return _search(fleet.directory / KEY_FINGERPRINT, rb"^([0-9a-f]{8})$")
+
+
+def _search(file: Path, pattern: bytes) -> str:
+    try:
+        found = re.search(pattern, file.read_bytes())
+    except OSError:
+        return ""
+    return found[1].decode() if found else ""

@@ -66,7 +66,7 @@ def read(fleet: Path) -> PendingChange:
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise BadUsage(
             f"{path} is damaged. Delete it, and give `boreal up` its last --capacity, --retention "
-            "and --set again"
+            "and --setting again"
         ) from error
 
 

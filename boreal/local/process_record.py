@@ -10,9 +10,10 @@ from dataclasses import asdict, dataclass
 from enum import Enum
 from pathlib import Path
 
-FORMAT = 2
+FORMAT = 3
 """Of a record. It tells which release started the process: that of 1 knows the warehouse."""
 KNOWS_PROTECTION_GROUPS = 2
+KNOWS_KEY_HISTORY = 3
 _ENDED = frozenset("ZX")
 
 

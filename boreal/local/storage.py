@@ -20,6 +20,7 @@ from boreal.local import allocation, cluster, process_record
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import command_line
 from boreal.local.fleet import StorageEntry
+from boreal.local.master_key import check_master_key
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
 from boreal.names import CONTROL, is_storage_node
@@ -52,6 +53,7 @@ def add(
     with cluster.editing(fleet) as config:
         entry = replacement_of(config, replaces) if replaces else None
         if entry is None:
+            check_master_key(config.fleet)  # or it would encrypt its copies under another one
             grown = allocation.with_storage_node(config, zone, replaces=replaces, taken=taken)
             certify(grown)
             grown.save()

@@ -19,6 +19,7 @@ from boreal.encryption import Keys, parse_key
 from boreal.errors import BadUsage
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
+from boreal.local.master_key import keys_of
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess, BackupListing, Verification
 
@@ -113,7 +114,7 @@ def _keys(place: Place | None, key_file: Path | None) -> Keys:
         and isinstance(place, ClusterConfig)
         and place.fleet.master_key_file.exists()
     ):
-        return Keys(file=place.fleet.master_key_file)
+        return keys_of(place.fleet)
     return Keys(key=read_key(key_file)) if key_file else Keys()
 
 

@@ -21,6 +21,7 @@ from boreal.errors import BadUsage, BorealError, Failed
 from boreal.local import cluster, ports
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import control_plane_runs
+from boreal.local.master_key import keys_of
 from boreal.local.replicator import has_local_archive
 from boreal.names import FIRST, check_name
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
@@ -184,14 +185,16 @@ def _check_key(place: Place | None, backup: Backup, key_file: Path | None) -> No
     """Refuse a wrong key before anything is made. A remote fleet's own key is not known here."""
     if key_file is None and isinstance(place, ClusterConfig):
         key_file = place.fleet.master_key_file
+        if backup.master_key and key_file.exists() and keys_of(place.fleet).find(backup.master_key):
+            return
     if not backup.master_key or (key_file is None and place is not None):
         return
     at_hand = fingerprint(key_file) if key_file else ""
-    if at_hand != backup.master_key:
+    if at_hand not in (keys := (backup.master_key, *backup.later_master_keys)):
         other = f", and {key_file} has {at_hand}" if at_hand else ""
         raise BadUsage(
             f"the backup is encrypted: its master key has the fingerprint "
-            f"{printable(backup.master_key)}{other}. Give that key with --master-key FILE"
+            f"{printable(' or '.join(keys))}{other}. Give that key with --master-key FILE"
         )
 
 

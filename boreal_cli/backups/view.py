@@ -52,6 +52,11 @@ class Report:
         """Its cluster or snapshot, if this fleet is backing that up."""
         return next((each for each in self.entries if each.spec.uid == backup.spec.uid), None)
 
+    def key_for(self, backup: Backup) -> str:
+        """The fingerprint of a master key that opens the backup: the fleet's, else the latest."""
+        keys = (backup.master_key, *backup.later_master_keys)
+        return next((key for key in keys if key in self.key_files), keys[-1])
+
     def retention_days(self, backup: Backup) -> int:
         """The catalog's value is newer than the archive's."""
         return (self.entry_of(backup) or backup).spec.backup_retention_days
@@ -96,8 +101,8 @@ def _rows(report: Report, backup: Backup) -> Iterator[tuple[Cell | str, ...]]:
 def _notes(report: Report) -> Iterator[tuple[str, str]]:
     if report.listing.in_data_dir and report.backups:
         yield IN_DATA_DIR, "yellow"
-    for key in sorted({each.master_key for each in report.backups} - {""}):
-        names = sorted({each.spec.name for each in report.backups if each.master_key == key})
+    for key in sorted({report.key_for(each) for each in report.backups} - {""}):
+        names = sorted({each.spec.name for each in report.backups if report.key_for(each) == key})
         where = f" ({report.key_files[key]})" if key in report.key_files else ""
         text = (
             f"A restore of {', '.join(names)} needs the master key with the fingerprint {key}"
@@ -132,7 +137,7 @@ def _backup_json(report: Report, backup: Backup) -> dict[str, Any]:
         "retention_days": None if spec.snapshot else report.retention_days(backup),
         **windows_json(backup.windows),
         "size_bytes": backup.size_bytes,
-        "master_key": backup.master_key or None,
+        "master_key": report.key_for(backup) or None,
         "dropped_at": local_time(dropped_ms * 1000).isoformat() if dropped_ms else None,
         "lag_bytes": entry.state.backup.lag_bytes if entry else None,
         "error": (entry.state.backup.error or None) if entry else None,

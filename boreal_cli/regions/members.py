@@ -94,7 +94,7 @@ def _prepare_fleet(config: ClusterConfig, record: GlobalCluster) -> None:
         check_prerequisites(record.engine, installation, config.fleet.engine_dir)
     if record.encrypted:
         with cluster.locked(config.fleet.directory):
-            ensure_master_key(config.fleet.master_key_file, config.fleet.directory)
+            ensure_master_key(config.fleet)
 
 
 async def _create_secondary(place: Place, spec: ClusterSpec, readers: int | None) -> CatalogEntry:

@@ -155,7 +155,8 @@ _LONGEST_ARCHIVE_TIMEOUT_S = 3600
     type=click.Path(path_type=Path, dir_okay=False),
     metavar="FILE",
     help="... under the key in this file, 32 random bytes as hex or base64: keep it on another "
-    "disk. Without the file the storage nodes cannot start.",
+    "disk. Without the file the storage nodes cannot start. Later it only says where that key "
+    "has moved; `boreal rotate-key` changes the key.",
 )
 @click.option(
     "--archive",

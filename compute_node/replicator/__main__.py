@@ -186,6 +186,7 @@ def main(
     encrypt_on_request: bool,
     master_key: Path | None,
     master_key_command: str | None,
+    key_history: Path | None,
     tls_dir: Path | None,
     insecure: bool,
     **fields: Any,
@@ -196,7 +197,9 @@ def main(
         config = ReplicatorConfig(
             data_dir=data_dir.absolute(),
             archive=check_url(archive) if archive else "",
-            keys=keys_of(master_key, master_key_command, on_request=encrypt_on_request),
+            keys=keys_of(
+                master_key, master_key_command, key_history, on_request=encrypt_on_request
+            ),
             region_listen=region_listen,
             region_address=_advertised(region_listen, region_address, insecure=insecure),
             master_password=_read_password(password_file) if region_listen else "",

@@ -276,7 +276,8 @@ class BackupJob:
             encrypt = await self._must_encrypt(task)
         elif encrypt := bool(record.master_key):
             own_key = await asyncio.to_thread(lambda: archive.envelope.master_key)
-            if own_key != record.master_key:
+            await archive.store_key_history()  # before the record names a new key
+            if not await archive.has_key(record.master_key):
                 raise WrongMasterKey(
                     f"the backup is encrypted under the master key {record.master_key}, and the "
                     f"replicator has {own_key}: start it with the storage nodes' key"

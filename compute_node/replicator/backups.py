@@ -166,7 +166,8 @@ class Backups:
         while True:
             self._changed.clear()
             # Each is tried by itself: a full store refuses records, and needs retention most.
-            steps = (self._end_unassigned, self._apply_retention, self._list_own)
+            store_keys = self._context.access.own.store_key_history
+            steps = (store_keys, self._end_unassigned, self._apply_retention, self._list_own)
             errors = [error for step in steps if (error := await _failure_of(step()))]
             if errors and not self.retention_error:
                 _log.warning("the archive cannot be maintained", why=errors[0].message)

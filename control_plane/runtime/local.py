@@ -162,7 +162,7 @@ class LocalRuntime(Runtime):
 
         def ensure() -> None:
             with cluster.editing(self._fleet) as first:
-                ensure_master_key(first.fleet.master_key_file, first.fleet.directory)
+                ensure_master_key(first.fleet)
 
         await self._in_thread(ensure)
         return True
@@ -214,7 +214,7 @@ class LocalRuntime(Runtime):
     def _create(self, spec: ClusterSpec) -> ClusterConfig:
         with cluster.editing(self._fleet) as first:
             if spec.encrypted:
-                ensure_master_key(first.fleet.master_key_file, first.fleet.directory)
+                ensure_master_key(first.fleet)
             config = allocation.another(
                 first, spec.name, spec.port or None, encrypt=spec.encrypted, engine=spec.engine
             )

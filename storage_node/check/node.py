@@ -156,10 +156,15 @@ def _stored_bytes(directory: Path) -> int:
 @click.command()
 @click.argument("directory", type=click.Path(path_type=Path))
 @key_options
-def main(directory: Path, master_key: Path | None, master_key_command: str | None) -> None:
+def main(
+    directory: Path,
+    master_key: Path | None,
+    master_key_command: str | None,
+    key_history: Path | None,
+) -> None:
     """Check everything a stopped storage node keeps in DIRECTORY."""
     try:
-        keys = keys_of(master_key, master_key_command)
+        keys = keys_of(master_key, master_key_command, key_history)
         damages = check_node(directory, Console(soft_wrap=True), keys)
     except (BadUsage, MalformedRequest, VolumeLocked) as error:
         click.secho("error: ", fg="red", bold=True, nl=False, err=True)

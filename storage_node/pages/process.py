@@ -128,7 +128,11 @@ def start(config: StorageConfig) -> PageProcess:
     Call it from the main thread: the kernel ties the child to the thread that made it.
     """
     settings = {name: getattr(config, name) for name in config.__slots__}
-    settings |= {"key_file": config.keys.file, "key_command": config.keys.command}
+    settings |= {
+        "key_file": config.keys.file,
+        "key_command": config.keys.command,
+        "key_history": config.keys.history_file,
+    }
     words = {name: str(value) for name, value in settings.items() if value is not None}
     reads, writes = os.pipe()
     try:
@@ -165,6 +169,7 @@ def _parse(text: str) -> StorageConfig:
         keys=Keys(
             file=Path(path) if (path := words.get("key_file")) else None,
             command=words.get("key_command"),
+            history_file=Path(path) if (path := words.get("key_history")) else None,
         ),
     )
 

@@ -27,7 +27,7 @@ from boreal.rpc.generated import region_port_pb2 as boreal_dot_rpc_dot_generated
 from boreal.rpc.generated import regions_pb2 as boreal_dot_rpc_dot_generated_dot_regions__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n%boreal/rpc/generated/replicator.proto\x12\x06\x62oreal\x1a\"boreal/rpc/generated/catalog.proto\x1a&boreal/rpc/generated/region_port.proto\x1a\"boreal/rpc/generated/regions.proto\"N\n\x0cSourceAccess\x12\x0b\n\x03uid\x18\x01 \x01(\t\x12\x10\n\x08\x63onninfo\x18\x02 \x01(\t\x12\x0c\n\x04slot\x18\x03 \x01(\t\x12\x11\n\tsuperuser\x18\x04 \x01(\t\"\xa1\x01\n\rArchiveAccess\x12\x0b\n\x03url\x18\x01 \x01(\t\x12;\n\x0b\x63redentials\x18\x02 \x03(\x0b\x32&.boreal.ArchiveAccess.CredentialsEntry\x12\x12\n\nmaster_key\x18\x03 \x01(\x0c\x1a\x32\n\x10\x43redentialsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"M\n\x12GrantAccessRequest\x12\x0f\n\x07\x63luster\x18\x01 \x01(\t\x12&\n\x07\x61rchive\x18\x02 \x01(\x0b\x32\x15.boreal.ArchiveAccess\"\x15\n\x13GrantAccessResponse\"L\n\x12ListBackupsRequest\x12&\n\x07\x61rchive\x18\x01 \x01(\x0b\x32\x15.boreal.ArchiveAccess\x12\x0e\n\x06\x63\x61\x63hed\x18\x02 \x01(\x08\"u\n\rBackupListing\x12\x0b\n\x03url\x18\x01 \x01(\t\x12\x13\n\x0bin_data_dir\x18\x02 \x01(\x08\x12\x1f\n\x07\x62\x61\x63kups\x18\x03 \x03(\x0b\x32\x0e.boreal.Backup\x12\x10\n\x08problems\x18\x04 \x03(\t\x12\x0f\n\x07partial\x18\x05 \x01(\x08\"\xb7\x01\n\x06\x42\x61\x63kup\x12!\n\x04spec\x18\x01 \x01(\x0b\x32\x13.boreal.ClusterSpec\x12\r\n\x05\x66leet\x18\x02 \x01(\t\x12&\n\x07windows\x18\x03 \x03(\x0b\x32\x15.boreal.RestoreWindow\x12\x12\n\nsize_bytes\x18\x04 \x01(\x04\x12\x12\n\nmaster_key\x18\x05 \x01(\t\x12\x17\n\x0f\x64ropped_unix_ms\x18\x06 \x01(\x04\x12\x12\n\nfleet_runs\x18\x07 \x01(\x08\"N\n\x14VerifyBackupsRequest\x12&\n\x07\x61rchive\x18\x01 \x01(\x0b\x32\x15.boreal.ArchiveAccess\x12\x0e\n\x06\x62\x61\x63kup\x18\x02 \x01(\t\"j\n\x0cVerification\x12\x0f\n\x07objects\x18\x01 \x01(\x04\x12\x15\n\rtotal_objects\x18\x02 \x01(\x04\x12\x12\n\nsize_bytes\x18\x03 \x01(\x04\x12\x10\n\x08problems\x18\x04 \x03(\t\x12\x0c\n\x04\x64one\x18\x05 \x01(\x08\"M\n\x13\x44\x65leteBackupRequest\x12&\n\x07\x61rchive\x18\x01 \x01(\x0b\x32\x15.boreal.ArchiveAccess\x12\x0e\n\x06\x62\x61\x63kup\x18\x02 \x01(\t\"\x16\n\x14\x44\x65leteBackupResponse\"\xb9\x02\n\nBackupTask\x12!\n\x04spec\x18\x01 \x01(\x0b\x32\x13.boreal.ClusterSpec\x12\x32\n\x08settings\x18\x02 \x03(\x0b\x32 .boreal.BackupTask.SettingsEntry\x12\'\n\x07volumes\x18\x03 \x03(\x0b\x32\x16.boreal.ArchivedVolume\x12\r\n\x05\x65nded\x18\x04 \x01(\x08\x12\x38\n\x0cleft_unix_ms\x18\x05 \x03(\x0b\x32\".boreal.BackupTask.LeftUnixMsEntry\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x31\n\x0fLeftUnixMsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"`\n\x0e\x41rchivedVolume\x12\x11\n\tvolume_id\x18\x01 \x01(\t\x12\x14\n\x0c\x66rom_unix_ms\x18\x02 \x01(\x04\x12\x11\n\tparent_id\x18\x03 \x01(\t\x12\x12\n\nbranch_lsn\x18\x04 \x01(\x04\"\xc4\x01\n\x0c\x42\x61\x63kupReport\x12\x0b\n\x03uid\x18\x01 \x01(\t\x12\"\n\x05state\x18\x02 \x01(\x0b\x32\x13.boreal.BackupState\x12\x37\n\nneeded_lsn\x18\x03 \x03(\x0b\x32#.boreal.BackupReport.NeededLsnEntry\x12\x18\n\x10\x66inished_volumes\x18\x04 \x03(\t\x1a\x30\n\x0eNeededLsnEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"T\n\x0bReplicaTask\x12!\n\x04spec\x18\x01 \x01(\x0b\x32\x13.boreal.ClusterSpec\x12\x11\n\tvolume_id\x18\x02 \x01(\t\x12\x0f\n\x07\x63reated\x18\x03 \x01(\x08\"G\n\rReplicaReport\x12\x11\n\tvolume_id\x18\x01 \x01(\t\x12#\n\x05state\x18\x02 \x01(\x0b\x32\x14.boreal.RestoreState\"\xf1\x02\n\nMemberTask\x12!\n\x04spec\x18\x01 \x01(\x0b\x32\x13.boreal.ClusterSpec\x12%\n\x06record\x18\x02 \x01(\x0b\x32\x15.boreal.GlobalCluster\x12\x11\n\tvolume_id\x18\x03 \x01(\t\x12\x13\n\x0bvolume_term\x18\x04 \x01(\x04\x12%\n\x04step\x18\x05 \x01(\x0e\x32\x17.boreal.MemberTask.Step\x12\x12\n\nseal_epoch\x18\x06 \x01(\x04\x12\x18\n\x10seal_incarnation\x18\x07 \x01(\t\x12\x16\n\x0ewriter_address\x18\x08 \x01(\t\x12\x17\n\x0fwriter_endpoint\x18\t \x01(\t\x12\x0f\n\x07readers\x18\n \x03(\t\x12\x1a\n\x12\x65viction_limit_mib\x18\x0b \x01(\r\">\n\x04Step\x12\x08\n\x04WAIT\x10\x00\x12\t\n\x05SERVE\x10\x01\x12\n\n\x06\x46OLLOW\x10\x02\x12\x0b\n\x07\x43OMPARE\x10\x03\x12\x08\n\x04SEAL\x10\x04\"\xd2\x02\n\x0cMemberReport\x12\x0b\n\x03uid\x18\x01 \x01(\t\x12\x11\n\tvolume_id\x18\x02 \x01(\t\x12\x0c\n\x04term\x18\x03 \x01(\x04\x12+\n\x06result\x18\x04 \x01(\x0e\x32\x1b.boreal.MemberReport.Result\x12\x12\n\nseal_epoch\x18\x05 \x01(\x04\x12\x0f\n\x07\x65nd_lsn\x18\x06 \x01(\x04\x12$\n\x07members\x18\x07 \x03(\x0b\x32\x13.boreal.MemberState\x12\x18\n\x10\x63omplete_unix_us\x18\x08 \x01(\x04\x12\x17\n\nneeded_lsn\x18\t \x01(\x04H\x00\x88\x01\x01\"Z\n\x06Result\x12\x08\n\x04NONE\x10\x00\x12\x0e\n\nCAN_FOLLOW\x10\x01\x12\x0c\n\x08\x44IVERGED\x10\x02\x12\x0b\n\x07TOO_OLD\x10\x03\x12\n\n\x06SEALED\x10\x04\x12\x0f\n\x0bSEAL_FAILED\x10\x05\x42\r\n\x0b_needed_lsn2\xdb\x03\n\nReplicator\x12@\n\x0bListBackups\x12\x1a.boreal.ListBackupsRequest\x1a\x15.boreal.BackupListing\x12\x45\n\rVerifyBackups\x12\x1c.boreal.VerifyBackupsRequest\x1a\x14.boreal.Verification0\x01\x12I\n\x0c\x44\x65leteBackup\x12\x1b.boreal.DeleteBackupRequest\x1a\x1c.boreal.DeleteBackupResponse\x12\x46\n\x0bGrantAccess\x12\x1a.boreal.GrantAccessRequest\x1a\x1b.boreal.GrantAccessResponse\x12@\n\x0bGrantSource\x12\x14.boreal.SourceAccess\x1a\x1b.boreal.GrantAccessResponse\x12\x30\n\nCallRegion\x12\x10.boreal.Envelope\x1a\x10.boreal.Envelope\x12=\n\rConnectRegion\x12\x13.boreal.TunnelFrame\x1a\x13.boreal.TunnelFrame(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n%boreal/rpc/generated/replicator.proto\x12\x06\x62oreal\x1a\"boreal/rpc/generated/catalog.proto\x1a&boreal/rpc/generated/region_port.proto\x1a\"boreal/rpc/generated/regions.proto\"N\n\x0cSourceAccess\x12\x0b\n\x03uid\x18\x01 \x01(\t\x12\x10\n\x08\x63onninfo\x18\x02 \x01(\t\x12\x0c\n\x04slot\x18\x03 \x01(\t\x12\x11\n\tsuperuser\x18\x04 \x01(\t\"\xa1\x01\n\rArchiveAccess\x12\x0b\n\x03url\x18\x01 \x01(\t\x12;\n\x0b\x63redentials\x18\x02 \x03(\x0b\x32&.boreal.ArchiveAccess.CredentialsEntry\x12\x12\n\nmaster_key\x18\x03 \x01(\x0c\x1a\x32\n\x10\x43redentialsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"M\n\x12GrantAccessRequest\x12\x0f\n\x07\x63luster\x18\x01 \x01(\t\x12&\n\x07\x61rchive\x18\x02 \x01(\x0b\x32\x15.boreal.ArchiveAccess\"\x15\n\x13GrantAccessResponse\"L\n\x12ListBackupsRequest\x12&\n\x07\x61rchive\x18\x01 \x01(\x0b\x32\x15.boreal.ArchiveAccess\x12\x0e\n\x06\x63\x61\x63hed\x18\x02 \x01(\x08\"u\n\rBackupListing\x12\x0b\n\x03url\x18\x01 \x01(\t\x12\x13\n\x0bin_data_dir\x18\x02 \x01(\x08\x12\x1f\n\x07\x62\x61\x63kups\x18\x03 \x03(\x0b\x32\x0e.boreal.Backup\x12\x10\n\x08problems\x18\x04 \x03(\t\x12\x0f\n\x07partial\x18\x05 \x01(\x08\"\xd2\x01\n\x06\x42\x61\x63kup\x12!\n\x04spec\x18\x01 \x01(\x0b\x32\x13.boreal.ClusterSpec\x12\r\n\x05\x66leet\x18\x02 \x01(\t\x12&\n\x07windows\x18\x03 \x03(\x0b\x32\x15.boreal.RestoreWindow\x12\x12\n\nsize_bytes\x18\x04 \x01(\x04\x12\x19\n\x11later_master_keys\x18\x14 \x03(\t\x12\x12\n\nmaster_key\x18\x05 \x01(\t\x12\x17\n\x0f\x64ropped_unix_ms\x18\x06 \x01(\x04\x12\x12\n\nfleet_runs\x18\x07 \x01(\x08\"N\n\x14VerifyBackupsRequest\x12&\n\x07\x61rchive\x18\x01 \x01(\x0b\x32\x15.boreal.ArchiveAccess\x12\x0e\n\x06\x62\x61\x63kup\x18\x02 \x01(\t\"j\n\x0cVerification\x12\x0f\n\x07objects\x18\x01 \x01(\x04\x12\x15\n\rtotal_objects\x18\x02 \x01(\x04\x12\x12\n\nsize_bytes\x18\x03 \x01(\x04\x12\x10\n\x08problems\x18\x04 \x03(\t\x12\x0c\n\x04\x64one\x18\x05 \x01(\x08\"M\n\x13\x44\x65leteBackupRequest\x12&\n\x07\x61rchive\x18\x01 \x01(\x0b\x32\x15.boreal.ArchiveAccess\x12\x0e\n\x06\x62\x61\x63kup\x18\x02 \x01(\t\"\x16\n\x14\x44\x65leteBackupResponse\"\xb9\x02\n\nBackupTask\x12!\n\x04spec\x18\x01 \x01(\x0b\x32\x13.boreal.ClusterSpec\x12\x32\n\x08settings\x18\x02 \x03(\x0b\x32 .boreal.BackupTask.SettingsEntry\x12\'\n\x07volumes\x18\x03 \x03(\x0b\x32\x16.boreal.ArchivedVolume\x12\r\n\x05\x65nded\x18\x04 \x01(\x08\x12\x38\n\x0cleft_unix_ms\x18\x05 \x03(\x0b\x32\".boreal.BackupTask.LeftUnixMsEntry\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x31\n\x0fLeftUnixMsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"`\n\x0e\x41rchivedVolume\x12\x11\n\tvolume_id\x18\x01 \x01(\t\x12\x14\n\x0c\x66rom_unix_ms\x18\x02 \x01(\x04\x12\x11\n\tparent_id\x18\x03 \x01(\t\x12\x12\n\nbranch_lsn\x18\x04 \x01(\x04\"\xc4\x01\n\x0c\x42\x61\x63kupReport\x12\x0b\n\x03uid\x18\x01 \x01(\t\x12\"\n\x05state\x18\x02 \x01(\x0b\x32\x13.boreal.BackupState\x12\x37\n\nneeded_lsn\x18\x03 \x03(\x0b\x32#.boreal.BackupReport.NeededLsnEntry\x12\x18\n\x10\x66inished_volumes\x18\x04 \x03(\t\x1a\x30\n\x0eNeededLsnEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"T\n\x0bReplicaTask\x12!\n\x04spec\x18\x01 \x01(\x0b\x32\x13.boreal.ClusterSpec\x12\x11\n\tvolume_id\x18\x02 \x01(\t\x12\x0f\n\x07\x63reated\x18\x03 \x01(\x08\"G\n\rReplicaReport\x12\x11\n\tvolume_id\x18\x01 \x01(\t\x12#\n\x05state\x18\x02 \x01(\x0b\x32\x14.boreal.RestoreState\"\xf1\x02\n\nMemberTask\x12!\n\x04spec\x18\x01 \x01(\x0b\x32\x13.boreal.ClusterSpec\x12%\n\x06record\x18\x02 \x01(\x0b\x32\x15.boreal.GlobalCluster\x12\x11\n\tvolume_id\x18\x03 \x01(\t\x12\x13\n\x0bvolume_term\x18\x04 \x01(\x04\x12%\n\x04step\x18\x05 \x01(\x0e\x32\x17.boreal.MemberTask.Step\x12\x12\n\nseal_epoch\x18\x06 \x01(\x04\x12\x18\n\x10seal_incarnation\x18\x07 \x01(\t\x12\x16\n\x0ewriter_address\x18\x08 \x01(\t\x12\x17\n\x0fwriter_endpoint\x18\t \x01(\t\x12\x0f\n\x07readers\x18\n \x03(\t\x12\x1a\n\x12\x65viction_limit_mib\x18\x0b \x01(\r\">\n\x04Step\x12\x08\n\x04WAIT\x10\x00\x12\t\n\x05SERVE\x10\x01\x12\n\n\x06\x46OLLOW\x10\x02\x12\x0b\n\x07\x43OMPARE\x10\x03\x12\x08\n\x04SEAL\x10\x04\"\xd2\x02\n\x0cMemberReport\x12\x0b\n\x03uid\x18\x01 \x01(\t\x12\x11\n\tvolume_id\x18\x02 \x01(\t\x12\x0c\n\x04term\x18\x03 \x01(\x04\x12+\n\x06result\x18\x04 \x01(\x0e\x32\x1b.boreal.MemberReport.Result\x12\x12\n\nseal_epoch\x18\x05 \x01(\x04\x12\x0f\n\x07\x65nd_lsn\x18\x06 \x01(\x04\x12$\n\x07members\x18\x07 \x03(\x0b\x32\x13.boreal.MemberState\x12\x18\n\x10\x63omplete_unix_us\x18\x08 \x01(\x04\x12\x17\n\nneeded_lsn\x18\t \x01(\x04H\x00\x88\x01\x01\"Z\n\x06Result\x12\x08\n\x04NONE\x10\x00\x12\x0e\n\nCAN_FOLLOW\x10\x01\x12\x0c\n\x08\x44IVERGED\x10\x02\x12\x0b\n\x07TOO_OLD\x10\x03\x12\n\n\x06SEALED\x10\x04\x12\x0f\n\x0bSEAL_FAILED\x10\x05\x42\r\n\x0b_needed_lsn2\xdb\x03\n\nReplicator\x12@\n\x0bListBackups\x12\x1a.boreal.ListBackupsRequest\x1a\x15.boreal.BackupListing\x12\x45\n\rVerifyBackups\x12\x1c.boreal.VerifyBackupsRequest\x1a\x14.boreal.Verification0\x01\x12I\n\x0c\x44\x65leteBackup\x12\x1b.boreal.DeleteBackupRequest\x1a\x1c.boreal.DeleteBackupResponse\x12\x46\n\x0bGrantAccess\x12\x1a.boreal.GrantAccessRequest\x1a\x1b.boreal.GrantAccessResponse\x12@\n\x0bGrantSource\x12\x14.boreal.SourceAccess\x1a\x1b.boreal.GrantAccessResponse\x12\x30\n\nCallRegion\x12\x10.boreal.Envelope\x1a\x10.boreal.Envelope\x12=\n\rConnectRegion\x12\x13.boreal.TunnelFrame\x1a\x13.boreal.TunnelFrame(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -57,39 +57,39 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_BACKUPLISTING']._serialized_start=585
   _globals['_BACKUPLISTING']._serialized_end=702
   _globals['_BACKUP']._serialized_start=705
-  _globals['_BACKUP']._serialized_end=888
-  _globals['_VERIFYBACKUPSREQUEST']._serialized_start=890
-  _globals['_VERIFYBACKUPSREQUEST']._serialized_end=968
-  _globals['_VERIFICATION']._serialized_start=970
-  _globals['_VERIFICATION']._serialized_end=1076
-  _globals['_DELETEBACKUPREQUEST']._serialized_start=1078
-  _globals['_DELETEBACKUPREQUEST']._serialized_end=1155
-  _globals['_DELETEBACKUPRESPONSE']._serialized_start=1157
-  _globals['_DELETEBACKUPRESPONSE']._serialized_end=1179
-  _globals['_BACKUPTASK']._serialized_start=1182
-  _globals['_BACKUPTASK']._serialized_end=1495
-  _globals['_BACKUPTASK_SETTINGSENTRY']._serialized_start=1397
-  _globals['_BACKUPTASK_SETTINGSENTRY']._serialized_end=1444
-  _globals['_BACKUPTASK_LEFTUNIXMSENTRY']._serialized_start=1446
-  _globals['_BACKUPTASK_LEFTUNIXMSENTRY']._serialized_end=1495
-  _globals['_ARCHIVEDVOLUME']._serialized_start=1497
-  _globals['_ARCHIVEDVOLUME']._serialized_end=1593
-  _globals['_BACKUPREPORT']._serialized_start=1596
-  _globals['_BACKUPREPORT']._serialized_end=1792
-  _globals['_BACKUPREPORT_NEEDEDLSNENTRY']._serialized_start=1744
-  _globals['_BACKUPREPORT_NEEDEDLSNENTRY']._serialized_end=1792
-  _globals['_REPLICATASK']._serialized_start=1794
-  _globals['_REPLICATASK']._serialized_end=1878
-  _globals['_REPLICAREPORT']._serialized_start=1880
-  _globals['_REPLICAREPORT']._serialized_end=1951
-  _globals['_MEMBERTASK']._serialized_start=1954
-  _globals['_MEMBERTASK']._serialized_end=2323
-  _globals['_MEMBERTASK_STEP']._serialized_start=2261
-  _globals['_MEMBERTASK_STEP']._serialized_end=2323
-  _globals['_MEMBERREPORT']._serialized_start=2326
-  _globals['_MEMBERREPORT']._serialized_end=2664
-  _globals['_MEMBERREPORT_RESULT']._serialized_start=2559
-  _globals['_MEMBERREPORT_RESULT']._serialized_end=2649
-  _globals['_REPLICATOR']._serialized_start=2667
-  _globals['_REPLICATOR']._serialized_end=3142
+  _globals['_BACKUP']._serialized_end=915
+  _globals['_VERIFYBACKUPSREQUEST']._serialized_start=917
+  _globals['_VERIFYBACKUPSREQUEST']._serialized_end=995
+  _globals['_VERIFICATION']._serialized_start=997
+  _globals['_VERIFICATION']._serialized_end=1103
+  _globals['_DELETEBACKUPREQUEST']._serialized_start=1105
+  _globals['_DELETEBACKUPREQUEST']._serialized_end=1182
+  _globals['_DELETEBACKUPRESPONSE']._serialized_start=1184
+  _globals['_DELETEBACKUPRESPONSE']._serialized_end=1206
+  _globals['_BACKUPTASK']._serialized_start=1209
+  _globals['_BACKUPTASK']._serialized_end=1522
+  _globals['_BACKUPTASK_SETTINGSENTRY']._serialized_start=1424
+  _globals['_BACKUPTASK_SETTINGSENTRY']._serialized_end=1471
+  _globals['_BACKUPTASK_LEFTUNIXMSENTRY']._serialized_start=1473
+  _globals['_BACKUPTASK_LEFTUNIXMSENTRY']._serialized_end=1522
+  _globals['_ARCHIVEDVOLUME']._serialized_start=1524
+  _globals['_ARCHIVEDVOLUME']._serialized_end=1620
+  _globals['_BACKUPREPORT']._serialized_start=1623
+  _globals['_BACKUPREPORT']._serialized_end=1819
+  _globals['_BACKUPREPORT_NEEDEDLSNENTRY']._serialized_start=1771
+  _globals['_BACKUPREPORT_NEEDEDLSNENTRY']._serialized_end=1819
+  _globals['_REPLICATASK']._serialized_start=1821
+  _globals['_REPLICATASK']._serialized_end=1905
+  _globals['_REPLICAREPORT']._serialized_start=1907
+  _globals['_REPLICAREPORT']._serialized_end=1978
+  _globals['_MEMBERTASK']._serialized_start=1981
+  _globals['_MEMBERTASK']._serialized_end=2350
+  _globals['_MEMBERTASK_STEP']._serialized_start=2288
+  _globals['_MEMBERTASK_STEP']._serialized_end=2350
+  _globals['_MEMBERREPORT']._serialized_start=2353
+  _globals['_MEMBERREPORT']._serialized_end=2691
+  _globals['_MEMBERREPORT_RESULT']._serialized_start=2586
+  _globals['_MEMBERREPORT_RESULT']._serialized_end=2676
+  _globals['_REPLICATOR']._serialized_start=2694
+  _globals['_REPLICATOR']._serialized_end=3169
 # @@protoc_insertion_point(module_scope)

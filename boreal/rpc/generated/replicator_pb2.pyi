@@ -224,6 +224,7 @@ class Backup(_message.Message):
     FLEET_FIELD_NUMBER: _builtins.int
     WINDOWS_FIELD_NUMBER: _builtins.int
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    LATER_MASTER_KEYS_FIELD_NUMBER: _builtins.int
     MASTER_KEY_FIELD_NUMBER: _builtins.int
     DROPPED_UNIX_MS_FIELD_NUMBER: _builtins.int
     FLEET_RUNS_FIELD_NUMBER: _builtins.int
@@ -245,6 +246,10 @@ class Backup(_message.Message):
     def windows(self) -> _containers.RepeatedCompositeFieldContainer[_catalog_pb2.RestoreWindow]:
         """oldest first; a snapshot has one, of a single moment"""
 
+    @_builtins.property
+    def later_master_keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """those that replaced `master_key`; each will do too"""
+
     def __init__(
         self,
         *,
@@ -252,13 +257,14 @@ class Backup(_message.Message):
         fleet: _builtins.str = ...,
         windows: _abc.Iterable[_catalog_pb2.RestoreWindow] | None = ...,
         size_bytes: _builtins.int = ...,
+        later_master_keys: _abc.Iterable[_builtins.str] | None = ...,
         master_key: _builtins.str = ...,
         dropped_unix_ms: _builtins.int = ...,
         fleet_runs: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["spec", b"spec"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dropped_unix_ms", b"dropped_unix_ms", "fleet", b"fleet", "fleet_runs", b"fleet_runs", "master_key", b"master_key", "size_bytes", b"size_bytes", "spec", b"spec", "windows", b"windows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dropped_unix_ms", b"dropped_unix_ms", "fleet", b"fleet", "fleet_runs", b"fleet_runs", "later_master_keys", b"later_master_keys", "master_key", b"master_key", "size_bytes", b"size_bytes", "spec", b"spec", "windows", b"windows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
