@@ -11,6 +11,7 @@ from types import MappingProxyType
 from typing import Final, Literal
 
 from boreal.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_SETTING
+from boreal.engines.mysql import system_time_zone
 from boreal.eviction import EVICTION_SETTING, MAX_EVICTION_MIB
 from boreal.regions import MAX_RPO_S, RPO_SETTING
 
@@ -198,6 +199,7 @@ _STATIC = (
     _number("max_digest_length", 1024, 0, 16 * _KIB, "Bytes of a statement's digest."),
     _number("thread_stack", _MIB, _MIB, 16 * _MIB, "Bytes of each thread's stack."),
     _flag("performance_schema", 1, "If not set, only Performance Insights uses it."),
+    _text(system_time_zone.SETTING, system_time_zone.DEFAULT, "", "Name of the time zone SYSTEM."),
     _flag("skip_show_database", 0, "SHOW DATABASES needs the privilege of that name."),
 )
 _RPO = _number(RPO_SETTING, -1, -1, MAX_RPO_S, "Seconds of secondaries' lag that block commits.")

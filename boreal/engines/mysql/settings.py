@@ -1,6 +1,6 @@
 """Validation of the MySQL settings that users choose. It needs no server.
 
-Only the settings in `parameters.PARAMETERS` may be changed. A static one is a number within bounds,
+Only the settings in `parameters.PARAMETERS` may be changed. A static one is checked here in full,
 and a dynamic one is applied to the running server, so no value can prevent a start.
 """
 
@@ -12,6 +12,7 @@ from typing import Final
 
 from boreal.capacity import SCALE_DOWN_SETTING, parse_scale_down
 from boreal.engines import formulas
+from boreal.engines.mysql import system_time_zone
 from boreal.engines.mysql.parameters import PARAMETERS, Parameter
 from boreal.errors import BadUsage
 from boreal.eviction import EVICTION_SETTING, parse_eviction_limit
@@ -99,6 +100,8 @@ def value_of(name: str, text: str, size: Size) -> Value:
         )
     if name in _AGENT_PARSERS:
         return _AGENT_PARSERS[name](text)
+    if name == system_time_zone.SETTING and not system_time_zone.is_known(text):
+        raise BadUsage(f"{name} cannot be {text[:100]!r}: give a name from tzdata, like Asia/Tokyo")
     parameter = PARAMETERS[name]
     value: Value | None
     match parameter.kind:

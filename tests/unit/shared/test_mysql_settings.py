@@ -57,6 +57,8 @@ def test_values(name, text, value):
         ("autocommit", "2", "0,1"),
         ("sql_mode", "ANSI,", "allowed values"),
         ("character_set_server", "utf16", "allowed values"),
+        ("system_time_zone", "Mars/Olympus", "from tzdata"),
+        ("system_time_zone", "../zoneinfo/UTC", "from tzdata"),
         ("time_zone", "UTC\nlog_bin=0", "one line"),
     ],
 )

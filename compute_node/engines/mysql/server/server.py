@@ -11,6 +11,7 @@ from typing import NoReturn
 
 import pymysql
 
+from boreal.engines.mysql import system_time_zone
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.errors import ProcessFailed
 from boreal.waiting import until_beat_s
@@ -47,13 +48,15 @@ class Mysqld:
         self.writer = writer
         self.started_with = config.settings
         """The user settings at its start. Read only."""
-        configured = replace(config, settings=(*config.settings, *overrides))
+        settings = dict((*config.settings, *overrides))
+        zone = settings.pop(system_time_zone.SETTING, system_time_zone.DEFAULT)
+        configured = replace(config, settings=tuple(settings.items()))
         options = write_configuration(configured, binaries, writer=writer)
         self._error_log = ErrorLogCopy(config.log_dir)
         log = f"--log-error={self._error_log.source}"
         self._process = ServerProcess(
             [str(binaries.tool(PROGRAM)), f"--defaults-file={options}", log],
-            env=binaries.environment(environment),
+            env=binaries.environment({"TZ": zone, **environment}),
             cwd=data_directory(config),
             **binaries.account.popen_arguments(),
         )

@@ -15,6 +15,7 @@ from typing import NoReturn
 import pymysql
 
 from boreal.capacity import CapacityRange, size_of
+from boreal.engines.mysql import system_time_zone
 from boreal.engines.mysql.parameters import OF_THE_AGENT, PARAMETERS
 from boreal.engines.mysql.settings import Value, value_of
 from boreal.errors import BadUsage, NotNow
@@ -40,7 +41,7 @@ _OWN_DEFAULTS = (
 _CHECKED_BY_SERVER = frozenset(
     {_CHARACTER_SET}  # it must agree with the collation
     | {name for name, each in PARAMETERS.items() if each.kind == "string" and not each.choices}
-)
+) - {system_time_zone.SETTING}
 _MIB = 1024 * 1024
 _RETRY_S = 1.0
 _CONNECTION_ERRORS = range(2000, 3000)
