@@ -112,6 +112,10 @@ class Destination:
                 spec.pause_after_s = now.pause_after_s
 
         self._change(record, change)
+        self.forget_source()
+
+    def forget_source(self) -> None:
+        """Delete what `keep_source` has kept. A dropped cluster's directory may remain."""
         if home := self._home():
             (home / _SOURCE_FILE).unlink(missing_ok=True)
 

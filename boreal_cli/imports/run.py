@@ -1,4 +1,4 @@
-"""The steps of an import, for every kind of source: begin, status, finish and abort."""
+"""The steps of an import, for every kind of source: begin, status, verify, finish and abort."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ from boreal_cli.imports.source import (
     DATABASE_NOTE,
     CopyInterrupted,
     LiveSource,
+    LogicalSource,
     Method,
     Source,
     Status,
@@ -158,9 +159,26 @@ def status(destination: Destination, given: str) -> tuple[Record, Status]:
     return record, _live_source(destination, record, given).status(destination.job(Silent()))
 
 
+def verify(destination: Destination, given: str, wait_s: float, reporter: Reporter) -> None:
+    """Compare all tables with the source, which may be written to."""
+    source = _live_source(destination, _following(destination), given)
+    if not isinstance(source, LogicalSource):
+        raise BadUsage("--verify is for a logical import; a physical one has the source's pages")
+    interrupt_on_termination()  # so that replication is resumed
+    source.verify(destination.job(reporter), wait_s)
+
+
 def finish(destination: Destination, given: str, wait_s: float, reporter: Reporter) -> float:
     """Cut over; return the seconds that it took."""
     began = time.monotonic()
+    record = _following(destination)
+    _live_source(destination, record, given).finish(destination.job(reporter), wait_s)
+    destination.complete(record)
+    return time.monotonic() - began
+
+
+def _following(destination: Destination) -> Record:
+    """The record of an import whose copy is complete. BadUsage for any other."""
     entry, record = destination.unfinished()
     if _was_backtracked(entry, record):
         raise BadUsage(_BACKTRACKED)
@@ -170,9 +188,7 @@ def finish(destination: Destination, given: str, wait_s: float, reporter: Report
             f"`boreal import {destination.name} --abort` removes it"
         )
     destination.check_password()
-    _live_source(destination, record, given).finish(destination.job(reporter), wait_s)
-    destination.complete(record)
-    return time.monotonic() - began
+    return record
 
 
 def abort(destination: Destination, given: str, reporter: Reporter) -> None:
@@ -188,6 +204,7 @@ def abort(destination: Destination, given: str, reporter: Reporter) -> None:
                 f"source answers, or give it up with `boreal drop {destination.name}`"
             ) from error
     asyncio.run(clusters.drop(destination.place, destination.name, reporter))
+    destination.forget_source()
 
 
 def release_source(destination: Destination, reporter: Reporter) -> None:
@@ -205,6 +222,7 @@ def release_source(destination: Destination, reporter: Reporter) -> None:
     except BorealError as error:
         hint = source.cleanup_hint(record.token)
         reporter.notice(f"{record.source} was not cleaned up: {error.message}\n{hint}".strip())
+    destination.forget_source()
 
 
 def _copy_problems(entry: CatalogEntry) -> tuple[str, ...]:

@@ -114,6 +114,8 @@ class Status:
     lag_s: float | None = None
     problems: tuple[str, ...] = ()
     """What keeps the import from advancing or finishing, each with its remedy."""
+    notes: tuple[str, ...] = ()
+    """What would make the cut-over take long, each with its remedy."""
 
 
 class Source(Protocol):
@@ -156,6 +158,17 @@ class LiveSource(Source, Protocol):
 
     def cleanup_hint(self, token: str) -> str:
         """How to do the work of `abort` by hand; empty if nothing is ever left on the source."""
+
+
+@runtime_checkable
+class LogicalSource(LiveSource, Protocol):
+    """A running server whose rows are copied by SQL, and so can come to differ."""
+
+    def verify(self, job: Job, wait_s: float) -> None:
+        """Compare all tables while writes go on, after up to `wait_s` for the lag. Repeatable.
+
+        Failed if a replicated table differs afterwards, or the cut-over would fail.
+        """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

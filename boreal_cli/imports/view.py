@@ -44,6 +44,7 @@ def status_lines(name: str, record: Record, status: Status) -> list[str]:
     return [
         printable(f"{name} follows {record.source}; lag: {', '.join(lags) or 'unknown'}"),
         *(printable(f"problem: {problem}") for problem in status.problems),
+        *(printable(f"note: {note}") for note in status.notes),
         *([] if status.problems else [next_step(name)]),
     ]
 
@@ -61,4 +62,5 @@ def status_json(record: Record, status: Status) -> dict[str, object]:
         "lag_bytes": status.lag_bytes,
         "lag_s": status.lag_s,
         "problems": status.problems,
+        "notes": status.notes,
     }

@@ -9,7 +9,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from boreal.errors import Failed
+from boreal.errors import Failed, NotNow
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportChannel, ImportSource
 from boreal_cli.imports.mysql import inventory
 from boreal_cli.imports.mysql.address import Address
@@ -23,6 +23,9 @@ _POLL_S = 0.05
 _WORKER_ERROR = """SELECT max(last_error_message)
     FROM performance_schema.replication_applier_status_by_worker"""
 _REMEDY = "If the cause can be removed, --finish tries again; else --abort and import again"
+_ROW_CONFLICTS = frozenset({1032, 1062, 1451, 1452})
+"""The errors for a row that is missing or exists already, also by a foreign key."""
+_CONFLICT_REMEDY = "A table differs from the source's; --verify copies it again"
 _FOREIGN_GTIDS = """SELECT gtid_subtract(@@global.gtid_executed,
     concat(@@server_uuid, ':1-9223372036854775806'))"""
 
@@ -78,6 +81,39 @@ class Channel:
         """Start it again, if it is suspended or has failed. False if it is absent."""
         return self._agent.call(ControlImportRequest.RESUME).state != ImportChannel.ABSENT
 
+    def catch_up(self, position: Position, wait_s: float) -> None:
+        """Have the suspended channel stop at `position`, passing over rows that conflict.
+
+        NotNow if it applies nothing for `wait_s`.
+        """
+        if self.uses_gtids() and not position.gtids:
+            return
+        until = ImportSource(
+            transactions=position.gtids if self.uses_gtids() else None,
+            log_file=position.file,
+            log_offset=position.offset,
+        )
+        self._agent.call(ControlImportRequest.CATCH_UP, until)
+        applied, applied_at = self._applied(), time.monotonic()
+        while not self.has_applied(position):
+            has_stopped = self._status().get("Replica_SQL_Running") == "No"
+            if failure := self.failure():
+                raise Failed(failure)
+            if has_stopped:  # the position may lie after events that change nothing
+                return
+            if applied != self._applied():
+                applied, applied_at = self._applied(), time.monotonic()
+            if time.monotonic() - applied_at > max(wait_s, _CONNECT_S):
+                why = self.delay() or "the new cluster is still behind the source"
+                raise NotNow(f"{why}. The import goes on; repeat the command")
+            time.sleep(_POLL_S)
+
+    def has_row_conflict(self) -> bool:
+        """Whether it has stopped because a table's rows differ from the source's."""
+        status = self._status()
+        has_stopped = status.get("Replica_SQL_Running") == "No"
+        return has_stopped and status["Last_SQL_Errno"] in _ROW_CONFLICTS
+
     def remove(self) -> None:
         """Stop it, and delete the source's credentials. Repeatable."""
         self._agent.call(ControlImportRequest.REMOVE)
@@ -87,7 +123,8 @@ class Channel:
         status = self._status()
         if status.get("Replica_SQL_Running") == "No" and status["Last_SQL_Error"]:
             why = self._target.value(_WORKER_ERROR) or status["Last_SQL_Error"]
-            return printable(f"a change of the source cannot be applied: {why}. {_REMEDY}")
+            remedy = _CONFLICT_REMEDY if self.has_row_conflict() else _REMEDY
+            return printable(f"a change of the source cannot be applied: {why}. {remedy}")
         if status.get("Replica_IO_Running") == "No" and status["Last_IO_Error"]:
             why = status["Last_IO_Error"]
             return printable(f"the source's binlog cannot be read: {why}. {_REMEDY}")
@@ -106,7 +143,8 @@ class Channel:
         if self.uses_gtids():
             subset = "SELECT gtid_subset(%s, @@global.gtid_executed)"
             return bool(self._target.value(subset, (position.gtids,)))
-        return self._applied() == (position.file, position.offset)
+        file, offset = self._applied()
+        return not Position(file=file, offset=offset, gtids="").precedes(str(position))
 
     def is_ahead_of(self, source: Session) -> bool:
         """Whether it has applied changes that the source's binlog has lost, as by a reset."""

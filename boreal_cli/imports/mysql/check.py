@@ -9,8 +9,11 @@ from boreal.engines.mysql.parameters import PARAMETERS
 from boreal_cli.imports.mysql import grants, inventory
 from boreal_cli.imports.mysql.accounts import read_accounts
 from boreal_cli.imports.mysql.address import Address
+from boreal_cli.imports.mysql.comparison import recomputed_tables
 from boreal_cli.imports.mysql.inventory import USERS_SCHEMAS
+from boreal_cli.imports.mysql.rows import EXPRESSION_SETTINGS
 from boreal_cli.imports.mysql.session import Session, SqlFailed
+from boreal_cli.imports.mysql.time_zone import check_time_zones
 from boreal_cli.imports.source import Finding, left_behind, note, refused
 
 _OLDEST, _TOO_NEW = (8, 0, 22), (8, 5)
@@ -38,7 +41,7 @@ _SETTINGS_OF_NOTE = (
     "sql_mode",
     "character_set_server",
     "collation_server",
-    "time_zone",
+    *EXPRESSION_SETTINGS,
     "transaction_isolation",
     "auto_increment_increment",
     "auto_increment_offset",
@@ -76,6 +79,7 @@ def check(address: Address) -> list[Finding]:
             return findings
         settings = inventory.variables(source)
         findings = [*_binlog(source, settings), *_retention(source, settings)]
+        findings += check_time_zones(source)
         return findings + [each for each in _contents(source, settings) if each.objects]
 
 
@@ -160,7 +164,12 @@ def _contents(source: Session, settings: Mapping[str, str]) -> Iterator[Finding]
         "each replicated change scans a table without a primary key", source.column(_WITHOUT_KEY)
     )
     yield note(
-        "JSON is copied as text, in which a DECIMAL becomes a double and a date a string",
+        "stored generated columns may depend on a session's time zone or other settings, so the "
+        "cut-over compares these tables, however large",
+        [str(name) for name in recomputed_tables(source)],
+    )
+    yield note(
+        "JSON is copied as text, in which a date becomes a string and a DECIMAL may be a double",
         source.column(_WITH_JSON),
     )
     yield note(

@@ -1,24 +1,28 @@
-"""The end of a live import: the source is read-only, and the new cluster takes over."""
+"""The end of a live import: the new cluster is compared with the source, and takes over."""
 
 from __future__ import annotations
 
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 from boreal.errors import BorealError, Failed, NotNow
 from boreal_cli.imports.mysql import inventory
 from boreal_cli.imports.mysql.accounts import read_accounts
 from boreal_cli.imports.mysql.channel import Channel
+from boreal_cli.imports.mysql.comparison import COMPARED, Comparison, column_difference
 from boreal_cli.imports.mysql.dump import identifier
 from boreal_cli.imports.mysql.inventory import USERS_SCHEMAS, Name, Position
 from boreal_cli.imports.mysql.rights import check_rights
+from boreal_cli.imports.mysql.schema import Schema
 from boreal_cli.imports.mysql.session import Session
+from boreal_cli.imports.mysql.snapshot import Snapshot
 from boreal_cli.imports.source import Job
-from boreal_cli.printable import printable
 
 ACCOUNTS, SOURCE_UUID, SCHEDULER = "accounts", "source_uuid", "event_scheduler"
 FIRST, FINAL = "first", "final"
 """The keys of `Job.notes`. The last two are positions in the source's binlog."""
+INTERRUPTED = "--verify or --finish is running or was interrupted; repeat --finish or --verify"
 NOT_FOLLOWING = (
     "the cluster no longer follows the source, as after a backtrack; --abort and import again"
 )
@@ -48,27 +52,77 @@ def divergence(job: Job, source: Session, channel: Channel) -> str:
     return f"{cause}; --abort and import again"
 
 
+def obstacles(source: Session, target: Session, channel: Channel) -> list[str]:
+    """Why a cut-over would fail, as far as that shows without reading rows."""
+    found = []
+    if difference := column_difference(source, target):
+        position = inventory.position(source)
+        time.sleep(_QUIET_S)  # the DDL may be on its way
+        if channel.has_applied(position) and column_difference(source, target) == difference:
+            found.append(difference)
+    try:
+        check_rights(target)
+    except Failed as error:
+        found.append(error.message)
+    return found
+
+
 class Cutover:
     """One attempt. Until the channel is removed, a failure leaves the import following."""
 
-    def __init__(self, job: Job, source: Session, target: Session, channel: Channel) -> None:
+    def __init__(
+        self, job: Job, source: Session, target: Session, channel: Channel, schema: Schema
+    ) -> None:
         self._job = job
         self._source = source
         self._target = target
         self._channel = channel
+        self._address = schema.address
+        self._comparison = Comparison(job=job, source=source, target=target, schema=schema)
+        # The lock ends with the session.
+        if not target.value("SELECT get_lock('boreal import', 5)"):
+            raise NotNow(f"another --verify or --finish of {job.name} is running; wait for its end")
+
+    def verify(self, wait_s: float) -> None:
+        """Make all tables equal as of a snapshot of the source, which may be written to."""
+        if not self._channel.resume():
+            raise Failed(INTERRUPTED if FINAL in self._job.notes else NOT_FOLLOWING)
+        self._check_binlog()
+
+        def prepare_copy() -> None:
+            self._channel.suspend()
+            self._copy_accounts()  # the definers of triggers
+
+        with self._suspended():
+            snapshot = Snapshot(self._address, self._source)
+            self._job.remember({COMPARED: ""})
+            self._channel.catch_up(snapshot.position, wait_s)
+            self._check_columns()
+            self._comparison.equalize(snapshot.tables, prepare_copy)
+            self._source.rows("COMMIT")
+            self._job.remember({COMPARED: str(snapshot.defined_until)})
+        self._channel.resume()
+        check_rights(self._target)
+
+    @contextmanager
+    def _suspended(self) -> Iterator[None]:
+        """Suspend the channel, and resume it if the block fails."""
+        try:
+            self._channel.suspend()
+            yield
+        except BaseException:
+            with suppress(BorealError):  # the next writer or command resumes it too
+                self._channel.resume()
+            raise
 
     def run(self, wait_s: float) -> None:
         """NotNow if the source is still written to, or the cluster is behind, after `wait_s`."""
         if self._channel.resume():
             final = self._await_last_change(wait_s)
+            self._check_binlog()  # it may have been reset during the wait
             self._check_prepared_transactions()
-            try:
-                self._channel.suspend()
+            with self._suspended():
                 self._complete(final)
-            except BaseException:
-                with suppress(BorealError):  # the next writer or --finish resumes it too
-                    self._channel.resume()
-                raise
             self._channel.remove()
         elif FINAL in self._job.notes:
             self._job.reporter.notice("an earlier --finish has cut over; later writes are not here")
@@ -78,8 +132,10 @@ class Cutover:
 
     def _complete(self, final: Position) -> None:
         """Copy what the binlog does not bring."""
-        self._copy_counters()
+        self._check_columns()
         self._copy_accounts()
+        self._comparison.equalize_for_cutover()
+        self._copy_counters()
         for finding in check_rights(self._target):
             self._job.reporter.notice(f"{finding.severity}: {finding}")
         if self._writers() or inventory.position(self._source) != final:
@@ -87,13 +143,16 @@ class Cutover:
         self._job.remember({FINAL: str(final)})
 
     def _await_last_change(self, wait_s: float) -> Position:
-        if problem := divergence(self._job, self._source, self._channel):
-            raise Failed(problem)
+        self._check_binlog()
         began = changed_at = time.monotonic()
         last = inventory.position(self._source)
+        is_repaired = False
         while True:
             if failure := self._channel.failure():
-                raise Failed(failure)
+                if is_repaired or not self._channel.has_row_conflict():
+                    raise Failed(failure)
+                self.verify(wait_s)
+                is_repaired, began = True, time.monotonic()
             obstacle = self._writers()
             now, position = time.monotonic(), inventory.position(self._source)
             if position != last:
@@ -124,6 +183,14 @@ class Cutover:
             return "the source replicates another server: let it catch up, then STOP REPLICA there"
         return ""
 
+    def _check_binlog(self) -> None:
+        if problem := divergence(self._job, self._source, self._channel):
+            raise Failed(problem)
+
+    def _check_columns(self) -> None:
+        if difference := column_difference(self._source, self._target):
+            raise Failed(difference)
+
     def _check_prepared_transactions(self) -> None:
         if self._target.rows("XA RECOVER") or inventory.has_prepared_transactions(self._source):
             raise NotNow("the source has prepared XA transactions; end them, and repeat --finish")
@@ -131,13 +198,8 @@ class Cutover:
     def _copy_counters(self) -> None:
         """A rolled back INSERT advances AUTO_INCREMENT, and is in no binlog."""
         theirs, ours = inventory.counters(self._source), inventory.counters(self._target)
-        if odd := sorted(theirs.keys() ^ ours.keys()):
-            names = ", ".join(map(str, odd[:8]))
-            raise Failed(
-                printable(f"only the source or only the new cluster has the tables {names}")
-            )
         for name, counter in theirs.items():
-            if counter != ours[name]:
+            if counter != ours.get(name):
                 self._target.rows(f"ALTER TABLE {name.sql} AUTO_INCREMENT = {counter}")
 
     def _copy_accounts(self) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from pathlib import Path
 
 from boreal.client.control import Place
 from boreal.engines import MYSQL
@@ -11,7 +12,7 @@ from boreal.engines.mysql.installation import obtain
 from boreal.local.cluster import ClusterConfig
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportChannel
 from boreal.waiting import wait_until
-from boreal_cli.imports.mysql import address, cutover, inventory
+from boreal_cli.imports.mysql import address, comparison, cutover, inventory
 from boreal_cli.imports.mysql.accounts import read_accounts
 from boreal_cli.imports.mysql.agent import Agent
 from boreal_cli.imports.mysql.channel import Channel
@@ -20,15 +21,15 @@ from boreal_cli.imports.mysql.load import DEFAULT_DATABASE
 from boreal_cli.imports.mysql.schema import Schema
 from boreal_cli.imports.mysql.session import Session, SqlFailed, target_session
 from boreal_cli.imports.mysql.snapshot import Snapshot
+from boreal_cli.imports.mysql.time_zone import adopt_time_zones
 from boreal_cli.imports.source import CopyInterrupted, Finding, Job, Status
 from boreal_cli.printable import printable
 
 _RESTART_S = 30.0
-_INTERRUPTED = "a cut-over is running or was interrupted; repeat --finish"
 
 
 class LiveMysql:
-    """See `LiveSource`. It creates nothing on the source."""
+    """See `LogicalSource`. It creates nothing on the source."""
 
     engine = MYSQL
 
@@ -37,6 +38,10 @@ class LiveMysql:
         self._place = place
         self._installation = place.fleet.mysql if isinstance(place, ClusterConfig) else None
         self.address = str(self._address)
+        self._schema = Schema(find_mysqldump=self._mysqldump, address=self._address)
+
+    def _mysqldump(self) -> Path:
+        return obtain(self._installation).home / "bin" / "mysqldump"
 
     def check(self) -> Sequence[Finding]:
         """See `Source.check`."""
@@ -66,9 +71,11 @@ class LiveMysql:
             return False
 
     def _copy(self, job: Job) -> None:
-        mysqldump = obtain(self._installation).home / "bin" / "mysqldump"
+        self._mysqldump()  # a download must not prolong the snapshot
         agent = Agent(self._place, job.name)
         agent.call(ControlImportRequest.DESCRIBE)  # if it cannot be reached, fail before the copy
+        with self._address.connect() as source:
+            adopt_time_zones(source, self._place, job)
         began = time.monotonic()
         with self._address.connect() as source, target_session(job.target) as target:
             accounts = read_accounts(source)
@@ -77,14 +84,15 @@ class LiveMysql:
             databases = inventory.databases(source)
             if DEFAULT_DATABASE in databases:
                 _adopt_collation(source, target)
-            schema = Schema(mysqldump=mysqldump, address=self._address, databases=databases)
-            schema.copy_all_but_triggers(job)
-            rows = snapshot.copy_rows(job)
-            schema.copy_triggers(job)
+            self._schema.copy_all_but_triggers(job, databases)
+            rows = snapshot.copy_rows(job, target)
+            self._schema.copy_triggers(job, databases)
             snapshot.check_definitions()
             source.rows("COMMIT")
             accounts.grant(target, job.reporter)
-            copied = f"copied {rows:,} rows in {len(snapshot.tables):,} tables"
+            copied = (
+                f"copied {rows:,} rows in {len(snapshot.tables):,} tables, with equal checksums"
+            )
             job.reporter.phase(copied, time.monotonic() - began)
 
             began = time.monotonic()
@@ -94,6 +102,7 @@ class LiveMysql:
                     cutover.ACCOUNTS: accounts.digest(),
                     cutover.SOURCE_UUID: uuid,
                     cutover.SCHEDULER: scheduler,
+                    comparison.COMPARED: str(snapshot.defined_until),
                     cutover.FIRST: str(snapshot.position),
                 }
             )
@@ -108,27 +117,25 @@ class LiveMysql:
             if described.state == ImportChannel.ABSENT and cutover.FINAL not in job.notes:
                 return Status(problems=(cutover.NOT_FOLLOWING,))
             if described.state != ImportChannel.FOLLOWING:
-                return Status(problems=(printable(described.problem) or _INTERRUPTED,))
+                return Status(problems=(printable(described.problem) or cutover.INTERRUPTED,))
             problem = channel.failure() or channel.delay()
             try:
                 with self._address.connect() as source:
-                    if diverged := cutover.divergence(job, source, channel):
-                        return Status(problems=(diverged,))
-                    if channel.has_applied(inventory.position(source)):
-                        return Status(
-                            lag_bytes=0, lag_s=0.0, problems=(problem,) if problem else ()
-                        )
-                    lag_bytes = channel.lag_bytes(source)
+                    return _status(job, source, target, channel, problem)
             except SqlFailed as error:
-                lag_bytes, problem = None, problem or error.message
-            problems = (problem,) if problem else ()
-            return Status(lag_bytes=lag_bytes, lag_s=channel.lag_s(), problems=problems)
+                return Status(lag_s=channel.lag_s(), problems=(problem or error.message,))
+
+    def verify(self, job: Job, wait_s: float) -> None:
+        """See `LogicalSource.verify`. Tables that differ are copied again."""
+        with self._address.connect() as source, target_session(job.target) as target:
+            channel = Channel(target, Agent(self._place, job.name))
+            cutover.Cutover(job, source, target, channel, self._schema).verify(wait_s)
 
     def finish(self, job: Job, wait_s: float) -> None:
         """See `LiveSource.finish`."""
         with self._address.connect() as source, target_session(job.target) as target:
             channel = Channel(target, Agent(self._place, job.name))
-            cutover.Cutover(job, source, target, channel).run(wait_s)
+            cutover.Cutover(job, source, target, channel, self._schema).run(wait_s)
 
     def abort(self, job: Job) -> None:
         """Nothing is on the source, and the channel ends with the cluster."""
@@ -136,6 +143,20 @@ class LiveMysql:
     def cleanup_hint(self, token: str) -> str:  # noqa: ARG002
         """There is nothing to clean up."""
         return ""
+
+
+def _status(job: Job, source: Session, target: Session, channel: Channel, problem: str) -> Status:
+    if diverged := cutover.divergence(job, source, channel):
+        return Status(problems=(diverged,))
+    problems = (problem,) if problem else tuple(cutover.obstacles(source, target, channel))
+    notes = comparison.slow_cutover_notes(job, source)
+    if target.rows("XA RECOVER"):
+        notes += ("the source has prepared XA transactions, which must end before --finish",)
+    if channel.has_applied(inventory.position(source)):
+        return Status(lag_bytes=0, lag_s=0.0, problems=problems, notes=notes)
+    return Status(
+        lag_bytes=channel.lag_bytes(source), lag_s=channel.lag_s(), problems=problems, notes=notes
+    )
 
 
 def _adopt_collation(source: Session, target: Session) -> None:

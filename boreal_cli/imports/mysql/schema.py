@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import subprocess
 import tempfile
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
 from boreal.errors import ProcessFailed
 from boreal_cli.imports.mysql.address import Address
+from boreal_cli.imports.mysql.inventory import Name
 from boreal_cli.imports.mysql.load import load_dump
 from boreal_cli.imports.source import Job
 from boreal_cli.printable import printable
@@ -30,37 +31,42 @@ _OPTIONS = (
     "--set-gtid-purged=OFF",
     "--column-statistics=0",
 )
+_ONLY_TRIGGERS = ("--triggers", "--no-create-db", "--no-create-info", "--ignore-views")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Schema:
-    """The definitions in some databases of the source."""
+    """The definitions of the source's objects."""
 
-    mysqldump: Path
+    find_mysqldump: Callable[[], Path]
+    """It may have to download the program."""
     address: Address
-    databases: Sequence[str]
 
-    def copy_all_but_triggers(self, job: Job) -> None:
+    def copy_all_but_triggers(self, job: Job, databases: Sequence[str]) -> None:
         """Create the databases with their tables, views, routines and disabled events."""
-        self._copy(job, "--skip-triggers", "--routines", "--events")
+        self._copy(job, ("--skip-triggers", "--routines", "--events", "--databases"), databases)
 
-    def copy_triggers(self, job: Job) -> None:
+    def copy_triggers(self, job: Job, databases: Sequence[str]) -> None:
         """They follow the rows, for which they must not fire."""
-        self._copy(job, "--triggers", "--no-create-db", "--no-create-info", "--ignore-views")
+        self._copy(job, (*_ONLY_TRIGGERS, "--databases"), databases)
 
-    def _copy(self, job: Job, *options: str) -> None:
-        if self.databases:
-            with closing(self._dump(options)) as chunks:
+    def copy_triggers_of(self, job: Job, table: Name) -> None:
+        """`copy_triggers` for one table."""
+        self._copy(job, _ONLY_TRIGGERS, (table.schema, table.name))
+
+    def _copy(self, job: Job, options: Sequence[str], names: Sequence[str]) -> None:
+        if names:
+            with closing(self._dump((*options, "--", *names))) as chunks:
                 load_dump(chunks, job.target, job.reporter, enable_events=False)
 
-    def _dump(self, options: Sequence[str]) -> Generator[bytes]:
+    def _dump(self, arguments: Sequence[str]) -> Generator[bytes]:
         address = self.address
         login = (f"--host={address.host}", f"--port={address.port}", f"--user={address.user}")
-        command = [str(self.mysqldump), *_OPTIONS, *login, f"--ssl-mode={address.ssl_mode}"]
+        command = [str(self.find_mysqldump()), *_OPTIONS, *login, f"--ssl-mode={address.ssl_mode}"]
         with (
             tempfile.TemporaryFile() as errors,
             subprocess.Popen(
-                [*command, *options, "--databases", "--", *self.databases],
+                [*command, *arguments],
                 env={"MYSQL_PWD": address.password},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Self
 
 import pymysql
@@ -22,6 +23,7 @@ _DISCONNECTED = frozenset({1053, 2003, 2006, 2013})
 _CONNECT_TIMEOUT_S = 15
 _TARGET_TIMEOUT_S = 24 * 3600
 """A dump may hold a statement that builds a large index."""
+_SCAN_TIMEOUT_S = 24 * 3600
 _SETTINGS = (
     "SET SESSION sql_mode = '', time_zone = '+00:00', max_execution_time = 0, "
     "sql_select_limit = 18446744073709551615, information_schema_stats_expiry = 0, "
@@ -85,6 +87,30 @@ class Session:
         with self._translated(), self._connection.cursor(DictCursor) as cursor:
             cursor.execute(sql)
             return list(cursor.fetchall())
+
+    def scan(self, sql: str) -> list[Row]:
+        """Run a query that reads a whole table before it answers, past the read timeout."""
+        connection: Any = self._connection
+        usual_s, connection._read_timeout = connection._read_timeout, _SCAN_TIMEOUT_S  # noqa: SLF001
+        try:
+            return self.rows(sql)
+        finally:
+            connection._read_timeout = usual_s  # noqa: SLF001
+
+    @contextmanager
+    def savepoint(self) -> Iterator[None]:
+        """Release the block's metadata locks, for which DDL would wait until a transaction ends."""
+        self.rows("SAVEPOINT reading")
+        status: int = self._connection.server_status  # type: ignore[attr-defined]
+        yield
+        if status & SERVER_STATUS.SERVER_STATUS_IN_TRANS:
+            self.rows("ROLLBACK TO SAVEPOINT reading")
+
+    def disconnect(self) -> None:
+        """Make the statement of another thread fail at once."""
+        if connected := self._connection._sock:  # type: ignore[attr-defined]  # noqa: SLF001
+            with suppress(OSError):  # it has just been closed
+                socket.socket.shutdown(connected, socket.SHUT_RDWR)
 
     def stream(self, sql: str) -> Iterator[Row]:
         """The rows as they arrive. Unless all are read, the session can only be closed."""

@@ -11,6 +11,7 @@ from boreal.errors import EngineError
 from boreal_cli.imports.postgres import schema, tables
 from boreal_cli.imports.postgres.capabilities import Capabilities
 from boreal_cli.imports.postgres.checks import relations
+from boreal_cli.imports.postgres.comparison import Comparison
 from boreal_cli.imports.postgres.databases import configure_database, create_database, read_database
 from boreal_cli.imports.postgres.server import Server, Session, column, explained, run, value
 from boreal_cli.imports.source import Job, progress
@@ -55,6 +56,10 @@ def copy_database(server: Server, source: Session, job: Job, capabilities: Capab
             if value(source, LARGE_OBJECTS):
                 with dump("--section=data", "--exclude-table-data=*.*") as large_objects:
                     restore.run(large_objects)
+        with phase(job.reporter, f"{database.name}: checksums of {len(found)} tables are equal"):
+            comparison = Comparison(source, target)
+            for table in found:
+                comparison.check_copy(table)
         run(source, "commit")  # the rest takes long, and must not hold up the source's vacuum
         with phase(job.reporter, f"{database.name}: indexes, constraints, privileges"):
             restore.run(each for each in indexes if not each.startswith(b"REFRESH MATERIALIZED"))

@@ -10,19 +10,20 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
-from functools import partial
 
 from psycopg import errors
 
 from boreal.errors import NotNow
+from boreal_cli.imports.cutover_budget import not_compared_again, split_by_budget
 from boreal_cli.imports.postgres import tables
 from boreal_cli.imports.postgres.checks import THIS_DATABASE
+from boreal_cli.imports.postgres.comparison import Comparison
 from boreal_cli.imports.postgres.contents import phase
-from boreal_cli.imports.postgres.replication import Replication
-from boreal_cli.imports.postgres.server import Session, column, run, value
+from boreal_cli.imports.postgres.replication import Replication, flushed_lsn
+from boreal_cli.imports.postgres.server import Session, column, run
 from boreal_cli.printable import printable
 from boreal_cli.reporter import Reporter
 
@@ -65,7 +66,11 @@ class Cutover:
         target: Session,
         reporter: Reporter,
         wait_s: float,
+        was_equal: bool,
     ) -> None:
+        """`was_equal`: the last comparison of all tables found the replicated ones equal."""
+        self._was_equal = was_equal
+        self._comparison = Comparison(observer, target)
         self._replication, self._reporter = replication, reporter
         self._source, self._observer, self._target = source, observer, target
         self._deadline = time.monotonic() + wait_s
@@ -127,16 +132,13 @@ class Cutover:
             self._watch(check_schema)
         with phase(self._reporter, "the last change has arrived"):
             self._await_last_change()
-        for table in self._tables:
-            if table.published is not tables.Published.ALL:
-                self._watch(partial(self._compare, table))
+        self._watch(self._compare_tables)
         tables.set_sequences(self._target, sequences)
         self._check_sequences(sequences)
         self._check_no_writer()
 
     def _await_last_change(self) -> None:
-        # The commit of this transaction makes the source flush its WAL beyond the LSN.
-        lsn = value(self._observer, "select pg_current_wal_insert_lsn()::text, txid_current()")
+        lsn = flushed_lsn(self._observer)
         until = max(self._deadline, time.monotonic() + _LAST_CHANGE_S)
         while lag_bytes := self._replication.lag_bytes(self._observer, lsn):
             self._check_no_writer()
@@ -147,15 +149,35 @@ class Cutover:
                 )
             time.sleep(_POLL_S)
 
-    def _compare(self, table: tables.Table) -> None:
-        began = time.monotonic()
-        with ThreadPoolExecutor(1) as thread:
-            theirs = thread.submit(tables.checksum, self._observer, table)
-            is_equal = tables.checksum(self._target, table) == theirs.result()
-        if not is_equal:
-            tables.replace_rows(self._observer, self._target, table)
-        outcome = "is equal" if is_equal else "is copied again"
-        self._reporter.phase(printable(f"{table.name} {outcome}"), time.monotonic() - began)
+    def _compare_tables(self) -> None:
+        replicated = {}
+        for table in self._tables:
+            if table.published is tables.Published.ALL:
+                replicated[table] = table.size_bytes
+                continue
+            began = time.monotonic()
+            if self._compare(table):
+                self._reporter.phase(printable(f"{table.name} is equal"), time.monotonic() - began)
+        small, large = split_by_budget(replicated)
+        self._compare_replicated(small)
+        if not self._was_equal:
+            self._compare_replicated(large)
+        elif large:
+            self._reporter.notice(str(not_compared_again([table.name for table in large])))
+
+    def _compare_replicated(self, replicated: Sequence[tables.Table]) -> None:
+        if replicated:
+            with phase(self._reporter, f"checksums of {len(replicated)} tables are equal"):
+                for table in replicated:
+                    self._was_equal &= self._compare(table)
+
+    def _compare(self, table: tables.Table) -> bool:
+        """Whether the table was equal. It is afterwards."""
+        if self._comparison.is_equal(table):
+            return True
+        with phase(self._reporter, f"{table.name} is copied again"):
+            self._comparison.copy_again(table)
+        return False
 
     def _watch(self, work: Callable[[], None]) -> None:
         """Run `work`, and cancel its queries as soon as a writer waits for the locks."""

@@ -6,7 +6,7 @@ import time
 from collections.abc import Sequence
 
 from boreal.client.control import Place
-from boreal.errors import BadUsage, BorealError, NotNow, ProcessFailed, Unreachable
+from boreal.errors import BadUsage, BorealError, Failed, NotNow, ProcessFailed, Unreachable
 from boreal.waiting import wait_until
 from boreal_cli.imports.postgres import live_checks
 from boreal_cli.imports.postgres.contents import BEGIN_SNAPSHOT, copy_database, major_version, phase
@@ -19,20 +19,35 @@ from boreal_cli.imports.postgres.replication import (
     subscription_conninfo,
 )
 from boreal_cli.imports.postgres.roles import ADMIN
-from boreal_cli.imports.postgres.server import Server, Session, literal, run, value
-from boreal_cli.imports.postgres.tables import Table, read_tables
-from boreal_cli.imports.source import DATABASE_NOTE, CopyInterrupted, Finding, Job, Status
+from boreal_cli.imports.postgres.server import (
+    Server,
+    Session,
+    column,
+    explained,
+    literal,
+    run,
+    value,
+)
+from boreal_cli.imports.postgres.tables import Table, read_sequences, read_tables, set_sequences
+from boreal_cli.imports.postgres.verification import Verification
+from boreal_cli.imports.source import DATABASE_NOTE, CopyInterrupted, Finding, Job, Status, note
 
 _RESTART_S = 120.0
 _CONNECT_S = 30.0
 _STEADY_S = 0.3
 _SCHEMA, _ROLES, _VERIFIED = "schema", "roles", "verified"
 """Keys of `Job.notes`."""
+_COMPARISON, _EQUAL, _DIFFERENT = "comparison", "equal", "different"
+"""The key for the result of the last comparison of all tables, and its values."""
 _SCHEMA_CHANGED = (
     "the source's schema has changed since the copy, or it has large objects now. Logical "
     "replication carries neither; use --abort and import again"
 )
 _NOT_SUBSCRIBED = "the subscription {} in the new cluster was dropped; use --abort and import again"
+_OLD_PREPARED = """
+select gid from pg_prepared_xacts
+where database = current_database() and prepared < now() - interval '5 s'
+"""
 _OTHER_SESSIONS = """
 select count(*) from pg_stat_activity where datname = current_database() and usesysid is not null
 and application_name !~ '^boreal[ _]import'
@@ -89,6 +104,8 @@ class LivePostgres(OneShot):
             with self._target(job).session() as target, phase(job.reporter, "following the source"):
                 for statement in suspended.suspend:
                     run(target, statement)
+                _rehearse_cutover(source, target, suspended.resume)
+                job.remember({_COMPARISON: _EQUAL})
                 set_read_only(target, self._server.database)
                 replication.subscribe(target, conninfo)
                 wait_until(
@@ -131,9 +148,33 @@ class LivePostgres(OneShot):
                     )
                 if self._has_schema_changed(source, job):
                     problems.append(_SCHEMA_CHANGED)
+                if prepared := column(source, _OLD_PREPARED):
+                    text = "commit or roll back these prepared transactions, which block --finish"
+                    problems.append(str(note(text, prepared)))
                 return Status(lag_bytes=lag_bytes, problems=tuple(problems))
         except BorealError as error:
             return Status(problems=(error.message,))
+
+    def verify(self, job: Job, wait_s: float) -> None:
+        """See `LogicalSource.verify`. Only the cut-over can replace the rows of a table."""
+        if problems := self.status(job).problems:
+            raise Failed("; ".join(problems))
+        with (
+            self._server.session() as source,
+            self._server.session() as locker,
+            self._target(job).session() as target,
+        ):
+            _upgrade(source, target, job)
+            verification = Verification(
+                Replication(job.token), source=source, locker=locker, target=target, wait_s=wait_s
+            )
+            tables = read_tables(source)
+            with phase(job.reporter, f"compared the checksums of {len(tables)} tables"):
+                diverged = [table.name for table in tables if verification.has_diverged(table)]
+        job.remember({_COMPARISON: _DIFFERENT if diverged else _EQUAL})
+        if diverged:
+            text = "--finish will compare all tables and copy these again, because they differ"
+            raise Failed(str(note(text, diverged)))
 
     def finish(self, job: Job, wait_s: float) -> None:
         """Cut over. Dropping the subscription is the commit; the rest can be repeated."""
@@ -166,6 +207,7 @@ class LivePostgres(OneShot):
     def _cut_over(self, source: Session, target: Session, job: Job, wait_s: float) -> None:
         replication = Replication(job.token)
         replication.lag_bytes(source)  # raises if the slot is lost
+        _upgrade(source, target, job)
 
         def check_schema() -> None:
             if self._has_schema_changed(source, job):
@@ -187,6 +229,7 @@ class LivePostgres(OneShot):
                 target=target,
                 reporter=job.reporter,
                 wait_s=wait_s,
+                was_equal=job.notes[_COMPARISON] == _EQUAL,
             ).run(check_schema, commit)
 
     def abort(self, job: Job) -> None:
@@ -204,6 +247,22 @@ class LivePostgres(OneShot):
     def _has_schema_changed(self, source: Session, job: Job) -> bool:
         digest = live_checks.schema_digest(self._server, source, Replication(job.token))
         return digest != job.notes[_SCHEMA]
+
+
+def _upgrade(source: Session, target: Session, job: Job) -> None:
+    """An import that an earlier release began was not compared, and has its NOT VALID checks."""
+    if _COMPARISON not in job.notes:
+        for statement in read_suspended(source).suspend:
+            run(target, statement)
+        job.remember({_COMPARISON: _DIFFERENT})
+
+
+def _rehearse_cutover(source: Session, target: Session, resume: Sequence[str]) -> None:
+    """Fail now if the cut-over's statements would, as for a lack of privileges."""
+    with explained("the cut-over would fail"), target.transaction(force_rollback=True):
+        set_sequences(target, read_sequences(source))
+        for statement in resume:
+            run(target, statement)
 
 
 def _plan(tables: Sequence[Table]) -> list[tuple[str, str]]:

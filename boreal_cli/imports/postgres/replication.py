@@ -45,6 +45,25 @@ select format('alter table only %s enable trigger %I', name, tgname),
     case tgenabled when 'A' then 'always' else 'replica' end, tgname)
 from r join pg_trigger on tgrelid = r.oid where relkind = 'r' and tgenabled in ('A', 'R')
 """
+_NOT_VALID = f"""
+with recursive ancestors (child, parent) as (
+  select inhrelid, inhparent from pg_inherits
+  union select child, inhparent from ancestors join pg_inherits on inhrelid = parent
+), owners (oid, kind, name) as (
+  select oid, 'table', name from ({RELATIONS}) r where relkind in ('r', 'p') and condition is null
+  union all
+  select oid, 'domain', oid::regtype::text from pg_type t where typtype = 'd' and not exists (
+    select from pg_depend where classid = t.tableoid and objid = t.oid and deptype = 'e')
+)
+select format('alter %s %s drop constraint if exists %I', kind, name, conname),
+  format('alter %s %s add constraint %I %s; comment on constraint %3$I on %5$s %2$s is %6$L',
+    kind, name, conname, pg_get_constraintdef(c.oid), nullif(kind, 'table'),
+    obj_description(c.oid, 'pg_constraint'))
+from pg_constraint c join owners o on o.oid = case kind when 'table' then conrelid else contypid end
+where contype = 'c' and not convalidated and conislocal
+order by (select count(*) from ancestors where child = conrelid)
+"""
+"""Parents come first, because a constraint cannot be dropped while it is inherited."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,7 +71,8 @@ class Suspended:
     """What the new cluster lacks until the cut-over, as statements.
 
     Forced row security stops the subscription. Triggers that fire on a replica would repeat
-    changes that the source has made already.
+    changes that the source has made already. An old row may violate a NOT VALID check, and could
+    not be copied again, or updated if the check is a domain's.
     """
 
     suspend: tuple[str, ...]
@@ -61,7 +81,7 @@ class Suspended:
 
 def read_suspended(source: Session) -> Suspended:
     """From the source's catalogs."""
-    rows = run(source, _SUSPENDED).fetchall()
+    rows = [*run(source, _SUSPENDED), *run(source, _NOT_VALID)]
     return Suspended(suspend=tuple(row[0] for row in rows), resume=tuple(row[1] for row in rows))
 
 
@@ -213,6 +233,11 @@ class Replication:
                 f" on external_id = 'pg_' || s.oid where subname = '{self.name}'",
             )
         )
+
+
+def flushed_lsn(source: Session) -> str:
+    """The end of the source's WAL. The commit of this query makes the source flush beyond it."""
+    return str(value(source, "select pg_current_wal_insert_lsn()::text, txid_current()"))
 
 
 def subscription_conninfo(server: Server, source: Session) -> str:

@@ -13,6 +13,7 @@ from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.types.json import Jsonb
 
+from boreal.engines.postgres import table_checksum
 from boreal.errors import BadUsage, BorealError, EngineError, Unreachable
 from boreal.names import DATABASE
 from boreal_cli.imports.source import Target
@@ -28,8 +29,10 @@ CONNECTION_DEFAULTS = {
     "keepalives_count": "3",
 }
 _SETTINGS = {
-    "search_path": "",  # no user's function can stand in for a built-in one
-    "row_security": "off",  # an error instead of fewer rows
+    # Both servers must write and read values alike.
+    **table_checksum.SETTINGS,
+    "xmloption": "content",
+    "array_nulls": "on",
     "statement_timeout": "0",
     "lock_timeout": "0",
     "idle_in_transaction_session_timeout": "0",
@@ -39,15 +42,6 @@ _SETTINGS = {
     "default_transaction_isolation": "read committed",
     "standard_conforming_strings": "on",
     "synchronous_commit": "on",
-    # Both servers must write and read values alike.
-    "datestyle": "ISO, MDY",
-    "intervalstyle": "postgres",
-    "timezone": "UTC",
-    "extra_float_digits": "3",
-    "bytea_output": "hex",
-    "xmloption": "content",
-    "array_nulls": "on",
-    "lc_monetary": "C",
 }
 _TARGET_SETTINGS = {
     "session_replication_role": "replica",  # imported triggers must not fire

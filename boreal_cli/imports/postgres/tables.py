@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from enum import StrEnum
 
+from psycopg import errors
+from psycopg.pq import TransactionStatus
+
+from boreal.engines.postgres import table_checksum
 from boreal_cli.imports.postgres.server import Session, column, explained, literal, run, value
 
 USER_SCHEMA = "n.nspname !~ '^pg_' and n.nspname <> 'information_schema'"
@@ -28,6 +33,8 @@ select name,
   array(select quote_ident(attname) from pg_attribute
         where attrelid = r.oid and attnum > 0 and not attisdropped and attgenerated = ''
         order by attnum),
+  array(select quote_ident(attname) from pg_attribute
+        where attrelid = r.oid and not attisdropped and attgenerated <> '' order by attnum),
   condition,
   case
     when relpersistence <> 'p' or condition is not null then 'nothing'
@@ -72,6 +79,7 @@ class Table:
     name: str
     columns: tuple[str, ...]
     """Without generated ones."""
+    generated: tuple[str, ...]
     condition: str | None
     """Only for an extension's table: the WHERE clause, maybe empty, for the rows of users."""
     published: Published
@@ -86,16 +94,18 @@ class Table:
 
 def read_tables(source: Session) -> list[Table]:
     """In the order of their names."""
+    rows = run(source, _TABLES)
     return [
         Table(
             name=name,
             columns=tuple(columns),
+            generated=tuple(generated),
             condition=condition,
             published=Published(published),
             is_referenced=is_referenced,
             size_bytes=size_bytes or 0,
         )
-        for name, columns, condition, published, is_referenced, size_bytes in run(source, _TABLES)
+        for name, columns, generated, condition, published, is_referenced, size_bytes in rows
     ]
 
 
@@ -117,6 +127,7 @@ def copy_rows(
     chunk, sent_bytes = bytearray(), 0
     with (
         explained(f"cannot copy {table.name}"),
+        _time_zone_of(source, target),
         source.cursor().copy(reading.encode()) as rows,
         target.cursor().copy(writing.encode()) as sink,
     ):
@@ -130,20 +141,18 @@ def copy_rows(
         sink.write(bytes(chunk))
 
 
-def replace_rows(source: Session, target: Session, table: Table) -> None:
-    """Copy the table again, in one transaction."""
-    can_truncate = not table.is_referenced and table.condition is None
-    with target.transaction():
-        run(target, f"truncate only {table.name}" if can_truncate else f"delete {table.rows}")
-        copy_rows(source, target, table)
-
-
-def checksum(session: Session, table: Table) -> str:
-    """The number of rows, and the sum of their 64-bit hashes."""
-    row = f'row({", ".join(table.columns)})::text collate "C"'
-    return str(
-        value(session, f"select (count(*), sum(hashtextextended({row}, 0)))::text {table.rows}")
-    )
+@contextmanager
+def _time_zone_of(source: Session, target: Session) -> Iterator[None]:
+    """Evaluate checks such as `at::date = day` in the source's time zone, if the target has it."""
+    theirs = value(source, "select reset_val from pg_settings where name = 'TimeZone'")
+    with suppress(errors.InvalidParameterValue), target.transaction():
+        run(target, f"set timezone = {literal(theirs)}")
+    try:
+        yield
+    finally:
+        # A failed transaction's rollback restores the setting.
+        if target.info.transaction_status in {TransactionStatus.IDLE, TransactionStatus.INTRANS}:
+            run(target, f"set timezone = {literal(table_checksum.SETTINGS['timezone'])}")
 
 
 def read_sequences(source: Session) -> list[tuple[str, int, bool]]:

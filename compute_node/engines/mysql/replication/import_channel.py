@@ -113,6 +113,9 @@ class ImportChannel:
             return
         elif request.action == request.RESUME:
             await self._resume(session)
+        elif request.action == request.CATCH_UP:
+            self._become(_SUSPENDED)
+            await self._resume(session, until=request.source)
         elif request.action == request.SUSPEND:
             await self._suspend(session)
         elif request.action == request.REMOVE:
@@ -138,7 +141,7 @@ class ImportChannel:
             await self._remove(session)
             raise
 
-    async def _resume(self, session: Session) -> None:
+    async def _resume(self, session: Session, until: ImportSource | None = None) -> None:
         if self._state == _FOLLOWING and not await session.execute(_STOPPED_THREADS):
             return
         channel = await session.execute(_CHANNEL)
@@ -161,9 +164,14 @@ class ImportChannel:
         await session.execute(
             "CHANGE REPLICATION FILTER REPLICATE_WILD_IGNORE_TABLE = ('mysql.%', 'sys.%')"
         )
+        # After a catch-up the caller compares all tables, so a row that differs need not stop it.
+        mode = "STRICT" if until is None else "IDEMPOTENT"
+        await session.execute("SET GLOBAL replica_exec_mode = %s", (mode,))
+        clause, position = _until_clause(until)
         # Given here, the password is stored in no table.
-        await session.execute("START REPLICA USER = %s PASSWORD = %s", (user, password))
-        self._become(_FOLLOWING)
+        start = f"START REPLICA {clause} USER = %s PASSWORD = %s"
+        await session.execute(start, (*position, user, password))
+        self._become(_FOLLOWING if until is None else _SUSPENDED)
 
     async def _suspend(self, session: Session) -> None:
         self._become(_SUSPENDED)
@@ -185,6 +193,14 @@ class ImportChannel:
             name = compute_pb2.ImportChannel.State.Name
             _log.info("import channel", was=name(self._state).lower(), now=name(state).lower())
         self._state = state
+
+
+def _until_clause(until: ImportSource | None) -> tuple[str, tuple[str | int, ...]]:
+    if until is None:
+        return "", ()
+    if until.HasField("transactions"):
+        return "UNTIL SQL_AFTER_GTIDS = %s", (until.transactions,)
+    return "UNTIL SOURCE_LOG_FILE = %s, SOURCE_LOG_POS = %s", (until.log_file, until.log_offset)
 
 
 async def _set_up(session: Session, source: ImportSource) -> None:

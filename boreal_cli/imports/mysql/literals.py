@@ -1,0 +1,130 @@
+"""SQL that reproduces a row of the source exactly: its values, and the time zone it needs. Pure."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Iterator
+from decimal import Decimal
+
+from boreal_cli.imports.mysql.dump import identifier
+
+_QUOTED = r"`(?:[^`]|``)*`|'(?:[^'\\]|\\.)*'"
+_TOKEN = re.compile(rf"{_QUOTED}|GENERATED ALWAYS AS \(|CHECK \(|[()]", re.DOTALL)
+_TERM = re.compile(rf"{_QUOTED}|from_unixtime\((?:[^(),']|\([^()']*\))*\)", re.DOTALL)
+_OFFSETS = (
+    *(f"{hours:+03d}:00" for hours in sorted(range(-12, 15), key=abs)),
+    *("-09:30", "-03:30", "-02:30", "+03:30", "+04:30", "+05:30", "+05:45", "+06:30", "+08:45"),
+    *("+09:30", "+10:30", "+12:45", "+13:45"),
+)
+"""All that are in use."""
+_JSON_AS_TEXT = "CONVERT("
+
+
+def value_expression(column: str, kind: str) -> str:
+    """An expression that gives a column's exact value as SQL, in a session that is in UTC.
+
+    For a JSON column, pass its result through `json_value`.
+    """
+    name = identifier(column)
+    match kind:
+        case "enum" | "set" | "bit":
+            return f"CAST(IFNULL(CAST({name} AS UNSIGNED), 'NULL') AS BINARY)"
+        case "float" | "double":  # only as JSON does every one get all the digits that it needs
+            return _quoted(f"CAST({name} * 1e0 AS JSON)")
+        case "timestamp":  # a local time is ambiguous when daylight saving time ends
+            return _quoted(f"CONCAT({name}, IF(YEAR({name}), '+00:00', ''))")
+        case "json":
+            text = f"CAST({name} AS BINARY)"
+            parsed = f"CAST(CAST(CAST({name} AS CHAR) AS JSON) AS BINARY)"
+            as_text = f"CONCAT('{_JSON_AS_TEXT}', {_quoted(name)}, ' USING utf8mb4)')"
+            return f"IF({parsed} <=> {text}, {as_text}, {text})"
+        case _:
+            return _quoted(name)
+
+
+def _quoted(value: str) -> str:
+    # QUOTE would read a binary string in the connection's character set. latin1 keeps every byte.
+    return f"CAST(QUOTE(CONVERT(CAST({value} AS BINARY) USING latin1)) AS BINARY)"
+
+
+def json_value(result: bytes) -> bytes:
+    """The SQL for a JSON value, from the result of its `value_expression`.
+
+    MySQL's JSON parser rounds DECIMALs, and gets the last digit of many doubles wrong. A document
+    that it would change is built by functions.
+    """
+    if result.startswith(_JSON_AS_TEXT.encode()):
+        return result
+    document = json.loads(result.decode(errors="surrogateescape"), parse_float=_json_number)
+    return b"CAST(%b AS JSON)" % _constructor(document)
+
+
+def _json_number(text: str) -> bytes:
+    """A literal of the type that MySQL prints in this way."""
+    is_shortest = Decimal(repr(float(text))) == Decimal(text) and not re.search(r"\.\d+0$", text)
+    if "e" in text or not is_shortest:
+        return text.encode()
+    if 1e-9 < abs(float(text)) < 1e14:
+        return f"{text}e0".encode()
+    double, decimal = f"CAST({text}e0 AS JSON)", f"CAST({text} AS JSON)"
+    return f"IF(CAST({double} AS BINARY) = '{text}', {double}, {decimal})".encode()
+
+
+def _constructor(value: object) -> bytes:
+    match value:
+        case dict():
+            parts = (_constructor(part) for member in value.items() for part in member)
+            return b"JSON_OBJECT(%b)" % b",".join(parts)
+        case list():
+            return b"JSON_ARRAY(%b)" % b",".join(map(_constructor, value))
+        case str():
+            return f"_utf8mb4 X'{value.encode(errors='surrogateescape').hex()}'".encode()
+        case bytes():
+            return value
+        case _:
+            return json.dumps(value).encode()
+
+
+def zone_expression(definition: str, timestamps: Collection[str]) -> str:
+    """An expression for a UTC offset in which to insert a row; NULL for the server's time zone.
+
+    A stored column such as `date(at)` has the value that it got in the zone of the session that
+    wrote the row, and a check held in that zone. `definition` is from SHOW CREATE TABLE.
+    """
+    names = {identifier(name) for name in timestamps}
+
+    def in_zone(expression: str, zone: str) -> str:
+        def convert(term: re.Match[str]) -> str:
+            is_local = term[0] in names or term[0].startswith("from_unixtime")
+            return f"CONVERT_TZ({term[0]}, '+00:00', {zone})" if is_local else term[0]
+
+        return _TERM.sub(convert, expression)
+
+    affected = [each for each in _conditions(definition) if in_zone(each, "") != each]
+    if not affected:
+        return "NULL"
+    condition = " AND ".join(affected)
+    zones = {"@@global.time_zone": "NULL"} | {f"'{each}'": f"'{each}'" for each in _OFFSETS}
+    cases = (f"WHEN {in_zone(condition, zone)} THEN {result}" for zone, result in zones.items())
+    return f"CASE {' '.join(cases)} END"
+
+
+def _conditions(definition: str) -> Iterator[str]:
+    """What held when a row was written, by the table's stored columns and checks."""
+    depth, column, opening = 0, "", None
+    for token in _TOKEN.finditer(definition):
+        if token[0].endswith("("):
+            depth += 1
+            opening = token if depth == 2 else opening
+        elif token[0] == ")":
+            depth -= 1
+            if depth != 1 or opening is None or opening[0] == "(":
+                continue
+            expression = definition[opening.end() : token.start()]
+            if definition.startswith(" STORED", token.end()):
+                yield f"{column} <=> ({expression})"
+            elif definition.startswith((",", "\n"), token.end()):  # unless it is NOT ENFORCED
+                yield f"({expression}) IS NOT FALSE"
+        elif depth == 1 and token[0].startswith("`"):
+            column = token[0]

@@ -1,0 +1,72 @@
+"""Compares tables of the source and the new cluster by checksum."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+from boreal.engines.postgres.table_checksum import PLATFORM, checksum_query
+from boreal.errors import Failed
+from boreal_cli.imports.postgres import tables
+from boreal_cli.imports.postgres.server import Session, explained, literal, run
+from boreal_cli.imports.postgres.tables import Table
+from boreal_cli.printable import printable
+
+
+class Comparison:
+    """Two sessions, which the caller keeps at the same point of the source's history."""
+
+    def __init__(self, source: Session, target: Session) -> None:
+        self._source, self._target = source, target
+        theirs, ours = (run(session, PLATFORM).fetchall()[0] for session in (source, target))
+        self._portable, self._encoding = theirs != ours, theirs[0]
+
+    def is_equal(self, table: Table) -> bool:
+        """Whether both have the same rows, with the same values of generated columns."""
+        return self._agree(table, (*table.columns, *table.generated))
+
+    def check_copy(self, table: Table) -> None:
+        """Failed unless a table that has just been copied is equal."""
+        if self.is_equal(table):
+            return
+        # As bytes, since the server's C library decides which values get quotes in a row's text.
+        encoding = literal(self._encoding)
+        as_bytes = {
+            name: f"convert_to({name}::text, {encoding})"
+            for name in (*table.columns, *table.generated)
+        }
+        if self._agree(table, list(as_bytes.values())):
+            return
+        names = [name for name, value in as_bytes.items() if not self._agree(table, [value])]
+        remedy = "PostgreSQL 16 does not read these values as the source prints them"
+        if names and set(names) <= set(table.generated):
+            remedy = (
+                "The generation expression gives other values here, as after a change of a "
+                "function or locale. On the source, UPDATE the rows or use DROP EXPRESSION"
+            )
+        raise Failed(
+            printable(
+                f"the copy of {table.name} differs from the source in "
+                f"{', '.join(names) or 'its rows'}. {remedy}. To accept the difference, import a "
+                "pg_dump"
+            )
+        )
+
+    def copy_again(self, table: Table) -> None:
+        """Replace the table's rows in one transaction. Failed unless it is equal then."""
+        can_truncate = not table.is_referenced and table.condition is None
+        empty = f"truncate only {table.name}" if can_truncate else f"delete {table.rows}"
+        with self._target.transaction():
+            run(self._target, empty)
+            tables.copy_rows(self._source, self._target, table)
+            self.check_copy(table)
+
+    def _agree(self, table: Table, columns: Sequence[str]) -> bool:
+        query = checksum_query(columns, table.rows, portable=self._portable)
+        with explained(f"cannot compare {table.name}"), ThreadPoolExecutor(1) as thread:
+            theirs = thread.submit(run, self._source, query)
+            try:
+                return run(self._target, query).fetchall() == theirs.result().fetchall()
+            finally:
+                if not theirs.done():
+                    self._source.cancel_safe()
