@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import random
 import re
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -18,6 +19,8 @@ from urllib.request import urlopen
 import psycopg
 import pytest
 
+from boreal.local.command_lines import command_line
+from boreal.local.processes import LocalProcesses
 from compute_node.config import ADMIN
 from compute_node.engines.postgres.names import DATABASE
 from lab.checkers import EXPECTATIONS
@@ -29,6 +32,7 @@ from lab.workloads.clients import Clients, final_reads
 from lab.workloads.versions import Versions
 from tests.e2e.local import local_cluster
 from tests.e2e.roles import await_new_life, await_replay, settled
+from tests.support import false_holes
 from tests.support.waiting import TIMEOUT_S, until
 
 READERS = 3
@@ -148,6 +152,26 @@ def test_an_unread_table_is_not_fetched_and_a_read_one_is_replayed(cluster, writ
         return len(found) == 2 and min(map(float, found)) > 1000
 
     until(exported, "both counters in the metrics")
+
+
+@pytest.mark.expects("restart")
+def test_a_file_system_that_reports_false_holes_loses_no_record(cluster, writer):
+    def restart(*wrapper):
+        life = cluster.instance_status(READER).incarnation
+        command = (*wrapper, *command_line(cluster.config, READER))
+        LocalProcesses(cluster.directory).restart(READER, command)
+        await_new_life(cluster, READER, life)
+        settled(cluster)
+
+    restart(sys.executable, "-P", false_holes.__file__)
+    try:
+        with cluster.connect(cluster.dsn_of(READER)) as reader:
+            create(writer, "misreported", rows=8000)
+            assert_same(writer, reader, "misreported")
+            writer.execute("delete from misreported where id % 3 = 0")
+            assert_same(writer, reader, "misreported")
+    finally:
+        restart()
 
 
 def test_pages_that_were_read_ahead_are_not_used_after_a_skipped_record(writer, reader):

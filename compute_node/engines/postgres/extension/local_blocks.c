@@ -4,7 +4,7 @@
  * No descriptor is kept, so a dropped or recreated file needs no care. A remembered hole stays one
  * through truncations, drops and evictions. Only a write ends it, and the shim counts those.
  */
-#define _GNU_SOURCE /* SEEK_DATA */
+#define _GNU_SOURCE /* syscall */
 #include "redo_skip.h"
 
 #include <fcntl.h>
@@ -13,6 +13,7 @@
 
 #include "catalog/pg_tablespace_d.h"
 #include "common/relpath.h"
+#include "storage/bufpage.h"
 #include "storage/smgr.h"
 
 StaticAssertDecl(RELSEG_SIZE % WRITE_RUN_BLOCKS == 0, "a run must lie within one segment");
@@ -99,16 +100,23 @@ is_known_hole(const Run *run, uint32 index)
 	return run->holes[index / BITS_PER_BYTE] >> index % BITS_PER_BYTE & 1;
 }
 
-/* Notes the holes from the run's block `index` up to the next data. Past the end all are holes. */
-static void
-find_holes(Run *run, int fd, uint32 index)
+/*
+ * Whether the block reads as zeros or lies past the end, which is what makes the shim fetch it.
+ * SEEK_DATA would be cheaper, but ZFS has reported holes where data had just been written.
+ */
+static bool
+is_missing(int fd, off_t offset)
 {
-	const off_t start = offset_of(run->first);
-	const off_t data = lseek(fd, start + (off_t) index * BLCKSZ, SEEK_DATA);
-	const off_t end = data >= 0 ? (data - start) / BLCKSZ : errno == ENXIO ? WRITE_RUN_BLOCKS : 0;
+	static const char zeros[SizeOfPageHeaderData];
+	char header[SizeOfPageHeaderData] = {0};
 
-	for (; index < Min(end, WRITE_RUN_BLOCKS); index++)
-		run->holes[index / BITS_PER_BYTE] |= 1 << index % BITS_PER_BYTE;
+	/* The zeros should not fill the kernel's cache. Not libc's pread(), which would fetch. */
+	(void) posix_fadvise(fd, 0, 0, POSIX_FADV_RANDOM);
+	if (syscall(SYS_pread64, fd, header, sizeof header, offset) < 0 ||
+		memcmp(header, zeros, sizeof header) != 0)
+		return false;
+	(void) posix_fadvise(fd, offset, BLCKSZ, POSIX_FADV_DONTNEED);
+	return true;
 }
 
 bool
@@ -131,10 +139,8 @@ is_in_file(const DecodedBkpBlock *block)
 	segment_path(block, path);
 	if ((fd = open(path, O_RDONLY | O_CLOEXEC)) < 0)
 		return true;
-	if (!is_known_hole(run, 0))
-		find_holes(run, fd, 0); /* often the whole run */
-	if (!is_known_hole(run, index))
-		find_holes(run, fd, index);
+	if (is_missing(fd, offset_of(block->blkno)))
+		run->holes[index / BITS_PER_BYTE] |= 1 << index % BITS_PER_BYTE;
 	close(fd);
 	return !is_known_hole(run, index);
 }
