@@ -81,9 +81,11 @@ class BundleStore:
         self._manifests = directory / "manifests"
         self._slots = directory / "slots" / "newest"
         self.history_bytes = 0
-        """Besides the newest few, keep the bundles within this much WAL of the last one."""
+        """Besides the newest few, keep the bundles for this much WAL before the last one."""
         self.history_s = math.inf
         """The maximum age of those, except for the one needed to restore to that age."""
+        self.history_from = Lsn(0)
+        """The history before this LSN is given up, to make room on a full disk."""
         self.backup_lsn: Lsn | None = None
         """WAL retention: also keep the states from this LSN on, for continuous backup."""
         self.backup_bytes = 0
@@ -287,6 +289,8 @@ class BundleStore:
         found = self._newest_first()
         ends = [end for end, _ in found]
         for_history, for_backup = bundles_to_keep(ends, self.history_bytes), self._for_backup(ends)
+        if min(ends[:KEPT_BUNDLES]) >= self.history_from:
+            for_history = {end for end in for_history if end >= self.history_from}
         wanted = for_history | for_backup
         try:
             read = [self.read_manifest(path) for end, path in found if end in wanted]
@@ -362,11 +366,20 @@ def end_and_epoch(manifest_file: Path) -> tuple[int, int]:
 
 
 def bundles_to_keep(ends: Sequence[int], history_bytes: int) -> set[int]:
-    """Choose the bundles to keep from their end LSNs, newest first and not empty. Pure."""
-    kept = set(ends[:KEPT_BUNDLES])
-    oldest = ends[0] - history_bytes
+    """Choose the bundles to keep from their end LSNs, newest first and not empty. Pure.
+
+    A restore starts from a bundle, so the history needs one at or before its beginning.
+    """
+    return _thinned(ends, _newest_up_to(ends, ends[0] - history_bytes))
+
+
+def _newest_up_to(ends: Sequence[int], lsn: int) -> int:
+    return next((end for end in ends if end <= lsn), ends[-1])
+
+
+def _thinned(ends: Sequence[int], oldest: int) -> set[int]:
     first_of = {end // THINNED_BYTES: end for end in ends if end >= oldest}
-    return kept | set(first_of.values())
+    return {*ends[:KEPT_BUNDLES], *first_of.values()}
 
 
 def bundles_for_backup(ends: Sequence[int], backup_lsn: int, limit_bytes: int) -> set[int]:
@@ -374,8 +387,7 @@ def bundles_for_backup(ends: Sequence[int], backup_lsn: int, limit_bytes: int) -
 
     The GC horizon stays at or below the redo LSN of every kept bundle.
     """
-    needed = next((end for end in ends if end <= backup_lsn), ends[-1])
-    return bundles_to_keep(ends, min(ends[0] - needed, limit_bytes))
+    return _thinned(ends, max(_newest_up_to(ends, backup_lsn), ends[0] - limit_bytes))
 
 
 def count_within_age(taken: Sequence[float], history_s: float) -> int:

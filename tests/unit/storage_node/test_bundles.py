@@ -84,6 +84,15 @@ def test_older_bundles_are_kept_one_for_each_stretch_of_log() -> None:
     assert set(growing) == kept
 
 
+@pytest.mark.parametrize("step_mib", [1, 23, 64, 70, 600])
+@pytest.mark.parametrize("history_mib", [10, 100, 512])
+def test_the_history_is_never_shorter_than_asked(step_mib: int, history_mib: int) -> None:
+    history, step, kept = history_mib << 20, step_mib << 20, [0]
+    for end in range(step, 3000 << 20, step):
+        kept = sorted(bundles_to_keep([end, *kept], history), reverse=True)
+        assert min(end, history) <= end - kept[-1] <= history + THINNED_BYTES + 2 * step
+
+
 def test_a_window_keeps_what_it_takes_to_go_back_so_far() -> None:
     taken = [1000.0 - 30 * number for number in range(20)]
     assert count_within_age(taken, math.inf) >= len(taken)
