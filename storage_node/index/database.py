@@ -19,6 +19,7 @@ from typing import Any, Final, TypeVar
 
 import lmdb
 
+from boreal.disk_space import Space
 from boreal.errors import DiskFull
 from storage_node.disk import raising_disk_full, sync_directory
 
@@ -55,7 +56,7 @@ class Database:
         """The handles by name. `shrink` replaces them."""
         if not readonly:
             self._copy.unlink(missing_ok=True)
-        with raising_no_space():
+        with raising_no_space(directory):
             self._open()
 
     def begin(self, *, write: bool = False) -> Any:
@@ -69,11 +70,12 @@ class Database:
             return self._environment.begin(write=write)
 
     async def write(self, work: Callable[[], _T]) -> _T:
-        """Run `work` in the writing thread; again, if it fills the map."""
+        """Run `work` in the writing thread; again, if it fills the map. DiskFull."""
         async with self._turn:
             while True:
                 try:
-                    return await self._in_thread(work)
+                    with raising_no_space(self.directory):
+                        return await self._in_thread(work)
                 except lmdb.MapFullError:
                     self._grow()
 
@@ -81,7 +83,8 @@ class Database:
         """Like `write`, in this thread, while nothing else uses the database."""
         while True:
             try:
-                return work()
+                with raising_no_space(self.directory):
+                    return work()
             except lmdb.MapFullError:
                 self._grow()
 
@@ -161,10 +164,14 @@ class Database:
 
 
 @contextmanager
-def raising_no_space() -> Iterator[None]:
-    """Raise DiskFull in place of LMDB's or the system's error for it."""
+def raising_no_space(directory: Path) -> Iterator[None]:
+    """Raise DiskFull in place of LMDB's or the system's error for it, on `directory`'s disk."""
     try:
         with raising_disk_full():
             yield
-    except lmdb.DiskError as error:
+    except lmdb.Error as error:
+        # LMDB reports a short write as EIO (mdb_page_flush), which py-lmdb has no class for.
+        is_short = str(error).endswith(os.strerror(errno.EIO)) and Space.of(directory).is_full()
+        if not (is_short or isinstance(error, lmdb.DiskError)):
+            raise
         raise DiskFull(f"no space on this node's disk for the pages ({error})") from error

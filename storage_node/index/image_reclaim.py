@@ -79,7 +79,7 @@ class Reclaimer:
         with self._database.begin() as transaction:
             open_number = self._store.open_file(transaction).number
             full = [file for file in self._store.usage(transaction) if file.number != open_number]
-        with raising_no_space():
+        with raising_no_space(self._database.directory):
             if not all(file.live_bytes for file in full):
                 await self._unlink(await self._database.write(self._drop_dead_files))
             elif (position := self._next_position(full)) is not None:

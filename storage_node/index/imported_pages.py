@@ -148,7 +148,10 @@ class PageStore:
         self._sizes, self._page_count, self._written_back = {}, 0, 1
         # Otherwise `finish` syncs once; a crash before that discards the import anyway.
         self._open_images(sync=resumable)
-        with raising_no_space(), self.images.database.begin(write=True) as transaction:
+        with (
+            raising_no_space(self.directory),
+            self.images.database.begin(write=True) as transaction,
+        ):
             self.images.create(transaction)
         if resumable:
             sync_directory(self._path)
@@ -175,7 +178,7 @@ class PageStore:
             contents = [_LEFT_OUT] if pages is None else split_pages(pages, self.page_bytes)
             sizes[fork] = end = first_block + len(contents)
             rows += zip(_keys(fork_key(fork), range(first_block, end)), contents, strict=True)
-        with raising_no_space():
+        with raising_no_space(self.directory):
             await images.database.write(lambda: _put(images, rows, sizes))
         self._sizes |= sizes
         self._page_count += len(rows)
@@ -205,7 +208,7 @@ class PageStore:
         blocks = range(first_block, first_block + len(contents))
         size = max(self._sizes.get(fork, 0), blocks.stop)
         rows = list(zip(_keys(fork_key(fork), blocks), contents, strict=True))
-        with raising_no_space():
+        with raising_no_space(self.directory):
             images.database.write_now(lambda: _put(images, rows, {fork: size}))
         self._sizes[fork] = size
         self._page_count += len(contents)
@@ -230,7 +233,7 @@ class PageStore:
             raise MalformedRequest(
                 f"the import has {stored} pages where its forks have {sum(self._sizes.values())}"
             )
-        with raising_no_space():
+        with raising_no_space(self.directory):
             for listed in files:
                 sync_file(images.files.path(listed.number))
             images.database.flush()
@@ -303,7 +306,7 @@ class PageStore:
             with images.database.begin(write=True) as transaction:
                 images.put(transaction, rows)
 
-        with raising_no_space():
+        with raising_no_space(self.directory):
             await images.database.write(work)
         images.changed.set()
 

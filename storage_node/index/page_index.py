@@ -36,7 +36,7 @@ from boreal.errors import BelowLogStart, CorruptData
 from boreal.observability import logs
 from boreal.types import Lsn, RelationFork, VolumeId, format_lsn
 from storage_node.config import CHAIN_RECORDS, RETAIN_LOG_BYTES
-from storage_node.index.database import Database, raising_no_space
+from storage_node.index.database import Database
 from storage_node.index.image_store import FILES_TABLE, ImageStore
 from storage_node.index.imported_pages import Imported
 from storage_node.index.index_view import ForkAt, IndexView
@@ -264,7 +264,7 @@ class PageIndex:
         self.frozen, self.layer = self.layer, self._new_layer(self.layer.end)
 
     async def seal(self) -> None:
-        """Make the frozen layer durable. OSError, lmdb.Error: try again."""
+        """Make the frozen layer durable. DiskFull, OSError, lmdb.Error: try again."""
         frozen = self.frozen
         if frozen is None:
             raise RuntimeError("no layer is frozen")
@@ -320,8 +320,7 @@ class PageIndex:
                 self.images.delete(transaction, dead)
                 self.images.put(transaction, rows)
 
-        with raising_no_space():
-            await self._write(work)
+        await self._write(work)
 
     async def pin_branch_point(self, branch: VolumeId, lsn: Lsn) -> None:
         """Pin the pages at `lsn` until `unpin_branch_point`. BelowLogStart if they may be gone."""

@@ -1,0 +1,79 @@
+"""When a disk counts as full, and what that means for a cluster's writes.
+
+compute_node/engines/shim/disk_space.h has the same headroom.
+"""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Self
+
+from boreal.quorum import SIX_WAY
+
+RESERVE_FILE: Final = "reserve"
+"""In a storage node's directory: space that is given back when the disk has no other."""
+REMEDY: Final = "Free space on the disk, enlarge it, or drop a snapshot, a clone or a table"
+
+_MAX_HEADROOM_BYTES: Final = 512 << 20
+_MAX_RESERVE_BYTES: Final = 32 << 20
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Space:
+    """One measurement of a file system, with the thresholds that follow from its size."""
+
+    total_bytes: int
+    free_bytes: int
+
+    @classmethod
+    def of(cls, path: Path) -> Self:
+        """Measure the file system that has `path`. OSError."""
+        usage = shutil.disk_usage(path)
+        return cls(total_bytes=usage.total, free_bytes=usage.free)
+
+    @property
+    def headroom_bytes(self) -> int:
+        """The space that clients' writes leave for WAL in flight, restarts and making room."""
+        return min(_MAX_HEADROOM_BYTES, self.total_bytes // 5)
+
+    @property
+    def reserve_bytes(self) -> int:
+        """The size of a reserve file. Six of them are less than the headroom."""
+        return min(_MAX_RESERVE_BYTES, self.headroom_bytes // 8)
+
+    @property
+    def is_ample(self) -> bool:
+        """Whether space may be allocated before it is needed."""
+        return self.free_bytes >= 2 * self.headroom_bytes
+
+    def is_full(self, *, was_full: bool = False) -> bool:
+        """Whether only the headroom is left.
+
+        It takes half as much again to end that state, or each checkpoint would end it for a moment.
+        """
+        margin_bytes = self.headroom_bytes // 2 if was_full else 0
+        return self.free_bytes < self.headroom_bytes + margin_bytes
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether the headroom is nearly used up too."""
+        return self.free_bytes < self.reserve_bytes
+
+    @property
+    def takes_wal(self) -> bool:
+        """Whether WAL may be stored. The last bytes keep the processes on this disk running."""
+        return self.free_bytes >= self.reserve_bytes // 2
+
+
+def refuses_writes(*, full: int, others: int) -> bool:
+    """Whether a write quorum would need a member with a full disk. `others` count if reachable."""
+    return full > 0 and others < SIX_WAY.write
+
+
+def release_reserves(fleet: Path) -> None:
+    """Delete the reserve files of a fleet on this machine, if a start needs their space."""
+    reserves = list(fleet.glob(f"sn-*/{RESERVE_FILE}"))
+    for reserve in [each for each in reserves if Space.of(each.parent).is_exhausted]:
+        reserve.unlink(missing_ok=True)
