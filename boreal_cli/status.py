@@ -16,6 +16,7 @@ from boreal.client.control import (
     of_control_plane,
     state_name,
 )
+from boreal.disk_space import refuses_writes
 from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import UnknownCall
 from boreal.local.cluster import ClusterConfig
@@ -302,12 +303,16 @@ def _node(found: Gathered, name: str, vdl: int) -> Json:
         "log_kept_bytes": None,
         "ack_delay_us": None,
         "failure": None,
+        "disk_full": None,
+        "free_bytes": None,
     }
     nodes = found.cluster.storage if found.cluster else ()
     node = next((each for each in nodes if each.node.name == name), None)
     if node is None:
         return row
     row |= {"alive": node.alive, "silent_ms": node.silent_ms}
+    if node.disk.total_bytes:
+        row |= {"disk_full": node.disk.full, "free_bytes": node.disk.free_bytes}
     segment = next((each for each in node.segments if each.volume_id == _volume_id(found)), None)
     if segment is None:
         return row
@@ -331,6 +336,7 @@ _UNKNOWN_INSTANCE: Json = {
     "state": None,
     "takes_clients": None,
     "cut_off": None,
+    "refuses_writes": None,
     "rpo_blocked": None,
     "capacity_acu": None,
     "epoch": None,
@@ -397,6 +403,10 @@ def _instance_status(status: compute_pb2.ComputeStatus, vdl: int) -> Json:
         "state": state_name(status),
         "takes_clients": status.takes_clients,
         "cut_off": status.cut_off,
+        "refuses_writes": refuses_writes(
+            full=sum(link.disk_full for link in status.links),
+            others=sum(link.state == "streaming" and not link.disk_full for link in status.links),
+        ),
         "rpo_blocked": status.rpo_blocked,
         "capacity_acu": status.capacity_acu or None,
         "epoch": status.volume.epoch,

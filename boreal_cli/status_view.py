@@ -5,6 +5,7 @@ from __future__ import annotations
 import textwrap
 from datetime import datetime
 
+from boreal.disk_space import REMEDY
 from boreal.local.command_lines import lacking, listed
 from boreal.names import ENGINE_TITLES
 from boreal_cli.backups.windows import days
@@ -33,7 +34,7 @@ def to_lines(report: Json, width: int) -> list[Line]:
     parts = (
         [*services(report, width), *backup(report, width), *_global(report, width)],
         [*instances(report, width), *engines(report, width)],
-        [*storage(report, width), *_other_storage(report, width)],
+        [*storage(report, width), *_other_storage(report, width), *_full_disks(report, width)],
         [line(Cell(text, "dim")) for text in legend],
     )
     return [*headline(report, width), *(each for part in parts for each in (line(), *part))]
@@ -269,6 +270,20 @@ def _other_storage(report: Json, width: int) -> list[Line]:
     )
 
 
+def _full_disks(report: Json, width: int) -> list[Line]:
+    """What a full disk means for the cluster, and what to do."""
+    full = [node for node in report["storage"] if node.get("disk_full")]
+    free = f" ({size(min(node['free_bytes'] for node in full))} free)" if full else ""
+    if any(row.get("refuses_writes") for row in report["compute"]):
+        text = (
+            f"writes are refused: the storage nodes' disks are full{free}. {REMEDY}. Dropping a "
+            "table now also gives up the restore window before it"
+        )
+        return wrapped([(text, "bold red")], width)
+    text = f"full disk on {listed([node['name'] for node in full])}{free}. {REMEDY}"
+    return wrapped([(text, "yellow")], width) if full else []
+
+
 def _acks(link: Json | None) -> str:
     return f"{link['ack_latency_us'] / 1000:.1f}" if link and link["ack_latency_us"] else "-"
 
@@ -303,6 +318,8 @@ def _instance_state(row: Json) -> Cell:
         return Cell("-", "dim")
     if row["cut_off"]:
         return Cell("cut off from storage", "bold red")
+    if row.get("refuses_writes"):
+        return Cell("reads only: disk full", "bold red")
     if row["takes_clients"]:
         return Cell("draining", "yellow") if row["draining"] else Cell("serves", "green")
     return Cell(row["state"], "yellow")
@@ -319,7 +336,7 @@ def _node_state(node: Json, link: Json | None) -> Cell:
         return Cell(f"silent for {node['silent_ms'] / 1000:.0f} s", "yellow")
     if node["ack_delay_us"]:
         return Cell(f"acks +{node['ack_delay_us'] / 1000:.0f} ms", "yellow")
-    return _word(node["alive"], "alive")
+    return Cell("disk full", "bold red") if node.get("disk_full") else _word(node["alive"], "alive")
 
 
 def _word(value: bool | None, word: str) -> Cell:

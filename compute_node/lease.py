@@ -1,4 +1,4 @@
-"""The writer lease, shared with the database server as five 64-bit words in a mapped file.
+"""The writer lease, shared with the database server as seven 64-bit words in a mapped file.
 
 The shim checks the first two in each backend after it receives a client's message.
 1. The lease's expiry. After it, messages are held back, so a frozen or partitioned writer cannot
@@ -9,6 +9,8 @@ The shim checks the first two in each backend after it receives a client's messa
   has applied.
 4. The time from which commits wait for a secondary region (`shipping.commit_gate`).
 5. The number of remote_apply commits in progress. The server writes this one.
+6. The flag by which clients' writes are refused for lack of space (`shipping.disk_full`).
+7. The number of DROP and TRUNCATE statements begun under that flag. The server writes this too.
 """
 
 from __future__ import annotations
@@ -28,8 +30,8 @@ from boreal.types import Lsn
 from compute_node.orders import Orders
 
 _SUFFIX = ".lease"
-_BYTES = 40
-_UNTIL, _DRAINING, _DURABLE, _COMMITS_UNTIL, _REMOTE_APPLY = range(5)
+_BYTES = 56
+_UNTIL, _DRAINING, _DURABLE, _COMMITS_UNTIL, _REMOTE_APPLY, _DISK_FULL, _DROPS = range(7)
 _NANOSECONDS = 1_000_000_000
 NOT_NEEDED = 0
 """The expiry on a reader, which serves only durable and admittedly stale data."""
@@ -66,7 +68,7 @@ class Lease:
         self._words = memoryview(self._map).cast("Q")
         self._words[_UNTIL], self._words[_DRAINING] = NOT_NEEDED, 0
         self._words[_DURABLE], self._words[_COMMITS_UNTIL] = 0, NOT_NEEDED
-        self._words[_REMOTE_APPLY] = 0
+        self._words[_REMOTE_APPLY] = self._words[_DISK_FULL] = self._words[_DROPS] = 0
 
     def hold_back(self) -> None:
         """Hold back all client messages until the next successful `renew`."""
@@ -99,6 +101,15 @@ class Lease:
     def commit_awaits_readers(self) -> bool:
         """Whether a remote_apply commit is in progress. It counts from before its WAL record."""
         return self._words[_REMOTE_APPLY] != 0
+
+    def set_disk_full(self, *, full: bool) -> None:
+        """Refuse the clients' writes, except those that make room, or allow them again."""
+        self._words[_DISK_FULL] = full
+
+    @property
+    def drops(self) -> int:
+        """How many DROP and TRUNCATE statements have begun while writes were refused."""
+        return self._words[_DROPS]
 
     def held(self, clock: Callable[[], float]) -> bool:
         """Whether client messages pass now. `clock` returns monotonic seconds."""

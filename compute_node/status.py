@@ -32,4 +32,5 @@ def links_to_wire(links: Iterable[LinkReport]) -> Iterable[compute_pb2.LinkStatu
             ack_p50_us=link.ack_p50_us,
             ack_p99_us=link.ack_p99_us,
             evicted=link.evicted,
+            disk_full=link.disk_full,
         )

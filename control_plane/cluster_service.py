@@ -117,6 +117,7 @@ class ClusterService:
         """Take an instance's heartbeat, and long-poll for a new order."""
         member, report = wire.instance(request)
         call = self._coordinator.instance_reported(member, report)
+        self.storage.note_disks()
         self.storage.note_evictions(self._compute.get(member.name), request)
         self._compute[member.name] = request
         try:

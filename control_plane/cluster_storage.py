@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from operator import is_
 
+from boreal.disk_space import REMEDY, refuses_writes
+from boreal.errors import DiskFull
 from boreal.rpc.generated import control_pb2
 from boreal.types import InstanceName, Lsn
 from control_plane import wire
 from control_plane.cluster.coordinator import Coordinator
 from control_plane.cluster.event_recorder import EventRecorder, unix_ms
-from control_plane.cluster.events import EventKind
+from control_plane.cluster.events import Event, EventKind
+
+_DISK_EVENTS = EventKind.STORAGE_FULL, EventKind.STORAGE_AVAILABLE
+_AVAILABLE = "the storage nodes' disks have space again"
+_REFUSED = f"the storage nodes' disks are full, so writes are refused. {REMEDY}"
 
 
 class ClusterStorage:
@@ -23,6 +30,8 @@ class ClusterStorage:
         self._members_of: tuple[object, object] = None, None
         """The group and the nodes that `_members` was derived from."""
         self._must_encrypt: bool | None = None
+        self._disk_message: str | None = None
+        """That of the last event about the members' disks; None until it has been looked up."""
 
     @property
     def membership_epoch(self) -> int:
@@ -54,6 +63,7 @@ class ClusterStorage:
                     silent_ms=silence.ms,
                     pid=report.pid if report else 0,
                     segments=report.segments.values() if report else (),
+                    disk=report.disk if report else None,
                 )
             )
         return statuses
@@ -91,6 +101,32 @@ class ClusterStorage:
             # With no last heartbeat, the former control plane may have recorded it.
             if last is not None or all(each.epoch != writer.epoch for each in earlier):
                 state.record(EventRecorder(unix_ms).evicted(name, writer.epoch))
+
+    def note_disks(self) -> None:
+        """Record an event if members' disks have become full, or all have space again."""
+        reports = {name: self._nodes.report(name) for name in self._coordinator.storage_names()}
+        full = sorted(name for name, report in reports.items() if report and report.disk.full)
+        before = self._last_disk_message()
+        if refuses_writes(full=len(full), others=len(reports) - len(full)):
+            kind, message = EventKind.STORAGE_FULL, _REFUSED
+        elif full and before == _AVAILABLE:
+            kind, message = EventKind.STORAGE_FULL, f"full disk on {', '.join(full)}. {REMEDY}"
+        elif not full and all(reports.values()):
+            kind, message = EventKind.STORAGE_AVAILABLE, _AVAILABLE
+        else:
+            return
+        if message != before:
+            event = Event(unix_ms=unix_ms(), kind=kind, instance=InstanceName(""), message=message)
+            with suppress(DiskFull):  # the store may be on that disk; the next call tries again
+                self._coordinator.state.record(event)
+                self._disk_message = message
+
+    def _last_disk_message(self) -> str:
+        if self._disk_message is None:
+            events = reversed(self._coordinator.state.events_after(0))
+            messages = (each.message for each in events if each.kind in _DISK_EVENTS)
+            self._disk_message = next(messages, _AVAILABLE)
+        return self._disk_message
 
     def _segments(self) -> list[control_pb2.SegmentReport]:
         volume = self._coordinator.state.current.volume

@@ -39,6 +39,7 @@ from storage_node.log.append_stream import append_server
 from storage_node.log.branching import Branching
 from storage_node.log.catch_up import CatchUp
 from storage_node.log.detach_parent import ParentDetacher
+from storage_node.log.disk_monitor import DiskMonitor, release_for_start
 from storage_node.log.epoch_enforcer import EpochEnforcer
 from storage_node.log.garbage_collection import LogTrimmer
 from storage_node.log.heartbeat import Heartbeat
@@ -116,8 +117,11 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
             )
             detacher = ParentDetacher(config, volumes, membership)
             work = (heartbeat, catch_up, pages, LogTrimmer(volumes), rebuild, branching, detacher)
-            jobs = [tasks.create_task(job.run()) for job in (*work, scrubber)]
-            jobs.append(tasks.create_task(EpochEnforcer(volumes, membership).run()))
+            guards = (
+                EpochEnforcer(volumes, membership),
+                DiskMonitor(config.data_dir, volumes, news.set),
+            )
+            jobs = [tasks.create_task(job.run()) for job in (*work, scrubber, *guards)]
             if not config.keeps_pages:
                 jobs.append(tasks.create_task(LogOnlyGc(volumes, membership).run()))
             _log.info("storage node started", id=own_id, volumes=[volume for volume, _ in volumes])
@@ -152,6 +156,7 @@ def run(
         if config.keeps_pages:
             lz4_library()
         with only_process_of(config.data_dir):
+            release_for_start(config.data_dir)
             if count := rewrap_all(config.data_dir, config.keys):
                 _log.info("data keys rewrapped", volumes=count, master_key=config.keys.name)
             uvloop.run(serve(config, start_pages))

@@ -26,6 +26,7 @@ _FAILURE_LIMIT_BYTES = 1024
 # Word numbers. Written by the log process:
 _MAGIC_WORD, _PROMISED, _START, _SCL, _VDL, _PGMRPL = range(6)
 _GENERATION, _DROPPED, _LINEAGE_EPOCH, _GC_HORIZON, _JOINING = range(7, 12)
+_DISK_FULL, _RECLAIM_LSN = range(12, 14)
 # Written by the page process:
 _INDEXED, _FAILURE_SEQUENCE, _FAILURE_BYTES, _GC_CUTOFF = range(16, 20)
 _COPIED_BYTES, _COPY_TOTAL_BYTES = range(20, 22)
@@ -123,6 +124,24 @@ class SharedState:
     @vdl.setter
     def vdl(self, lsn: Lsn) -> None:
         self._words[_VDL] = lsn
+
+    @property
+    def disk_full(self) -> bool:
+        """Whether only the disk's headroom is left."""
+        return bool(self._words[_DISK_FULL])
+
+    @disk_full.setter
+    def disk_full(self, full: bool) -> None:
+        self._words[_DISK_FULL] = full
+
+    @property
+    def reclaim_lsn(self) -> Lsn:
+        """The garbage below it is wanted gone at once (AppendRequest.reclaim_lsn)."""
+        return Lsn(self._words[_RECLAIM_LSN])
+
+    @reclaim_lsn.setter
+    def reclaim_lsn(self, lsn: Lsn) -> None:
+        self._words[_RECLAIM_LSN] = lsn
 
     @property
     def pgmrpl(self) -> Lsn:

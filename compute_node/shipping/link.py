@@ -16,6 +16,7 @@ from google.protobuf.message import DecodeError
 
 from boreal.errors import (
     BorealError,
+    DiskFull,
     Internal,
     LineageNotAdopted,
     MalformedRequest,
@@ -115,15 +116,16 @@ class LinkReport:
     """Latencies of all non-empty appends."""
     evicted: bool = False
     """It lacks so much WAL that none is kept for it."""
+    disk_full: bool = False
 
 
 @lru_cache(maxsize=8)
-def _acknowledged(body: bytes) -> int:
-    """The SCL in an AppendResponse, or raise its error. Cached: all nodes answer a batch alike."""
+def _acknowledged(body: bytes) -> tuple[int, bool]:
+    """An AppendResponse's SCL and `disk_full`, or raise its error. Cached: nodes answer alike."""
     response = storage_pb2.AppendResponse.FromString(body)
     if not response.HasField("ack"):
         raise edge.error_from_wire(response.error)
-    return response.ack.scl
+    return response.ack.scl, response.ack.disk_full
 
 
 class _AppendStream(asyncio.Protocol):
@@ -192,6 +194,10 @@ class StorageLink:
         self._departed = False
         self._always_lost = True
         """Whether the node has never said anything but that it has no copy."""
+        self.disk_full = False
+        """Whether the node last said that its disk is full. Read only."""
+        self._refused = False
+        """Whether it had no space for the last WAL. That is sent again at the next contact."""
         self._ack_latency_s = 0.0
         self._latencies = Latencies()
         self.contact_at: float | None = None
@@ -225,6 +231,7 @@ class StorageLink:
             batches=self.batches,
             acks=self._acks,
             evicted=evicted,
+            disk_full=self.disk_full,
         )
 
     # --- the commit path -----------------------------------------------------------------------
@@ -234,7 +241,7 @@ class StorageLink:
         if self._in_flight is None and self.state is LinkState.STREAMING:
             if self._scl < self._buffer.start:
                 self._fell_behind.set()
-            elif self._scl < self._outbox.group_commit.end:
+            elif self._scl < self._outbox.group_commit.end and not self._refused:
                 self._send(self._outbox.batch(self._scl))
 
     def send_vdl(self) -> bool:
@@ -249,6 +256,7 @@ class StorageLink:
         """Send an empty append if the link has been idle."""
         idle = self._in_flight is None and self._buffer.start <= self._scl
         if idle and monotonic() - self._sent_at >= self._timing.contact_interval_s / 2:
+            self._refused = False
             self._send(self._outbox.batch(self._scl))
 
     def _send(self, batch: Batch) -> None:
@@ -273,7 +281,19 @@ class StorageLink:
 
     def _on_response(self, body: bytes) -> None:
         outbox = self._outbox
-        scl, batch = outbox.counted(_acknowledged(body)), self._in_flight
+        try:
+            acknowledged, disk_full = _acknowledged(body)
+        except DiskFull:
+            if self._refused:
+                raise
+            # An empty append needs no space and renews the lease, so reads go on.
+            self._refused = True
+            self._send(outbox.empty_batch(self._scl))
+            return
+        if (disk_full or self._refused) != self.disk_full:
+            self.disk_full = not self.disk_full
+            outbox.on_disks()
+        scl, batch = outbox.counted(acknowledged), self._in_flight
         if batch is None:
             raise Internal(f"{self.address.name} sent an unexpected acknowledgement")
         if not batch.end <= scl <= self._buffer.end:
@@ -368,7 +388,7 @@ class StorageLink:
         except (OSError, TimeoutError) as error:
             raise Unreachable(f"{name} cannot be reached at {host}:{port}: {error!r}") from error
         self._stream, self._in_flight, self._sent_vdl = stream, None, Lsn(0)
-        self._sent_at = 0.0
+        self._sent_at, self._refused = 0.0, False
         try:
             yield stream
         finally:
@@ -447,3 +467,5 @@ class StorageLink:
             "storage link", node=self.address.name, was=self.state.value, now=to.value, why=why
         )
         self.state = to
+        self.disk_full = self.disk_full and to is not LinkState.CONNECTING
+        self._outbox.on_disks()

@@ -67,6 +67,8 @@ class Outbox:
         self.volume = volume
         self.lineage = lineage
         self.pgmrpl = Lsn(0)
+        self.on_disks: Callable[[], None] = lambda: None
+        """Called by a link whose state or whose node's `disk_full` has changed."""
         self._is_copy = is_copy
         self.fenced: StaleEpoch | None = None
         self.buffer = WalBuffer(start, buffer_bytes + SLACK_BYTES)
@@ -125,6 +127,16 @@ class Outbox:
         body = b"".join((header.SerializeToString(), _DATA_TAG, _varint(len(data)), data))
         self._newest = Batch(at, end, vdl, frame(body))
         return self._newest
+
+    def empty_batch(self, at: Lsn) -> Batch:
+        """A batch without WAL, for a node that has no space for any."""
+        header = self._header
+        header.start_lsn, header.vdl, header.pgmrpl = at, self.vdl, self.pgmrpl
+        return Batch(at, at, self.vdl, frame(header.SerializeToString()))
+
+    def set_reclaim_lsn(self, lsn: Lsn) -> None:
+        """Send this AppendRequest.reclaim_lsn from now on."""
+        self._header.reclaim_lsn = lsn
 
     def counted(self, scl: int) -> Lsn:
         """The part of a node's WAL that counts here.

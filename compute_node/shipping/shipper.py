@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from time import monotonic
 from typing import NoReturn, Self
 
+from boreal.disk_space import refuses_writes
 from boreal.errors import Internal, StaleEpoch
 from boreal.eviction import EVICTION_SETTING, throttled_bytes_per_s
 from boreal.observability import logs
@@ -30,6 +31,7 @@ from compute_node.shipping.eviction_limit import EvictionLimit
 from compute_node.shipping.group_commit import GroupCommit, GroupCounts
 from compute_node.shipping.link import (
     LinkReport,
+    LinkState,
     LinkTiming,
     StorageAddress,
     StorageLink,
@@ -235,6 +237,22 @@ class Shipper:
     def set_pgmrpl(self, lsn: Lsn) -> None:
         """Send this GC horizon with the next appends: nothing below `lsn` will be read again."""
         self._outbox.pgmrpl = lsn
+
+    def set_reclaim_lsn(self, lsn: Lsn) -> None:
+        """Ask the nodes to free the space of all states before `lsn`; 0: stop asking."""
+        self._outbox.set_reclaim_lsn(lsn)
+
+    def watch_disks(self, on_change: Callable[[], None]) -> None:
+        """Have `on_change` called whenever `lacks_space` may have changed."""
+        self._outbox.on_disks = on_change
+
+    @property
+    def lacks_space(self) -> bool:
+        """Whether a write quorum needs a node whose disk is full."""
+        others = [link.state for link in self._links.values() if not link.disk_full]
+        return refuses_writes(
+            full=len(self._links) - len(others), others=others.count(LinkState.STREAMING)
+        )
 
     @property
     def links(self) -> tuple[LinkReport, ...]:

@@ -135,6 +135,7 @@ class Ingest:
             self._resume_if_repaired()
             try:
                 await self._catch_up()
+                self._freeze_for_space()
             except (lmdb.Error, OSError) as error:
                 self._index.layer.roll_back()
                 _log.error("index cannot be read", volume=self._volume, error=str(error))
@@ -211,6 +212,14 @@ class Ingest:
                 self._publish()
                 await asyncio.sleep(0)
         self._publish()
+
+    def _freeze_for_space(self) -> None:
+        """End the open layer early if its garbage is wanted gone: no WAL may come to fill it."""
+        index, shared = self._index, self._shared
+        wanted = max(shared.reclaim_lsn, shared.gc_horizon if shared.disk_full else 0)
+        if index.frozen is None and index.layer.begin < wanted <= index.indexed:
+            index.freeze()
+            self.on_work()
 
     def _ensure_capacity(self) -> bool:
         """Whether the open layer accepts more. A full one is frozen if possible."""

@@ -5,14 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from boreal.errors import BorealError, Internal
+from boreal.errors import BorealError, DiskFull, Internal
 from boreal.observability import logs
 from boreal.rpc.edge import error_to_wire
 from boreal.rpc.generated import storage_pb2
+from boreal.types import Lsn
 from storage_node.backpressure import Backpressure
 from storage_node.log.append_thread import AppendThread
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
+
+_START_BYTES = 1024 * 1024
+"""This much WAL of a new writer is stored while it fits, so that the writer can start."""
 
 _log = logs.Log()
 
@@ -62,6 +66,8 @@ class AppendHandler:
 
     def append_frame(self, segment: Segment, frame: bytes) -> bytes | None:
         """Try the C fast path and return the framed response. None: use `handle`."""
+        if self._volumes.disk_full:
+            return None
         answer = segment.append_frame(frame, self._pressure.soft_bytes)
         if answer is not None:
             self._on_advance()
@@ -80,18 +86,28 @@ class AppendHandler:
         try:
             segment = self._volumes.find(ref.volume_id)
             segment.check_membership(ref.membership_epoch)
+            if data and self._volumes.disk_full:
+                self._check_space(segment)
             segment.stage(ref.epoch, request.start_lsn, data, request.vdl)
         except BorealError as error:
             return error
         except OSError as error:
             return _unexpected(error)
         segment.note_writer_append(with_data=bool(data), pgmrpl=request.pgmrpl)
+        if request.reclaim_lsn:
+            segment.reclaim_below(Lsn(request.reclaim_lsn))
         return segment
+
+    def _check_space(self, segment: Segment) -> None:
+        state, space = segment.state, self._volumes.space
+        if not space.takes_wal and state.scl - state.lineage.last.start > _START_BYTES:
+            raise DiskFull(f"only {space.free_bytes >> 20} MiB are left on this node's disk")
 
     def _flush(self, segment: Segment) -> storage_pb2.AppendResponse:
         response = storage_pb2.AppendResponse()
         try:
             response.ack.scl = segment.flush()
+            response.ack.disk_full = self._volumes.disk_full
         except BorealError as error:
             response.error.CopyFrom(error_to_wire(error))
         except OSError as error:

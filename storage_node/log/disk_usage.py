@@ -27,8 +27,14 @@ class DiskUsage:
         self._config = config
         self._volumes = volumes
         self._used_bytes: dict[VolumeId, int] = {}
-        self.space = self._space()
-        """The last measurement."""
+        self._measured = self._space()
+
+    @property
+    def space(self) -> fleet_pb2.DiskSpace:
+        """The last measurement, or a new one if the disk has become full or ceased to be."""
+        if self._measured.full != self._volumes.disk_full:
+            self._measured = self._space()
+        return self._measured
 
     async def run(self) -> None:
         """Work until cancelled."""
@@ -39,7 +45,7 @@ class DiskUsage:
             due.update(present - before.keys())
             measured = before | await asyncio.to_thread(self._measure, due)
             self._used_bytes = {volume: measured[volume] for volume in present}
-            self.space = self._space()
+            self._measured = self._space()
             await asyncio.sleep(INTERVAL_S)
 
     def _measure(self, volumes: Iterable[VolumeId]) -> dict[VolumeId, int]:
@@ -48,7 +54,10 @@ class DiskUsage:
     def _space(self) -> fleet_pb2.DiskSpace:
         disk = shutil.disk_usage(self._config.data_dir)
         return fleet_pb2.DiskSpace(
-            total_bytes=disk.total, free_bytes=disk.free, used_bytes=sum(self._used_bytes.values())
+            total_bytes=disk.total,
+            free_bytes=disk.free,
+            used_bytes=sum(self._used_bytes.values()),
+            full=self._volumes.disk_full,
         )
 
 

@@ -28,7 +28,7 @@ from typing import Final, NamedTuple, Self
 from boreal.encryption import OVERHEAD_BYTES, TAG_BYTES, VolumeCipher
 from boreal.errors import CorruptData, CorruptWal
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
-from storage_node.disk import Pread, sync_directory, write_all
+from storage_node.disk import Pread, preallocate, sync_directory, write_all
 from storage_node.log.segment_file import SEGMENT_PAGES, ZEROS_AHEAD_BYTES
 
 ENCRYPTED_PAGE_BYTES: Final = PAGE_BYTES + OVERHEAD_BYTES
@@ -192,7 +192,7 @@ class EncryptedSegmentFile:
         try:
             descriptor = os.open(scratch, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
             try:
-                os.posix_fallocate(descriptor, 0, _FILE_BYTES)
+                preallocate(descriptor, _FILE_BYTES, directory)
                 write_all(descriptor, _HEAD.pack(_MAGIC, start).ljust(PAGES_AT, b"\0"), 0)
                 seed = os.urandom(TAG_BYTES)
                 write_all(descriptor, seed, PAGES_AT - TAG_BYTES)

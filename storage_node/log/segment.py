@@ -113,6 +113,7 @@ class Segment:
             self.shared = SharedState.create(layout.shared)
         # The shared file is not synced and may be stale, so the GC positions start from zero.
         self.shared.pgmrpl = self.shared.gc_horizon = self.shared.gc_cutoff = Lsn(0)
+        self.shared.reclaim_lsn = Lsn(0)
         self.shared.generation = (self.shared.generation | 1) + 1
         if not self.metadata.pages:
             self.shared.indexed = Lsn(_MAX_START)  # no index: never apply backpressure
@@ -405,6 +406,10 @@ class Segment:
         self.metadata = metadata
 
     # --- garbage collection --------------------------------------------------------------------
+
+    def reclaim_below(self, lsn: Lsn) -> None:
+        """Give up the states before `lsn`, once there are enough bundles after it."""
+        self.shared.reclaim_lsn = self.bundles.history_from = max(lsn, self.bundles.history_from)
 
     def raise_gc_horizon(self) -> None:
         """Advance `SharedState.gc_horizon`.

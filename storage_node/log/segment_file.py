@@ -28,7 +28,7 @@ from google_crc32c import extend, value
 
 from boreal.errors import CorruptData
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
-from storage_node.disk import sync_directory, write_all
+from storage_node.disk import preallocate, sync_directory, write_all
 from storage_node.shared_state import mapped_address
 
 SEGMENT_PAGES = WAL_SEGMENT_BYTES // PAGE_BYTES
@@ -172,7 +172,7 @@ class SegmentFile:
         try:
             descriptor = os.open(scratch, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
             try:
-                os.posix_fallocate(descriptor, 0, WAL_SEGMENT_BYTES)
+                preallocate(descriptor, WAL_SEGMENT_BYTES, directory)
                 os.fsync(descriptor)
             finally:
                 os.close(descriptor)
@@ -298,7 +298,7 @@ class SegmentFile:
         """
         os.ftruncate(self.descriptor, filled_bytes)
         with suppress(OSError):  # on a full disk the file stays short, and appends fail
-            os.posix_fallocate(self.descriptor, 0, WAL_SEGMENT_BYTES)
+            preallocate(self.descriptor, WAL_SEGMENT_BYTES, self.path.parent)
 
     def truncate(self, filled_bytes: int) -> None:
         """See `LogFile.truncate`."""

@@ -8,9 +8,11 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from boreal.disk_space import Space
 from boreal.errors import (
     BorealError,
     CorruptData,
+    DiskFull,
     Failed,
     Refused,
     UnknownVolume,
@@ -20,7 +22,7 @@ from boreal.observability import logs
 from boreal.quorum import Lineage, SegmentState
 from boreal.types import Epoch, Lsn, VolumeId
 from storage_node.config import StorageConfig
-from storage_node.disk import is_damage, sync_directory
+from storage_node.disk import is_damage, raising_disk_full, sync_directory
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
 
@@ -54,6 +56,8 @@ class Volumes:
         self._backup_lsn: Mapping[str, int] | None = None
         """None until the control plane has answered: any volume may have a backup."""
         config.volumes_dir.mkdir(parents=True, exist_ok=True)
+        self.disk_full = self.space.is_full()
+        """Whether only the disk's headroom is left. Read only."""
         for path in sorted(config.volumes_dir.iterdir()):
             if path.name.startswith("."):
                 shutil.rmtree(path)  # a creation or removal that a crash interrupted
@@ -66,11 +70,28 @@ class Volumes:
         segment.bundles.history_s = self._config.history_s
         segment.bundles.backup_bytes = self._config.backup_retention_bytes
         segment.bundles.backup_lsn = self._retained_from(volume)
+        segment.shared.disk_full = self.disk_full
         self._segments[volume] = segment
         self._active.add(volume)
         self.absent.pop(volume, None)
         self.note_change()
         return segment
+
+    @property
+    def space(self) -> Space:
+        """That of the disk, now."""
+        return Space.of(self._config.volumes_dir)
+
+    def set_disk_full(self, *, full: bool) -> None:
+        """Tell the writers and the page process, and open the volumes that lacked space."""
+        self.disk_full = full
+        for _, segment in self:
+            segment.detach_thread()  # its acknowledgements would not say so
+            segment.shared.disk_full = full
+        for volume, error in list(self.broken.items()):
+            if isinstance(error, DiskFull):
+                del self.broken[volume]
+                self._open(VolumeId(volume))
 
     def note_change(self) -> None:
         """Have the next heartbeat report every volume."""
@@ -89,7 +110,8 @@ class Volumes:
 
     def _open(self, volume: VolumeId) -> None:
         try:
-            segment = Segment(self._config.volume(volume))
+            with raising_disk_full():
+                segment = Segment(self._config.volume(volume))
             if segment.metadata.pages is not self._config.keeps_pages:
                 segment.close()
                 raise VolumeMismatch(

@@ -18,6 +18,7 @@ from typing import Final
 
 import lmdb
 
+from boreal.disk_space import Space
 from boreal.errors import BorealError, CorruptData, DiskFull
 from boreal.observability import logs
 from boreal.types import Lsn, VolumeId
@@ -186,7 +187,9 @@ class Compaction:
                     async with asyncio.timeout(pause_s):
                         await awake.wait()
                 except TimeoutError:
-                    if self._idle_materializer.quiet:
+                    if self._shared.disk_full or self._index.gc_cutoff < self._shared.reclaim_lsn:
+                        pause_s = self._idle_s
+                    elif self._idle_materializer.quiet:
                         pause_s = min(2 * pause_s, _MAX_BACKOFF * self._idle_s)
                 else:
                     pause_s = self._idle_s
@@ -217,6 +220,8 @@ class Compaction:
 
     async def _maintain(self) -> bool:
         async with self.exclusive:
+            if self._is_short_of_space:  # the other work only makes reads faster
+                return self._may_free_space() and await self._collect_garbage()
             await self._count()
             due = self._index.frozen is not None or time.monotonic() >= self._shorten_chains_at
             if due or self._idle_materializer.quiet:
@@ -224,6 +229,22 @@ class Compaction:
                 self._shorten_chains_at = time.monotonic() + BUSY_PAUSE_S
             collected = await self._collect_garbage()
             return await self._idle_materializer.run() or collected
+
+    @property
+    def _is_short_of_space(self) -> bool:
+        return self._shared.disk_full or self._can_reclaim
+
+    @property
+    def _can_reclaim(self) -> bool:
+        """Whether a pass would free what the user has dropped, instead of storing it."""
+        lsn, horizon = self._shared.reclaim_lsn, self._shared.gc_horizon
+        ends = (layer.end for layer in self._index.layers)
+        return self._index.gc_cutoff < lsn and any(lsn <= end <= horizon for end in ends)
+
+    def _may_free_space(self) -> bool:
+        if self._index.gc_cutoff < self._shared.reclaim_lsn:
+            return self._can_reclaim
+        return not Space.of(self._index.images.database.directory).is_exhausted
 
     def _add_candidates(self, keys: Iterable[bytes]) -> None:
         candidates = self._candidates
@@ -280,7 +301,7 @@ class Compaction:
         if time.monotonic() < self._collect_at:
             return False
         try:
-            if not await self._collector.run():
+            if not await self._collector.run(urgent=self._is_short_of_space):
                 return False
         except DiskFull:
             raise  # tried again sooner

@@ -5,6 +5,8 @@ older half of the layers there is collected, up to a limit. Each page with entri
 image at the horizon, unless it already has a newer base. The same is done first for each pinned
 branch point in those layers.
 
+When space is short, all layers below the horizon are collected, a few at a time.
+
 This order makes a crash harmless and lets reads go on meanwhile. Every step is idempotent.
 1. Durably refuse reads below the horizon.
 2. Store the pages of databases created by FILE_COPY.
@@ -31,6 +33,9 @@ from storage_node.pages.materialize import Materializer
 
 _LAYERS_PER_PASS = 32
 """A pass frees no WAL until it ends, so a backlog is collected in several."""
+
+_LAYERS_PER_URGENT_PASS = 2
+"""A pass takes space before it frees any."""
 
 _log = logs.Log()
 
@@ -67,13 +72,13 @@ class GarbageCollector:
         self.refused = 0
         """The pages replaced by a refusal since this process started."""
 
-    async def run(self) -> bool:
+    async def run(self, *, urgent: bool = False) -> bool:
         """Collect garbage if it is due; return whether layers were dropped.
 
         Raises RedoFailed, DamagedIndex, BeyondLog or BelowLogStart if a page cannot be materialized
         now but may be later. Nothing that it depends on is dropped then.
         """
-        job = self._begin()
+        job = self._begin(urgent=urgent)
         if job is None:
             return False
         self._rows, self._superseded, refused_before = [], [], self.refused
@@ -95,15 +100,16 @@ class GarbageCollector:
         )
         return True
 
-    def _begin(self) -> _Job | None:
+    def _begin(self, *, urgent: bool) -> _Job | None:
         gc_horizon = self._gc_horizon()
-        if gc_horizon - self._index.gc_cutoff <= self._retain_bytes:
+        if gc_horizon - self._index.gc_cutoff <= (0 if urgent else self._retain_bytes):
             return None
         # Layers end at record ends, so no record straddles the chosen LSN.
         below = [layer for layer in self._index.layers if layer.end <= gc_horizon]
         if not below or below[-1].end < self._index.lowest:
             return None  # after a restart the horizon is lower for a while
-        return _Job(below[: min((len(below) + 1) // 2, _LAYERS_PER_PASS)], below[-1].end)
+        limit = _LAYERS_PER_URGENT_PASS if urgent else _LAYERS_PER_PASS
+        return _Job(below[: min((len(below) + 1) // 2, limit)], below[-1].end)
 
     # --- pages ---------------------------------------------------------------------------------
 

@@ -15,6 +15,7 @@ from boreal.errors import (
     BelowLogStart,
     BorealError,
     CorruptData,
+    DiskFull,
     IngestStopped,
     MalformedRequest,
     NotIndexedYet,
@@ -243,10 +244,12 @@ class PageVolume:
     def wake(self) -> None:
         """The WAL has grown, or may have."""
         shared = self.shared
-        stands = shared.scl, shared.vdl, shared.generation
+        stands = shared.scl, shared.vdl, shared.generation, shared.reclaim_lsn
         if self._materialization is not None and stands != self._woken_at:
             self._woken_at = stands
             self._materialization.ingest.wake()
+            if shared.disk_full:
+                self._materialization.compaction.wake()
 
     def has_reached(self, lsn: Lsn) -> bool:
         """Whether `wait_for` would return at once."""
@@ -449,6 +452,9 @@ class PageVolume:
                     self._begin(*await parent.as_base(base))
             except (NotIndexedYet, IngestStopped) as error:
                 self.shared.failure = f"its parent volume is not ready: {error.message}"
+                await asyncio.sleep(_PARENT_AGAIN_S)
+            except DiskFull as error:
+                self.shared.failure = error.message
                 await asyncio.sleep(_PARENT_AGAIN_S)
             except (BelowLogStart, CorruptData, UnknownVolume) as error:  # the others must go on
                 self.shared.failure = self.damage = f"its pages do not open: {error.message}"

@@ -6,10 +6,11 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
 
-from boreal.errors import BorealError, UnknownVolume
+from boreal.errors import BorealError, DiskFull, UnknownVolume
 from boreal.observability import logs
 from boreal.types import Epoch, Lsn, VolumeId
 from storage_node.config import StorageConfig, VolumeLayout
+from storage_node.disk import raising_disk_full
 from storage_node.index.store_check import raising_corrupt_data
 from storage_node.pages.volume import PageVolume
 from storage_node.shared_state import SharedState
@@ -80,9 +81,10 @@ class PageVolumes:
                 if volume.shared.dropped:
                     await self._close(volume)
                 else:
-                    await volume.unpin_unused_points(
-                        lambda name: name in present or self._is_here(name)
-                    )
+                    with suppress(DiskFull):  # the next wake-up tries again
+                        await volume.unpin_unused_points(
+                            lambda name: name in present or self._is_here(name)
+                        )
                     volume.wake()
         self._failed &= present
         for volume_id in present - self._open.keys() - self._failed:
@@ -97,7 +99,8 @@ class PageVolumes:
         except UnknownVolume:
             return  # being created or dropped
         except (BorealError, OSError) as error:
-            self._failed.add(volume_id)
+            if not isinstance(error, DiskFull):
+                self._failed.add(volume_id)
             _log.error("volume does not open", volume=volume_id, error=str(error))
             _report_failure(self._config.volume(volume_id), f"its pages do not open: {error}")
 
@@ -125,7 +128,7 @@ class PageVolumes:
 
     def _open_volume(self, volume_id: VolumeId, layout: VolumeLayout) -> PageVolume:
         try:
-            with raising_corrupt_data(layout.pages):
+            with raising_corrupt_data(layout.pages), raising_disk_full():
                 volume = PageVolume(
                     volume_id,
                     layout,

@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import Any
 
 from boreal.engines.page_digest import digest_pages
-from boreal.errors import BorealError, CorruptData, NoBundle, UnknownCall
+from boreal.errors import BorealError, CorruptData, DiskFull, NoBundle, UnknownCall
 from boreal.frames import FrameReader, frame
 from boreal.quorum import Lineage, SegmentState
 from boreal.rpc.edge import (
@@ -78,6 +78,7 @@ class FakeStorageNode(
         """(start, bytes, vdl) of each accepted append."""
         self.append_streams = set()
         self.paused = False
+        self.has_space = True
         self._running = AsyncExitStack()
 
     async def start(self):
@@ -192,6 +193,8 @@ class FakeStorageNode(
 
     def append(self, request):
         at, data, vdl = request.start_lsn, request.data, request.vdl
+        if data and not self.has_space:
+            return storage_pb2.AppendResponse(error=error_to_wire(DiskFull("no space")))
         try:
             self.state.check_membership(request.volume.membership_epoch)
             accepted = self.state.append(Epoch(request.volume.epoch), at, len(data), vdl)

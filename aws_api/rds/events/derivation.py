@@ -121,7 +121,7 @@ _LOGGED_CATEGORIES: Final = {
     "BACKTRACK": "backtrack",
     "PROMOTED": "migration",
     "UPGRADE": "maintenance",
-    "STORAGE_DAMAGED": "failure",
+    **dict.fromkeys(("STORAGE_DAMAGED", "STORAGE_FULL"), "failure"),
 }
 """By the name of the entry's kind, or else by its first word."""
 

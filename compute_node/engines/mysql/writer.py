@@ -22,9 +22,11 @@ from compute_node.cluster_view import ClusterView
 from compute_node.engines.mysql.bundles import Bundle, DurableState
 from compute_node.engines.mysql.context import InstanceContext, Server
 from compute_node.engines.mysql.data_directory import NewRedo
+from compute_node.engines.mysql.disk_full import MysqlSteps
 from compute_node.engines.mysql.replication.binlog_purge import BinlogPurger
 from compute_node.engines.mysql.replication.publisher import Publisher
 from compute_node.shipping.bundle_scheduler import BundleScheduler
+from compute_node.shipping.disk_full import DiskFullHandler
 from compute_node.shipping.durable_wal import DurableWal
 from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.shipping.read_point import keep_read_point
@@ -141,7 +143,12 @@ class Writer:
     async def serve(self, server: Server) -> NoReturn:
         """Admit clients under a new lease, and run until cancelled. The former one must be over."""
         purger = BinlogPurger(self._context, self.durable_state, self.publisher)
+        steps = MysqlSteps(server.mysqld, self.durable_state)
+        disk_full = DiskFullHandler(
+            self._context.storage, self.shipper, self.bundles, server.lease, steps
+        )
         async with asyncio.TaskGroup() as group:
+            group.create_task(disk_full.run(), name="full disk")
             group.create_task(self.publisher.run(server.mysqld), name="publisher")
             group.create_task(purger.run(server.mysqld), name="binlog purge")
             group.create_task(self.bundles.run(), name="bundles")

@@ -8,9 +8,10 @@ from typing import NoReturn
 
 import psycopg
 
+from boreal.disk_space import Space
 from boreal.engines.postgres.timelines import timelines_of
 from boreal.engines.postgres.wal.boundaries import RecordEnds
-from boreal.errors import Internal, NotNow, Unreachable
+from boreal.errors import DiskFull, Internal, NotNow, Unreachable
 from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
 from boreal.types import Lsn, Timeline, format_lsn
@@ -28,6 +29,7 @@ from compute_node.engines.postgres.server.slots import Slots
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
 from compute_node.shipping.bundle_scheduler import BundleScheduler
+from compute_node.shipping.disk_full import DiskFullHandler, ServerSteps
 from compute_node.shipping.durable_wal import DurableWal
 from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.shipping.read_point import keep_read_point
@@ -156,6 +158,10 @@ class Writer:
                 group.create_task(self.shipper.run(), name="shipper")
                 group.create_task(self._ship(), name="ship")
                 await self._serving.wait()
+                disk_full = DiskFullHandler(
+                    self._context.storage, self.shipper, self.bundles, self.lease, ServerSteps()
+                )
+                group.create_task(disk_full.run(), name="full disk")
                 group.create_task(self._renew_lease(), name="lease")
                 group.create_task(self._advance_horizons(), name="GC horizons")
                 group.create_task(
@@ -203,6 +209,8 @@ class Writer:
         self._serving.set()
 
     async def _collect_bundle(self) -> bundle.Bundle:
+        if not Space.of(self._context.config.pgdata).takes_wal:  # PostgreSQL would PANIC
+            raise DiskFull("the instance's disk has no space for a checkpoint")
         try:
             async with self._context.postgres.connect() as connection:
                 return await bundle.take(connection, self._context.config.pgdata, self.timeline)

@@ -15,7 +15,9 @@ struct lease_file
 	uint64_t draining;	 /* not 0: no transaction may start */
 	uint64_t durable_lsn;
 	uint64_t commits_until_ns;	   /* rds.global_db_rpo; 0: no limit */
-	uint64_t remote_apply_commits; /* in progress; the only word that the server writes */
+	uint64_t remote_apply_commits; /* in progress; the server writes it */
+	uint64_t disk_full;			   /* not 0: clients' writes are refused */
+	uint64_t drops;				   /* begun under `disk_full`; the server writes it */
 };
 
 static inline bool
@@ -46,6 +48,12 @@ static inline bool
 lease_draining(const struct lease_file *lease)
 {
 	return __atomic_load_n(&lease->draining, __ATOMIC_ACQUIRE) != 0;
+}
+
+static inline bool
+lease_disk_full(const struct lease_file *lease)
+{
+	return __atomic_load_n(&lease->disk_full, __ATOMIC_ACQUIRE) != 0;
 }
 
 /* Clients connect by TCP. The agent's own sessions do not, and are never held. */

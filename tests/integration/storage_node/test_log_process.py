@@ -13,6 +13,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -39,7 +40,7 @@ from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.health import check
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, VolumeId
 from tests.support.ports import free_ports
-from tests.support.services import unavailable
+from tests.support.small_disk import SmallDisk, mounted
 from tests.support.storage_node.node_process import (
     VOLUME,
     FakeControl,
@@ -271,23 +272,16 @@ async def test_a_flipped_bit_is_not_served_by_the_node(node: NodeProcess) -> Non
 
 
 @pytest.fixture
-def small_disk(tmp_path: Path) -> Iterator[Path]:
+def small_disk(tmp_path: Path) -> Iterator[SmallDisk]:
     """A file system with room for one segment file and little else."""
-    disk = tmp_path / "disk"
-    disk.mkdir()
-    mount = ["mount", "-t", "tmpfs", "-o", "size=20m", "tmpfs", str(disk)]
-    if os.geteuid() != 0 or subprocess.run(mount, check=False, capture_output=True).returncode:
-        unavailable("mounting a small file system takes root, and the right to mount")
-    try:
+    with mounted(tmp_path, 20) as disk:
         yield disk
-    finally:
-        subprocess.run(["umount", str(disk)], check=True)
 
 
 async def test_a_full_disk_acknowledges_nothing_and_heals(
-    control: tuple[FakeControl, str], small_disk: Path
+    control: tuple[FakeControl, str], small_disk: SmallDisk
 ) -> None:
-    node = NodeProcess("sn-1", small_disk, control[1])
+    node = NodeProcess("sn-1", small_disk.path, control[1])
     try:
         await started(node)
         async with (
@@ -296,16 +290,13 @@ async def test_a_full_disk_acknowledges_nothing_and_heals(
         ):
             await client.create(1, START)
             at = await stream.append(client.request(1, START, bytes(1000)))
-            while at < START + (15 << 20):
-                at = await stream.append(client.request(1, at, bytes(1 << 20)))
-            with pytest.raises(DiskFull):
-                await stream.append(client.request(1, at, bytes(1 << 20)))
-            assert (await client.position(1)).scl == at
-            assert await stream.append(client.request(1, at, bytes(10))) == at + 10
-            grow = ["mount", "-o", "remount,size=60m", str(small_disk)]
-            await asyncio.to_thread(subprocess.run, grow, check=True)
-            at = await stream.append(client.request(1, at + 10, bytes(1 << 20)))
-            assert at == START + 1010 + (16 << 20)
+            with suppress(DiskFull):
+                while True:
+                    at = await stream.append(client.request(1, at, bytes(1 << 20)))
+            assert (await client.position(1)).scl == at > START + (16 << 20)
+            assert await stream.append(client.request(1, at, b"")) == at, "it renews the lease"
+            small_disk.resize(60)
+            assert await stream.append(client.request(1, at, bytes(1 << 20))) == at + (1 << 20)
     finally:
         await asyncio.to_thread(node.stop, signal.SIGTERM)
 

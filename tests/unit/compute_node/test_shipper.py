@@ -123,6 +123,26 @@ async def test_every_node_gets_every_byte_and_the_vdl_follows() -> None:
         assert f.shipper.held_everywhere == f.shipper.end
 
 
+async def test_nodes_without_space_renew_the_lease_and_get_the_wal_later() -> None:
+    async with shipping_to_six() as f:
+        for node in f.nodes[:2]:
+            node.has_space = False
+        f.push(b"a")
+        await f.durable()
+        await until_async(lambda: sum(link.disk_full for link in f.shipper.links) == 2)
+        assert not f.shipper.lacks_space
+        f.nodes[2].has_space = False
+        f.push(b"b")
+        await until_async(lambda: f.shipper.lacks_space)
+        since = monotonic()
+        await until_async(lambda: min(f.shipper.contacts) > since)
+        assert f.shipper.vdl == START + 1
+        for node in f.nodes:
+            node.has_space = True
+        await f.everywhere()
+        await until_async(lambda: not f.shipper.lacks_space)
+
+
 async def test_a_node_that_is_away_holds_what_is_held_everywhere() -> None:
     async with shipping_to_six(down=1) as f:
         f.push(b"a" * 1000)

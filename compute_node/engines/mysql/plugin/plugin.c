@@ -7,6 +7,7 @@
  *	guard.c				refuses what the volume cannot store, and what no privilege prevents
  *	replay.c			a reader replays only what is deterministic, under the writer's settings
  *	agent.c				asks the agent
+ *	disk_full.c			refuses writes while the storage nodes' disks are full
  *	authentication.c	IAM tokens, and the agent's own login
  *	connections.c		reserves connections for Boreal
  *	throttle.c			the CPU limit of an instance's size or capacity
@@ -91,6 +92,7 @@ init(void *plugin)
 		perror(options.budget_file);
 		return 1;
 	}
+	init_disk_full();
 	millicores.value = &budget->millicores;
 	return !(init_tokens() && init_replay() && show_role_as_innodb_read_only() &&
 			 register_functions());
@@ -115,7 +117,8 @@ notify(Session *session, int event_class, const void *event)
 	{
 		if (((const QueryEvent *) event)->kind == QUERY_START)
 			throttle(session);
-		return refuse_statement(session, event) || !prepare_replay(session, event);
+		return refuse_statement(session, event) || refuse_on_full_disk(session, event) ||
+			   !prepare_replay(session, event);
 	}
 	rewrite_query(session, event);
 	return 0;

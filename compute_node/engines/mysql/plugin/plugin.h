@@ -39,6 +39,8 @@ void throttle(Session *);
 bool is_import_applier(Session *);
 bool is_client(Session *); /* or an import's applier; not the agent, a reader or its applier */
 bool refuse_connection(Session *, const ConnectionEvent *);
+void init_disk_full(void);
+bool refuse_on_full_disk(Session *, const QueryEvent *);
 bool refuse_statement(Session *, const QueryEvent *);
 
 #endif

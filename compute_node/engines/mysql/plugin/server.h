@@ -196,6 +196,7 @@ bool set_result_attribute(Call *, const char *name, const void *value) __asm__(
 enum { MODE_ANSI_QUOTES = 1 << 2, MODE_NO_BACKSLASH_ESCAPES = 1 << 20 };
 enum { ER_ACCESS_DENIED_ERROR = 1045, ER_NOT_SUPPORTED_YET = 1235 };
 enum {
+	ER_DISK_FULL = 1021,
 	ER_CON_COUNT_ERROR = 1040,
 	ER_SPECIFIC_ACCESS_DENIED_ERROR = 1227,
 	ER_OPTION_PREVENTS_STATEMENT = 1290

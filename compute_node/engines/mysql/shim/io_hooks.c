@@ -33,6 +33,8 @@ pread(int fd, void *buffer, size_t length, off_t offset)
 {
 	struct file *file = descriptor_get(fd).file;
 
+	if (file && offset >= 0 && read_uncached(file, buffer, offset, length))
+		return length;
 	if (file && offset >= 0 && !prepare_read(file, fd, offset, length))
 		return -1;
 	return NEXT(pread)(fd, buffer, length, offset);

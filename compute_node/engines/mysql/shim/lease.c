@@ -5,7 +5,7 @@
 #include "lease_file.h"
 #include "mysqld_symbols.h"
 
-static const struct lease_file *lease;
+static struct lease_file *lease;
 
 void
 lease_init(const char *page_socket)
@@ -14,7 +14,20 @@ lease_init(const char *page_socket)
 	size_t length;
 
 	snprintf(path, sizeof path, "%s.lease", page_socket);
-	lease = map_file(path, false, &length);
+	lease = map_file(path, true, &length);
+}
+
+/* These two are for the plugin's disk_full.c. */
+EXPORT bool
+boreal_disk_full(void)
+{
+	return lease && lease_disk_full(lease);
+}
+
+EXPORT void
+boreal_count_drop(void)
+{
+	__atomic_add_fetch(&lease->drops, 1, __ATOMIC_SEQ_CST);
 }
 
 static bool

@@ -3,6 +3,7 @@
 #include <inttypes.h>
 #include <sys/queue.h>
 
+#include "disk_space.h"
 #include "local_file.h"
 #include "page_client.h"
 #include "wal.h"
@@ -146,6 +147,22 @@ fill_hole(struct file *file, int fd, uint64_t block, uint64_t end)
 			 (fetch.end - fetch.first > 1 && fetch_and_store(file, fd, block, block + 1));
 	end_fetch(&fetch);
 	return filled;
+}
+
+bool
+read_uncached(struct file *file, void *page, uint64_t offset, uint64_t length)
+{
+	const uint64_t block = offset / BLOCK_BYTES;
+	bool valid;
+
+	if (file->kind != FILE_TABLESPACE || length != BLOCK_BYTES || offset % BLOCK_BYTES != 0 ||
+		!is_hole(file, block) || has_space_for_cache() ||
+		!fetch_blocks(file->number, file->space, block, 1, page))
+		return false;
+	pthread_mutex_lock(&file->lock);
+	valid = !file->removed && is_hole(file, block); /* as in `store_blocks` */
+	pthread_mutex_unlock(&file->lock);
+	return valid;
 }
 
 bool

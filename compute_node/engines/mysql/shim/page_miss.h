@@ -5,6 +5,9 @@
 #pragma once
 #include "file_table.h"
 
+/* On a nearly full disk, reads a missing page without storing it. False: use `fill_holes`. */
+bool read_uncached(struct file *file, void *page, uint64_t offset, uint64_t length);
+
 /* Fetches the holes in a range of bytes. False, with EIO, if storage did not deliver one. */
 bool fill_holes(struct file *file, int fd, uint64_t offset, uint64_t length);
 

@@ -14,6 +14,7 @@
  *	client_notice.c		tells a reader's agent of logins
  *	rds_settings.c		rds.force_ssl and rds.logical_replication
  *	global_rpo.c		rds.global_db_rpo
+ *	disk_full.c			refuses writes while the storage nodes' disks are full
  *	remote_apply.c		tells the agent of commits that wait for the readers
  *	exported_log.c		the server's log in Aurora's format, for log exports
  *	hot_pages.c			lists and prewarms shared buffers
@@ -56,6 +57,7 @@ _PG_init(void)
 	init_remote_apply(); /* callbacks run last to first: this one after the wait for the RPO */
 	init_global_rpo();
 	init_commands();
+	init_disk_full();
 	init_hot_pages();
 	init_buffer_release();
 	init_index_prefetch();

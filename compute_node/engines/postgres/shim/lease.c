@@ -1,5 +1,6 @@
 #include "lease.h"
 
+#include "disk_space.h"
 #include "lease_file.h"
 #include "pg_symbols.h"
 
@@ -36,6 +37,30 @@ boreal_count_remote_apply(int change)
 {
 	if (lease)
 		__atomic_add_fetch(&lease->remote_apply_commits, (uint64_t) change, __ATOMIC_SEQ_CST);
+}
+
+/* These three are for the extension's disk_full.c. */
+EXPORT bool
+boreal_disk_full(void)
+{
+	return lease && lease_disk_full(lease);
+}
+
+EXPORT void
+boreal_count_drop(void)
+{
+	__atomic_add_fetch(&lease->drops, 1, __ATOMIC_SEQ_CST);
+}
+
+/* Whether the WAL up to `end` could fill this disk, once six nodes have stored and indexed it. */
+EXPORT bool
+boreal_wal_outruns_disk(uint64_t end)
+{
+	enum { HARMLESS_BYTES = 4 << 20, COPIES = 8 };
+	const uint64_t durable = durable_lsn();
+
+	return end > durable && end - durable > HARMLESS_BYTES &&
+		   !has_space(100, COPIES * (end - durable));
 }
 
 static bool

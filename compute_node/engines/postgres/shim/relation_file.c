@@ -4,6 +4,7 @@
 
 #include "agent_client.h"
 #include "cache_reuse.h"
+#include "disk_space.h"
 #include "invalidation.h"
 #include "page_miss.h"
 #include "pg_symbols.h"
@@ -125,6 +126,18 @@ is_shared_buffer(const void *address)
 	return (uintptr_t) address - (uintptr_t) *pg.BufferBlocks < (uintptr_t) *pg.NBuffers * BLCKSZ;
 }
 
+static bool
+may_cache(void)
+{
+	enum { PAGES_PER_CHECK = 64 };
+	static unsigned pages;
+	static bool allowed;
+
+	if (pages++ % PAGES_PER_CHECK == 0)
+		allowed = has_space_for_cache();
+	return allowed;
+}
+
 /* Failure is harmless, but a partial page would later be taken for a whole one. */
 static void
 cache_page(int fd, const struct page_tag *tag, const char *page, off_t offset)
@@ -171,7 +184,7 @@ fill_holes(int fd, char *buffer, size_t length, off_t offset)
 		if (is_zeros(page, BLCKSZ))
 			continue;
 		memcpy(buffer + (from - offset), page + (from - block_start), part);
-		if (files[fd].writable && is_shared_buffer(buffer))
+		if (files[fd].writable && is_shared_buffer(buffer) && may_cache())
 			cache_page(fd, &tag, page, block_start);
 	}
 	return true;

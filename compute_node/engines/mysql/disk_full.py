@@ -1,0 +1,61 @@
+"""MySQL's part in `shipping.disk_full`. plugin/disk_full.c refuses the statements."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable
+from typing import Final
+
+import pymysql
+
+from boreal.engines.mysql.volume_state import VolumeState
+from boreal.errors import NotNow
+from compute_node.config import ADMIN
+from compute_node.engines.mysql.replication.binlog_dump import binlogs_of
+from compute_node.engines.mysql.server.server import Mysqld
+from compute_node.engines.mysql.server.session import Arguments, Row
+from compute_node.shipping.disk_full import ServerSteps
+
+_PURGE_WITHIN_S: Final = 25
+"""Enough for `BinlogPurger`, unless a reader, an integration or a retention period holds one."""
+_WRITE: Final = re.compile(
+    r"(?>\s|/\*.*?\*/)*+(insert|replace|update|delete|load|create|alter|optimize)\b",
+    re.IGNORECASE | re.DOTALL,
+)
+
+
+class MysqlSteps(ServerSteps):
+    """The SQL that a writer runs on full storage."""
+
+    def __init__(self, mysqld: Mysqld, state: Callable[[], VolumeState]) -> None:
+        """`state` returns the durable state of the volume."""
+        self._mysqld = mysqld
+        self._state = state
+
+    async def interrupt_writes(self) -> None:
+        """The plugin sees only the start of a statement."""
+        # Not information_schema.processlist, which needs a temporary table on the disk.
+        for session, user, *_, state, sql in await self._execute("SHOW FULL PROCESSLIST"):
+            is_client = user not in {ADMIN, "system user"}
+            if is_client and _WRITE.match(sql or "") and "commit" not in (state or ""):
+                await self._execute("KILL QUERY %s", (session,))
+
+    async def purge_logs(self) -> None:
+        """Close the binlog, and wait for its purge."""
+        await self.advance_wal()
+        for _ in range(_PURGE_WITHIN_S):
+            await asyncio.sleep(1)
+            if len(binlogs_of(self._state())) == 1:
+                return
+
+    async def advance_wal(self) -> None:
+        """A new binlog is WAL that no replica has to apply."""
+        await self._execute("FLUSH BINARY LOGS")
+
+    async def _execute(self, sql: str, arguments: Arguments = None) -> list[Row]:
+        try:
+            with self._mysqld.own_session() as session:
+                return await session.execute(sql, arguments)
+        except pymysql.Error as error:
+            raise NotNow(f"MySQL failed a statement of the agent: {error}") from error

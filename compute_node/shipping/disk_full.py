@@ -1,0 +1,158 @@
+"""The writer on full storage: it refuses clients' writes, and gets back the space of dropped data.
+
+Dropped data normally stays for the restore window, which moves only as more WAL is written. So a
+user who drops data while writes are refused gives up the window before that drop. A full disk alone
+never shortens it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final, NoReturn, Protocol
+
+from boreal.errors import BorealError, StaleEpoch
+from boreal.observability import logs
+from boreal.types import KEPT_BUNDLES, Lsn, format_lsn
+from compute_node.shipping.bundle_scheduler import BundleScheduler
+from compute_node.shipping.shipper import Shipper
+from compute_node.storage.volume_client import VolumeClient
+
+_STEP_S: Final = 1.0
+_BUNDLES: Final = 4 * KEPT_BUNDLES
+"""Only bundles move the GC horizon. These allow for a node whose index is some seconds behind."""
+_MIN_DROPPED_BYTES: Final = 4 * 1024 * 1024
+"""Less is not worth a restore window: an application may drop small tables all the time."""
+
+_log = logs.Log()
+
+
+class WriteGate(Protocol):
+    """What the server shares with the agent: `compute_node.lease.Lease`."""
+
+    def set_disk_full(self, *, full: bool) -> None:
+        """Refuse the clients' writes, or allow them again."""
+
+    @property
+    def drops(self) -> int:
+        """How many DROP and TRUNCATE statements have begun while writes were refused."""
+
+
+class ServerSteps:
+    """What an engine's server needs the agent to do; by default nothing. They raise BorealError."""
+
+    async def interrupt_writes(self) -> None:
+        """End the clients' statements that are still writing."""
+
+    async def purge_logs(self) -> None:
+        """Delete the server's own logs in the volume, which may have the dropped data too."""
+
+    async def advance_wal(self) -> None:
+        """Write some WAL, unless taking a bundle does."""
+
+
+class DiskFullHandler:
+    """One writer's task. It does nothing while storage has space."""
+
+    def __init__(
+        self,
+        storage: VolumeClient,
+        shipper: Shipper,
+        bundles: BundleScheduler,
+        gate: WriteGate,
+        server: ServerSteps,
+    ) -> None:
+        self._storage = storage
+        self._shipper = shipper
+        self._bundles = bundles
+        self._gate = gate
+        self._server = server
+        self._full = asyncio.Event()
+        self._measured_at = Lsn(0)
+        self._size_bytes = 0
+        self._peak_bytes = 0
+        """The database's size before the drops that are not settled yet."""
+        self._settled_drops = 0
+        self._bundles_due = 0
+        self._reclaims = False
+
+    async def run(self) -> NoReturn:
+        """Work until cancelled. Raises StaleEpoch once fenced."""
+        self._shipper.watch_disks(self._publish)
+        try:
+            self._publish()
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._keep_interrupting())
+                while True:
+                    await self._full.wait()
+                    await self._make_room()
+        finally:
+            self._shipper.watch_disks(lambda: None)
+
+    def _publish(self) -> None:
+        full = self._shipper.lacks_space
+        if full == self._full.is_set():
+            return
+        self._gate.set_disk_full(full=full)
+        if full:
+            self._full.set()
+            _log.warning("writes are refused: the storage nodes' disks are full")
+        else:
+            self._full.clear()
+            _log.info("writes are accepted again")
+
+    async def _keep_interrupting(self) -> NoReturn:
+        while True:
+            await self._full.wait()
+            await _attempt(self._server.interrupt_writes)
+
+    async def _make_room(self) -> None:
+        """Return once writes are accepted, and what was dropped meanwhile has been reclaimed."""
+        self._measured_at, self._peak_bytes, self._bundles_due = Lsn(0), 0, _BUNDLES
+        # The drop itself can end the shortage, by way of the instance's cache.
+        last_steps = _BUNDLES
+        while last_steps or self._bundles_due:
+            await _attempt(self._step)
+            last_steps = _BUNDLES if self._full.is_set() else max(last_steps - 1, 0)
+        self._settled_drops = self._gate.drops
+
+    async def _step(self) -> None:
+        if await self._has_shrunk():
+            await self._server.purge_logs()
+            self._settled_drops, self._peak_bytes = self._gate.drops, 0
+            self._bundles_due, self._reclaims = _BUNDLES, True
+            self._shipper.set_reclaim_lsn(self._shipper.vdl)
+            _log.warning(
+                "data was dropped on a full disk: earlier states are given up",
+                before=format_lsn(self._shipper.vdl),
+            )
+        if self._bundles_due:
+            if self._reclaims:
+                await self._server.advance_wal()
+            await self._bundles.take()
+            self._bundles_due -= 1
+        if not self._bundles_due:
+            self._reclaims = False
+            self._shipper.set_reclaim_lsn(Lsn(0))  # the nodes' fast path does not take it
+
+    async def _has_shrunk(self) -> bool:
+        """Whether a client has dropped enough data since the peak."""
+        if (vdl := self._shipper.vdl) != self._measured_at:
+            blocks = sum((await self._storage.list_relations(vdl)).values())
+            self._size_bytes = blocks * self._storage.engine.pages.page_bytes
+            self._measured_at = vdl
+        if self._gate.drops == self._settled_drops:
+            self._peak_bytes = 0  # a rollback or a purge is not the user's request
+        self._peak_bytes = max(self._peak_bytes, self._size_bytes)
+        return self._peak_bytes - self._size_bytes >= _MIN_DROPPED_BYTES
+
+
+async def _attempt(step: Callable[[], Awaitable[None]]) -> None:
+    """Run a step that the caller repeats, and pause."""
+    try:
+        await step()
+    except StaleEpoch:
+        raise
+    except (BorealError, OSError) as error:
+        _log.info("cannot make room for now", reason=str(error))
+    await asyncio.sleep(_STEP_S)
