@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from boreal.client.control import connect, if_reachable
+from boreal.disk_space import release_reserves
 from boreal.errors import BadUsage
 from boreal.local import aws, cluster, pending_change, warehouse
 from boreal.local.aws import NAME as AWS
@@ -57,6 +58,7 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
     """
     reporter = reporter or Silent()
     processes = LocalProcesses(options.data_dir, reporter.notice)
+    release_reserves(options.data_dir)
     with prepared(options.data_dir) as found, processes.one_command_at_a_time():
         try:
             _end_strays(processes, reporter)

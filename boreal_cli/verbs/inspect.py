@@ -53,14 +53,16 @@ def status(data_dir: Path, as_json: bool, watch: bool) -> None:
       writer     the name of the instance appointed last, or null
       storage    for each node: name, zone, process, pid, alive, silent_ms,
                  promised_epoch, scl, lag_bytes (behind the VDL), indexed_lsn,
-                 indexed_lag_bytes (behind its SCL), failure
+                 indexed_lag_bytes (behind its SCL), failure, disk_full,
+                 free_bytes
       compute    for each instance: name, role, tier, process, pid, address,
                  alive, silent_ms, state, takes_clients, cut_off, epoch, incarnation,
                  vdl, flush_lsn, received_lsn, replay_lsn, lag_bytes and
                  lag_ms (of readers, behind the VDL), bundle_end_lsn,
                  timeline, postgres_pid, postgres_port, shipped_bytes,
                  rpo_blocked (commits wait for a secondary), draining (a reader
-                 that auto scaling is about to remove),
+                 that auto scaling is about to remove), refuses_writes (storage
+                 is full),
                  links (node, state, scl, ack_latency_us), and postgres or
                  mysql (version, origin). postgres_pid and postgres_port are
                  the server's, whatever the engine
