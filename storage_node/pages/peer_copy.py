@@ -101,7 +101,7 @@ class _Copy:
         else:
             imported, initial = await opened(base.volume).as_base(base)
         index, materializer = volume.open_index(imported, initial, log_start=Lsn(0))
-        with closing(index), raising_no_space():
+        with closing(index), raising_no_space(volume.store.directory):
             for lsn in self._points:
                 await self._reach(index, materializer, lsn)
         remove_plan(volume.store.directory)  # no `await` from here until the volume has started
