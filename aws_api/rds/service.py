@@ -28,7 +28,7 @@ from aws_api.rds.global_database import role_changes
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, ParameterGroups
 from aws_api.rds.refusals import OF_ANY_REGION, require_own_region
 from aws_api.wire.errors import AwsError
-from boreal.errors import BorealError, NotNow, UnknownOutcome, Unreachable
+from boreal.errors import BorealError, NotNow, RecoveryNeeded, UnknownOutcome, Unreachable
 from boreal.quotas import CLUSTERS, SNAPSHOTS
 
 HANDLERS: Final[Mapping[str, Handler]] = {
@@ -115,7 +115,7 @@ async def handle(
             require_own_region(context, value, "InvalidParameterValue")
     try:
         return _page(await handler(context, parameters), parameters)
-    except (Unreachable, UnknownOutcome) as error:
+    except (Unreachable, UnknownOutcome, RecoveryNeeded) as error:
         message = f"The control plane does not answer: {error.message}"
         raise AwsError("ServiceUnavailable", message, status=503) from error
     except NotNow as error:
