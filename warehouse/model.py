@@ -7,6 +7,7 @@ can hold a value.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum, StrEnum
@@ -52,7 +53,13 @@ class Column:
     is_array: bool = False
     """Whether values are arrays of `kind`, in PostgreSQL's syntax."""
     source_type: str = ""
-    """The source's name of the type, for messages."""
+    """The source's name of the type."""
+
+    @property
+    def padded_length(self) -> int | None:
+        """The n of PostgreSQL's char(n), 0 if it has none, and None for every other type."""
+        found = re.fullmatch(r"character\((\d+)\)|bpchar", self.source_type)
+        return int(found[1] or 0) if found else None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -15,7 +15,7 @@ from typing import NoReturn
 
 from sqlglot.tokenizer_core import TokenType
 
-from warehouse.query import dialect
+from warehouse.query import parser
 from warehouse.query.databases import DEFAULT_SCHEMA
 from warehouse.query.errors import StatementError
 
@@ -61,7 +61,7 @@ Command = CreateDatabase | DropDatabase | RenameDatabase | Refresh
 class _Reader:
     def __init__(self, sql: str) -> None:
         self._sql = sql
-        self._tokens = deque(dialect.tokenize(sql))
+        self._tokens = deque(parser.tokenize(sql))
 
     def take(self, *words: str) -> bool:
         """Consume these keywords or signs if they come next."""

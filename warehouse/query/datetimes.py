@@ -9,6 +9,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from warehouse.query.datetime_input import from_text
 from warehouse.query.errors import StatementError
 
 _SPELLINGS: Final = {
@@ -117,16 +118,23 @@ def date_part(arguments: Sequence[str]) -> str:
     part, time = _exactly(2, arguments, "DATE_PART")
     if (field := _part(part, _FIELDS)) == "second":
         return f"CAST(date_part('microsecond', {_typed(time)}) AS DOUBLE) / 1000000"
-    return f"CAST(date_part('{field}', {_typed(time)}) AS DOUBLE)"
+    return f"CAST({_field(field, time)} AS DOUBLE)"
 
 
 def extract(part: str, time: str) -> str:
     """EXTRACT(part FROM time): a whole number."""
     field = _part(part, _FIELDS | {"millisecond"})
-    value = f"date_part('{field}', {_typed(time)})"
+    value = _field(field, time)
     if field == "epoch":
         return f"CAST(floor({value}) AS BIGINT)"
     return f"({value} % 1000)" if field == "millisecond" else value
+
+
+def _field(field: str, time: str) -> str:
+    """For DuckDB, 1 BC is the year 0."""
+    value = f"date_part('{field}', {_typed(time)})"
+    is_bc = f"{value} < 1 AND typeof({time}) <> 'INTERVAL'"
+    return f"({value} - CAST({is_bc} AS INTEGER))" if field == "year" else value
 
 
 def convert_timezone(arguments: Sequence[str]) -> str:
@@ -169,6 +177,8 @@ def strptime(arguments: Sequence[str]) -> str:
     ]
     if "%Y" not in codes:  # the default year differs
         raise StatementError(f"the format {literal} is not supported: it needs YYYY")
+    if "%I" in codes and "%p" not in codes:  # 12 is midnight then
+        text, codes = f"({text}) || ' AM'", [*codes, " %p"]
     return f"strptime({text}, '{''.join(codes)}')"
 
 
@@ -207,4 +217,4 @@ def _timestamp(sql: str) -> str:
 
 def _typed(sql: str) -> str:
     """DuckDB cannot choose among its overloads for a string or a parameter."""
-    return _timestamp(sql) if re.fullmatch(r"'[^']*'|\$\w+|NULL", sql) else sql
+    return from_text(sql, "TIMESTAMP") if re.fullmatch(r"'[^']*'|\$\w+|NULL", sql) else sql

@@ -1,4 +1,4 @@
-"""sqlglot's parser of Redshift and generator of DuckDB, limited to what keeps its meaning. Pure.
+"""sqlglot's generator of DuckDB, limited to what keeps its meaning. Pure.
 
 sqlglot translates as best it can. Here a kind of syntax node is refused unless it is listed, and
 calls are left to `functions`.
@@ -8,25 +8,21 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from itertools import pairwise
+from decimal import Decimal
 from typing import Any, ClassVar, Final
 
 from sqlglot import ErrorLevel, exp
 from sqlglot.dialects.duckdb import DuckDB
-from sqlglot.dialects.redshift import Redshift
-from sqlglot.errors import ParseError, SqlglotError
+from sqlglot.errors import SqlglotError
 from sqlglot.generators.duckdb import DuckDBGenerator
-from sqlglot.parsers.redshift import RedshiftParser
-from sqlglot.tokenizer_core import Token, TokenType
 
-from warehouse.query import datetimes, functions
+from warehouse.query import datetime_input, datetimes, functions, operators
 from warehouse.query.errors import StatementError
+from warehouse.query.parser import WORD
+from warehouse.replica.types import MAX_DIGITS
 
 _MAX_SQL_CHARACTERS: Final = 4 << 20
 """Of a translation. Some repeat an argument, so nesting multiplies the size."""
-_NODES_PER_TOKEN: Final = 20
-"""Bounds the parser's backtracking."""
-_WORD: Final = re.compile(r"[0-9a-zA-Z_]+")
 
 
 class Unrounded(exp.Expression):
@@ -34,6 +30,12 @@ class Unrounded(exp.Expression):
 
     DuckDB would round it to the other operand's type, so that `quantity > '1.5'` missed 2.
     """
+
+
+class Converted(exp.Expression):
+    """What `coercion` has added: `to_sql` makes its SQL from that of its expressions."""
+
+    arg_types: ClassVar[dict[str, bool]] = {"expressions": True, "to_sql": True}
 
 
 _NODES: Final = frozenset(
@@ -66,69 +68,17 @@ _CHARACTER_TYPES: Final = (
     *(exp.DType.BPCHAR, exp.DType.VARCHAR, exp.DType.NVARCHAR, exp.DType.TEXT),
 )
 _TIME_TYPES: Final = (exp.DType.TIME, exp.DType.TIMESTAMP, exp.DType.TIMESTAMPTZ)
-_SYNTAX_FUNCTIONS: Final = (
-    "CAST TRY_CAST CONVERT EXTRACT LISTAGG STRING_AGG POSITION SUBSTRING TRIM".split()
-)
 
 
-class _Parser(RedshiftParser):
-    FUNCTIONS: ClassVar[dict[str, Any]] = {  # APPROXIMATE needs to recognize this one
-        "COUNT": RedshiftParser.FUNCTIONS["COUNT"]
-    }
-    FUNCTION_PARSERS: ClassVar[dict[str, Any]] = {
-        name: RedshiftParser.FUNCTION_PARSERS[name] for name in _SYNTAX_FUNCTIONS
-    }
-    CONSTRAINT_PARSERS: ClassVar[dict[str, Any]] = {
-        **RedshiftParser.CONSTRAINT_PARSERS,
-        "DISTKEY": lambda _: exp.DistKeyProperty(),
-        "SORTKEY": lambda _: exp.SortKeyProperty(),
-    }
-    SUPPORTS_IMPLICIT_UNNEST = False  # it would misread `FROM sales.sales, sales.items`
-
-    def _warn_unsupported(self) -> None:
-        """The base class logs the statement, which may hold users' data."""
-
-
-def tokenize(sql: str) -> list[Token]:
-    """The tokens of one statement, without final semicolons. Raises StatementError."""
-    try:
-        tokens = Redshift().tokenize(sql)
-    except SqlglotError:
-        raise StatementError("syntax error: a quote or a comment does not end") from None
-    while tokens and tokens[-1].token_type is TokenType.SEMICOLON:
-        tokens.pop()
-    if not tokens:
-        raise StatementError("the statement is empty")
-    if any(token.token_type is TokenType.SEMICOLON for token in tokens):
-        raise StatementError("give one statement at a time, or several to BatchExecuteStatement")
-    for colon, name in pairwise(tokens):  # a parameter's name may be a keyword or a number
-        if colon.token_type is TokenType.COLON and _WORD.fullmatch(
-            sql, colon.end + 1, name.end + 1
-        ):
-            name.token_type, name.text = TokenType.VAR, sql[colon.end + 1 : name.end + 1]
-    return tokens
-
-
-def parse(tokens: list[Token], sql: str) -> exp.Expr:
-    """Raises StatementError."""
-    parser = _Parser(dialect=Redshift(), max_nodes=_NODES_PER_TOKEN * len(tokens) + 1000)
-    try:
-        tree = next(iter(parser.parse(tokens, sql)), None)  # none if it starts with ELSE
-    except ParseError as error:
-        where = next(iter(error.errors), {})
-        raise StatementError(
-            f'syntax error at or near "{str(where.get("highlight"))[:60]}" '
-            f"(line {where.get('line')}, column {where.get('col')})"
-        ) from None
-    if tree is None:
-        raise StatementError(f'syntax error at or near "{tokens[0].text[:60]}"')
-    return tree
+def check(tree: exp.Expr) -> None:
+    """Raise StatementError if a node of the tree has no translation."""
+    for node in tree.walk():
+        _check(node)
 
 
 def generate(tree: exp.Expr) -> str:
-    """DuckDB's SQL, with every name quoted. Raises StatementError."""
-    for node in tree.walk():
-        _check(node)
+    """DuckDB's SQL for a checked tree, with every name quoted. Raises StatementError."""
+    operators.parenthesize(tree)
     generator = _Generator(
         dialect=DuckDB(), identify=True, comments=False, unsupported_level=ErrorLevel.RAISE
     )
@@ -147,9 +97,13 @@ def _check(node: exp.Expr) -> None:
         has_precision = node.expressions and node.this in _TIME_TYPES
         is_known = is_known and node.this in _TYPES and not has_precision
     elif isinstance(node, exp.Var):  # it is generated without quotes
-        is_known = bool(_WORD.fullmatch(node.name))
+        is_known = bool(WORD.fullmatch(node.name))
     elif isinstance(node, exp.Alias):  # the tokenizer takes `5 #3` for an alias
         is_known = not node.alias.startswith("#") or node.args["alias"].quoted
+    elif isinstance(node, exp.LimitOptions):
+        is_known = not (node.args.get("with_ties") or node.args.get("percent"))
+    elif isinstance(node, exp.Anonymous) and node.name.lower() == "generate_series":
+        is_known = isinstance(node.parent, exp.Table | exp.Unnest | exp.Anonymous)  # else a list
     if not is_known:
         shown = node.sql("redshift", unsupported_level=ErrorLevel.IGNORE)[:80]
         raise StatementError(f"not supported: {shown} ({type(node).__name__})")
@@ -177,11 +131,41 @@ def _unrounded(generator: DuckDBGenerator, node: Unrounded) -> str:
     )
 
 
+def _literal(generator: DuckDBGenerator, node: exp.Literal) -> str:
+    """DuckDB reads a number with an exponent, or with too many digits, as a DOUBLE."""
+    if not node.is_string:
+        if sum(map(str.isdecimal, node.name.lstrip("0"))) > MAX_DIGITS:
+            raise StatementError(f"a number has more than {MAX_DIGITS} digits")
+        if re.fullmatch(r"[\d.]{1,9}[eE][-+]?\d", node.name):
+            digits = f"{Decimal(node.name):f}"
+            return digits if "." in digits else f"{digits}."
+    return generator.literal_sql(node)
+
+
+def _predicate(generator: DuckDBGenerator, node: exp.Expr) -> str:
+    sql = operators.on_rows(node, generator.sql)
+    return _bounded(sql or getattr(generator, f"{node.key}_sql")(node))
+
+
+def _regexp_like(generator: DuckDBGenerator, node: exp.RegexpLike | exp.RegexpILike) -> str:
+    """With the option s, a dot matches a newline."""
+    options = "is" if isinstance(node, exp.RegexpILike) else "s"
+    subject, pattern = generator.sql(node.this), generator.sql(node.expression)
+    return f"regexp_matches({subject}, {pattern}, '{options}')"
+
+
+def _trim(generator: DuckDBGenerator, node: exp.Trim) -> str:
+    name = {"LEADING": "ltrim", "TRAILING": "rtrim"}.get(node.text("position").upper(), "btrim")
+    return _call(generator, name, node.this, node.expression)
+
+
 def _anonymous(generator: DuckDBGenerator, node: exp.Anonymous) -> str:
     return _call(generator, node.name.lower(), *node.expressions)
 
 
 def _substring(generator: DuckDBGenerator, node: exp.Substring) -> str:
+    if node.args.get("start") and node.args["start"].is_string and not node.args.get("length"):
+        raise StatementError("SUBSTRING takes no pattern; use REGEXP_SUBSTR")
     return _call(generator, "substring", node.this, node.args.get("start"), node.args.get("length"))
 
 
@@ -206,7 +190,7 @@ def _cast(generator: DuckDBGenerator, node: exp.Cast) -> str:
     keyword = "TRY_CAST" if isinstance(node, exp.TryCast) else "CAST"
     sql = f"{keyword}({generator.sql(node.this)} AS {generator.sql(node.to)})"
     if node.to.this is exp.DType.DECIMAL:
-        return f"(+{sql})"  # so that `rounding` can tell it from DuckDB's own casts
+        return f"(+{sql})"  # so that `implicit_casts` can tell it from DuckDB's own casts
     if node.to.this in _CHARACTER_TYPES and isinstance(node.this, exp.Column) and node.this.table:
         sql = (  # it may be `column.key` of a SUPER value, whose strings lose their quotes
             f"CASE WHEN typeof({generator.sql(node.this)}) = 'JSON' "
@@ -242,7 +226,7 @@ def _interval(generator: DuckDBGenerator, node: exp.Interval) -> str:
     if not isinstance(node.this, exp.Literal):
         raise StatementError("INTERVAL takes a constant; multiply it, or use DATEADD")
     text = exp.Literal.string(f"{node.name} {node.text('unit')}".strip())
-    return f"CAST({generator.sql(text)} AS INTERVAL)"
+    return datetime_input.from_text(generator.sql(text), "INTERVAL")
 
 
 def _within_group(generator: DuckDBGenerator, node: exp.WithinGroup) -> str:
@@ -260,6 +244,10 @@ def _within_group(generator: DuckDBGenerator, node: exp.WithinGroup) -> str:
 
 
 _OVERRIDES: Final[dict[type[exp.Expr], Callable[..., str]]] = {
+    **dict.fromkeys(operators.ON_ROWS, _predicate),
+    Converted: lambda generator, node: _bounded(
+        node.args["to_sql"](*map(generator.sql, node.expressions))
+    ),
     exp.Anonymous: _anonymous,
     exp.AtTimeZone: lambda generator, node: _bounded(
         datetimes.at_time_zone(generator.sql(node.this), generator.sql(node, "zone"))
@@ -277,10 +265,14 @@ _OVERRIDES: Final[dict[type[exp.Expr], Callable[..., str]]] = {
     exp.ILike: _like,
     exp.Interval: _interval,
     exp.Like: _like,
+    exp.Literal: _literal,
     exp.Not: lambda generator, node: f"(NOT {generator.sql(node.this)})",
+    exp.RegexpILike: _regexp_like,
+    exp.RegexpLike: _regexp_like,
     exp.RespectNulls: _nulls,
     exp.SimilarTo: _similar_to,
     exp.Substring: _substring,
+    exp.Trim: _trim,
     exp.TryCast: _cast,
     Unrounded: _unrounded,
     exp.WithinGroup: _within_group,

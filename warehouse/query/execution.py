@@ -17,17 +17,19 @@ from boreal.rpc.generated import warehouse_query_pb2 as pb
 from warehouse.query import (
     administration,
     commands,
+    implicit_casts,
     missing_tables,
     result_types,
-    rounding,
     system_views,
 )
 from warehouse.query.administration import Integrations
 from warehouse.query.databases import Database
 from warehouse.query.errors import StatementError
+from warehouse.query.inference import Field
 from warehouse.query.limits import MIB
 from warehouse.query.namespaces import Namespace, Namespaces, begin
 from warehouse.query.resolution import Scope
+from warehouse.query.table_fields import TableFields
 from warehouse.query.translation import Outcome, Translated, translate
 from warehouse.query.watchdog import Watchdog
 
@@ -51,6 +53,8 @@ _ADVICE: Final = re.compile(
     r"\s*(\n\nLINE \d|Did you mean|Candidate functions|Possible solutions|Use TRY\().*", re.DOTALL
 )
 """It is about the generated SQL, hidden tables, or settings that users cannot change."""
+_UNREAD_TIME: Final = re.compile(r"\[(.*)\]( cannot be read as \w+; [^'\"]*)", re.DOTALL)
+"""The message of `datetime_input`, within that of DuckDB's cast."""
 
 
 class Cancelled(Exception):
@@ -147,8 +151,8 @@ class Execution:
             if len(self._request.sqls) > 1 and commands.parse(sql):
                 raise StatementError("a statement about a database cannot be part of a transaction")
             statement = translate(sql, scope, self._request.parameters)
-            is_removal = statement.sql.startswith(("DROP", "TRUNCATE"))
-            if statement.uses.written and not is_removal and (full := self._watchdog.check_room()):
+            needs_room = statement.uses.written and not statement.is_removal
+            if needs_room and (full := self._watchdog.check_room()):
                 raise StatementError(f"the statement was refused because {full}")
         except StatementError:
             self._emit(pb.ExecuteEvent(started=index))  # so that the client knows which failed
@@ -159,9 +163,6 @@ class Execution:
         self, cursor: DuckDBPyConnection, statement: Translated, namespace: Namespace, scope: Scope
     ) -> int:
         self._check_stop()
-        parsed = cursor.extract_statements(statement.sql)
-        if len(parsed) != 1 or parsed[0].type not in _STATEMENT_TYPES[statement.outcome]:
-            raise StatementError("this statement is not supported")
         stream_of = partial(self._integrations.stream, namespace.id)
         if why := missing_tables.explain_shadowed(statement.uses, stream_of):
             raise StatementError(why)
@@ -175,27 +176,34 @@ class Execution:
             system_views.register(view, sources)
         values = {ours: self._request.parameters[x] for ours, x in statement.parameters.items()}
         try:
+            sql, fields = statement.to_sql(TableFields(cursor, scope.databases), values)
+            parsed = cursor.extract_statements(sql)
+            if len(parsed) != 1 or parsed[0].type not in _STATEMENT_TYPES[statement.outcome]:
+                raise StatementError("this statement is not supported")
             if statement.reads_rows:
-                rounding.check(cursor, statement.sql, values)
+                implicit_casts.check(cursor, sql, values)
             if statement.outcome is Outcome.ROWS:
-                return self._query(cursor, statement.sql, values)
+                return self._query(cursor, sql, values, fields)
             if statement.outcome is Outcome.PLAN:
-                plan = cursor.execute(f"EXPLAIN {statement.sql}", values).fetchall()[0][1]
+                plan = cursor.execute(f"EXPLAIN {sql}", values).fetchall()[0][1]
                 lines = scope.databases.with_user_names(plan).splitlines()
                 column = result_types.describe("QUERY PLAN", "VARCHAR")
                 return self._send([column], (json.dumps([line]) for line in lines))
-            answer = cursor.execute(statement.sql, values).fetchall()
+            answer = cursor.execute(sql, values).fetchall()
         except duckdb.CatalogException as error:
             if why := missing_tables.explain(str(error), statement.uses, scope, stream_of):
                 raise StatementError(scope.databases.with_user_names(why)) from None
             raise
         return int(answer[0][0]) if statement.outcome is Outcome.COUNT else -1
 
-    def _query(self, cursor: DuckDBPyConnection, sql: str, values: dict[str, str]) -> int:
+    def _query(
+        self, cursor: DuckDBPyConnection, sql: str, values: dict[str, str], fields: Sequence[Field]
+    ) -> int:
         """DuckDB prints the values: Python's types cannot hold all of its dates and intervals."""
         described = [row[:2] for row in cursor.execute(f"DESCRIBE {sql}", values).fetchall()]
         names = [f"c{index}" for index in range(len(described))]
-        texts = map(result_types.as_text, names, (kind for _, kind in described))
+        lengths = result_types.padded_lengths([name for name, _ in described], fields)
+        texts = map(result_types.as_text, names, (kind for _, kind in described), lengths)
         cursor.execute(
             f"SELECT to_json([{', '.join(texts)}]) FROM ({sql}) result({', '.join(names)})",  # noqa: S608
             values,
@@ -263,6 +271,8 @@ def _pages(rows: Iterable[str]) -> Iterator[pb.ResultRows]:
 
 def _message(error: Exception, namespace: Namespace) -> str:
     text = _ADVICE.sub("", str(error)) or "Out of Memory Error"
+    if isinstance(error, duckdb.ConversionException) and (time := _UNREAD_TIME.search(text[:500])):
+        return f'"{time[1]}"{time[2]}'
     if isinstance(error, duckdb.OutOfMemoryException | MemoryError):
         return f"{text.splitlines()[0]} (see --memory-mib and --temporary-mib)"
     return namespace.databases.with_user_names(text)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from itertools import pairwise
 from typing import Final
 
 from warehouse.query import datetimes
@@ -17,12 +18,11 @@ _SAME: Final = frozenset(
     """
     any_value bit_and bit_or bool_and bool_or count listagg max median min percentile_cont
     percentile_disc stddev stddev_pop stddev_samp sum var_pop var_samp variance
-    cume_dist dense_rank first_value lag last_value lead nth_value ntile percent_rank rank
+    cume_dist dense_rank first_value last_value nth_value ntile percent_rank rank
     row_number
     abs acos asin atan atan2 cbrt ceil ceiling cos cot degrees exp floor ln mod pi pow power radians
     random round sign sin sqrt tan trunc
-    ascii chr left length lower ltrim md5 repeat replace reverse right rtrim sha1 split_part strpos
-    translate upper
+    ascii chr left length lower md5 repeat replace right sha1 strpos translate
     coalesce greatest grouping least nullif last_day now version
     """.split()
 )
@@ -41,8 +41,8 @@ _JSON_TYPES: Final = (
     "WHEN 'UBIGINT' THEN 'number' WHEN 'DOUBLE' THEN 'number' ELSE lower(json_type({0})) END"
 )
 _START: Final = "CASE WHEN {1} < 1 THEN 1 ELSE {1} END"  # DuckDB would count from the end
-_SUBSTRING: Final = (
-    "CASE WHEN {2} < 0 THEN error('negative substring length not allowed') "
+_SUBSTRING: Final = (  # it fails by a cast: DuckDB refuses error() in a window's ORDER BY
+    "CASE WHEN {2} < 0 THEN chr(CAST('negative substring length not allowed' AS INTEGER)) "
     f"ELSE substring({{0}}, {_START}, CASE WHEN {{1}} >= 1 THEN {{2}} "
     "WHEN {1} + {2} < 1 THEN 0 ELSE {1} + {2} - 1 END) END"
 )
@@ -53,7 +53,7 @@ _TEMPLATES: Final[Mapping[tuple[str, int], str]] = {
         "+ CAST(CAST({0} AS TIMESTAMP) AS TIME) "
         "ELSE CAST({0} AS TIMESTAMP) + to_months(CAST({1} AS INTEGER)) END"
     ),
-    ("btrim", 1): "trim({0})",
+    ("btrim", 1): "trim({0}, ' ')",  # DuckDB's default is every kind of space
     ("btrim", 2): "trim({0}, {1})",
     ("char_length", 1): "length({0})",
     ("character_length", 1): "length({0})",
@@ -80,20 +80,27 @@ _TEMPLATES: Final[Mapping[tuple[str, int], str]] = {
     ("log", 2): "log({0}, {1})",
     ("lpad", 2): "lpad({0}, CAST({1} AS INTEGER), ' ')",
     ("lpad", 3): "lpad({0}, CAST({1} AS INTEGER), {2})",
+    ("ltrim", 1): "ltrim({0}, ' ')",
+    ("ltrim", 2): "ltrim({0}, {1})",
     ("nvl2", 3): "CASE WHEN {0} IS NOT NULL THEN {1} ELSE {2} END",
     ("octet_length", 1): "strlen({0})",
-    ("regexp_count", 2): "length(regexp_extract_all({0}, {1}))",
-    ("regexp_replace", 2): "regexp_replace({0}, {1}, '', 'g')",
+    ("regexp_count", 2): "length(regexp_extract_all({0}, {1}, 0, 's'))",
+    ("regexp_replace", 2): "regexp_replace({0}, {1}, '', 'gs')",
     ("regexp_replace", 3): (  # Redshift takes both $1 and \1 for a group
-        r"regexp_replace({0}, {1}, regexp_replace({2}, '\$(\d)', '\\\1', 'g'), 'g')"
+        r"regexp_replace({0}, {1}, regexp_replace({2}, '\$(\d)', '\\\1', 'g'), 'gs')"
     ),
-    ("regexp_substr", 2): "regexp_extract({0}, {1})",
+    ("regexp_substr", 2): "regexp_extract({0}, {1}, 0, 's')",
     ("replicate", 2): "repeat({0}, {1})",
+    ("reverse", 1): "array_to_string(list_reverse(string_split({0}, '')), '')",  # by code points
     ("rpad", 2): "rpad({0}, CAST({1} AS INTEGER), ' ')",
     ("rpad", 3): "rpad({0}, CAST({1} AS INTEGER), {2})",
+    ("rtrim", 1): "rtrim({0}, ' ')",
+    ("rtrim", 2): "rtrim({0}, {1})",
+    ("split_part", 3): "split_part({0}, CASE WHEN {1} = '' THEN chr(0) ELSE {1} END, {2})",
     **dict.fromkeys([("substr", 2), ("substring", 2)], f"substring({{0}}, {_START})"),
     **dict.fromkeys([("substr", 3), ("substring", 3)], _SUBSTRING),
     ("textlen", 1): "length({0})",
+    ("upper", 1): "replace(upper({0}), 'ẞ', 'ß')",  # PostgreSQL leaves ß as it is
 }
 """By name and number of arguments."""
 
@@ -119,6 +126,22 @@ def _json_path_text(arguments: Sequence[str]) -> str:
     return f"json_extract_string({arguments[0]}, {' || '.join(steps)})"
 
 
+def _lag(name: str, arguments: Sequence[str]) -> str:
+    """LAG or LEAD. DuckDB would round the default to the type of the value."""
+    if len(arguments) == 3 and not arguments[2].endswith(" NULLS"):
+        arguments = [f"CASE WHEN TRUE THEN {arguments[0]} ELSE {arguments[2]} END", *arguments[1:]]
+    return f"{name}({', '.join(arguments)})"
+
+
+def _check_alternatives(pattern: str) -> None:
+    """POSIX takes the longest alternative that matches, and RE2 the first."""
+    for group in re.split(r"[()']", pattern):
+        places = {text: place for place, text in reversed(list(enumerate(group.split("|"))))}
+        for short, long in pairwise(sorted(filter(str.isalnum, places))):
+            if long.startswith(short) and places[short] < places[long]:
+                raise StatementError(f"in the pattern, put {long[:40]} before {short[:40]}")
+
+
 _BUILDERS: Final[Mapping[str, Callable[[Sequence[str]], str]]] = {
     "convert_timezone": datetimes.convert_timezone,
     "date_add": datetimes.dateadd,
@@ -141,6 +164,10 @@ def call(name: str, arguments: Sequence[str]) -> str:
     """A call in DuckDB's SQL, as the arguments are already. Raises StatementError."""
     if name in _SAME or name in _DUCKDB_ONLY:
         return f"{name}({', '.join(arguments)})"
+    if name in ("lag", "lead"):
+        return _lag(name, arguments)
+    if name.startswith("regexp_") and len(arguments) > 1:
+        _check_alternatives(arguments[1])
     if template := _TEMPLATES.get((name, len(arguments))):
         return f"({template.format(*map(_operand, arguments))})"
     if builder := _BUILDERS.get(name):

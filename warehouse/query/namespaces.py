@@ -25,7 +25,7 @@ from warehouse.interfaces import Target
 from warehouse.query.databases import DEFAULT_DATABASE, DEFAULT_SCHEMA, Database, Databases
 from warehouse.query.errors import StatementError
 from warehouse.query.limits import Limits
-from warehouse.replica import HIDDEN_SCHEMA
+from warehouse.replica import HIDDEN_SCHEMA, catalog
 from warehouse.replica.target import DuckDbTarget
 
 _ID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -181,7 +181,9 @@ class Namespace:
         cursor.execute(f"DETACH DATABASE IF EXISTS {alias}")
         path = _literal(str(self._directory / f"{alias}.data"))
         cursor.execute(f"ATTACH {path} AS {alias} (TYPE duckdb)")
-        if not database.integration:
+        if database.integration:
+            catalog.upgrade(cursor, alias)
+        else:
             cursor.execute(f"CREATE SCHEMA IF NOT EXISTS {alias}.{DEFAULT_SCHEMA}")
             cursor.execute(f"CREATE SCHEMA IF NOT EXISTS {alias}.{HIDDEN_SCHEMA}")
             cursor.execute(f"CREATE TABLE IF NOT EXISTS {alias}.{_MARKER} (unused BOOLEAN)")

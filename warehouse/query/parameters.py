@@ -42,17 +42,21 @@ def bind(tree: exp.Expr, given: Mapping[str, str]) -> dict[str, str]:
 
 def _give_type(node: exp.Expr, value: str) -> None:
     parent = node.parent
-    if isinstance(parent, _ARITHMETIC) and (number := _NUMBER.fullmatch(value)):
+    if isinstance(parent, _ARITHMETIC) and (type_name := number_type(value)):
         if isinstance(parent, exp.Add) and _is_text(parent.left) and _is_text(parent.right):
             return  # Redshift would concatenate them, and DuckDB refuses
-        node.replace(exp.cast(node.copy(), _number_type(number[1], number[2] or "")))
+        node.replace(exp.cast(node.copy(), type_name))
     elif isinstance(parent, _COMPARISONS) and _FRACTION.fullmatch(value):
         other = parent.args.get("expression") if node is parent.this else parent.this
         if other and not _is_text(other) and not isinstance(other, exp.Any | exp.All | Unrounded):
             node.replace(Unrounded(this=node.copy()))
 
 
-def _number_type(whole: str, fraction: str) -> str:
+def number_type(text: str) -> str | None:
+    """A type that holds the number in `text` exactly; None if that is no plain number."""
+    if not (number := _NUMBER.fullmatch(text)):
+        return None
+    whole, fraction = number[1], number[2] or ""
     if fraction or len(whole) > 18:
         return f"DECIMAL({len(whole) + len(fraction)}, {len(fraction)})"
     return "INT" if int(whole) < 1 << 31 else "BIGINT"

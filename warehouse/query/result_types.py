@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 from boreal.rpc.generated.warehouse_query_pb2 import ResultColumn
+from warehouse.query.inference import Field
 
 _INT2: Final = "int2", 5, 0
 _INT8: Final = "int8", 19, 0
@@ -62,8 +64,18 @@ def standard_name(column: ResultColumn) -> str:
     return _STANDARD_NAMES.get(column.type, column.type)
 
 
-def as_text(value: str, duckdb_type: str) -> str:
+def padded_lengths(names: Sequence[str], fields: Sequence[Field]) -> list[int]:
+    """For each column of a result, the length of a CHAR, or 0. `fields` may miss or add some."""
+    if len(names) == len(fields) and all(each.name for each in fields):
+        return [each.type.length for each in fields]
+    lengths = {each.name: each.type.length for each in fields}
+    return [lengths.get(name, 0) for name in names]
+
+
+def as_text(value: str, duckdb_type: str, padded_length: int) -> str:
     """SQL for the exact text of the expression `value`."""
+    if padded_length and duckdb_type == "VARCHAR":
+        return f"{value} || repeat(' ', {padded_length} - length({value}))"
     if duckdb_type == "BLOB":
         return f"lower(hex({value}))"
     if (digits := _DECIMAL.fullmatch(duckdb_type)) and digits[1] == digits[2]:

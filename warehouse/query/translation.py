@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
@@ -10,9 +10,10 @@ from typing import Final
 from sqlglot import exp
 from sqlglot.tokenizer_core import TokenType
 
-from warehouse.query import dialect, parameters
+from warehouse.query import coercion, dialect, parameters, parser
 from warehouse.query.databases import DEFAULT_SCHEMA
 from warehouse.query.errors import StatementError
+from warehouse.query.inference import Field, FieldsOf, Inference
 from warehouse.query.resolution import Resolved, Scope, resolve
 
 _CHANGES_ROWS: Final = (exp.Insert, exp.Update, exp.Delete, exp.Merge)
@@ -40,26 +41,41 @@ class Outcome(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Translated:
-    """A statement for DuckDB."""
+    """A statement with DuckDB's names. Its SQL depends on its tables' columns: see `to_sql`."""
 
-    sql: str
+    tree: exp.Expr
     outcome: Outcome
     parameters: Mapping[str, str]
-    """For each name in `sql`, the user's name."""
+    """For each name in `tree`, the user's name."""
     uses: Resolved
     reads_rows: bool
     """Whether it runs a query, or changes rows."""
 
+    @property
+    def is_removal(self) -> bool:
+        """Whether it only frees space."""
+        return isinstance(self.tree, exp.Drop | exp.TruncateTable)
+
+    def to_sql(self, fields_of: FieldsOf, values: Mapping[str, str]) -> tuple[str, Sequence[Field]]:
+        """DuckDB's SQL, and a query's columns. It uses up the tree. Raises StatementError."""
+        types = Inference(self.tree, fields_of)
+        try:
+            coercion.apply(self.tree, types, values)
+            fields = types.outputs(self.tree)
+            return dialect.generate(self.tree), fields
+        except RecursionError:
+            raise StatementError("the statement is nested too deeply") from None
+
 
 def translate(sql: str, scope: Scope, values: Mapping[str, str]) -> Translated:
     """`values` are the parameters'. Raises StatementError."""
-    tokens = dialect.tokenize(sql)
+    tokens = parser.tokenize(sql)
     is_explain = tokens[0].token_type is TokenType.COMMAND and tokens[0].text.upper() == "EXPLAIN"
     if is_explain:  # the tokenizer has left the rest as one string
         sql = tokens[-1].text if len(tokens) > 1 else ""
-        tokens = dialect.tokenize(sql)
+        tokens = parser.tokenize(sql)
     try:
-        tree = _normalized(dialect.parse(tokens, sql))
+        tree = _normalized(parser.parse(tokens, sql))
         if isinstance(tree, exp.Query):
             outcome = Outcome.PLAN if is_explain else Outcome.ROWS
         elif is_explain:
@@ -86,8 +102,9 @@ def _translate(
     if uses.system_views and tree.args.get("kind") == "VIEW":
         raise StatementError("a view cannot be defined on a system view")
     fills_table = tree.args.get("kind") == "TABLE" and tree.expression is not None
+    dialect.check(tree)
     return Translated(
-        sql=dialect.generate(tree),
+        tree=tree,
         outcome=outcome,
         parameters=names,
         uses=uses,

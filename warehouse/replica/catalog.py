@@ -1,6 +1,6 @@
 """What a stream's database stores beside rows: its tables, their views, and replication's state.
 
-Every function takes a connection whose default database is the stream's.
+A function that is given no database takes a connection whose default database is the stream's.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from warehouse.model import Column, Kind, Table, TableId
 from warehouse.replica.names import HIDDEN_SCHEMA, fold, quote, stored_name
 from warehouse.replica.types import Scales
 
-FORMAT: Final = 1
+FORMAT: Final = 2
+"""In format 1, the views showed char(n) with its padding."""
 
 _FORMAT: Final = f"{HIDDEN_SCHEMA}.format"
 _STATE: Final = f"{HIDDEN_SCHEMA}.state"
@@ -46,14 +47,33 @@ class StoredTable:
 Tables = Mapping[TableId, StoredTable]
 
 
-def prepare(connection: DuckDBPyConnection) -> None:
-    """Create the hidden schema, or check its format and drop what unfinished loads have left."""
+def upgrade(connection: DuckDBPyConnection, database: str) -> None:
+    """Bring `database` to this format, also if no stream fills it any more."""
+    with connection.cursor() as cursor:
+        cursor.execute(f"USE {quote(database)}.main")
+        cursor.begin()
+        if _hidden_tables(cursor) and _format(cursor) < FORMAT:
+            prepare(cursor)
+        cursor.commit()
+
+
+def _format(connection: DuckDBPyConnection) -> int:
+    [(number,)] = connection.execute(f"SELECT number FROM {_FORMAT}").fetchall()
+    return int(number)
+
+
+def _hidden_tables(connection: DuckDBPyConnection) -> set[str]:
     listed = connection.execute(
         "SELECT table_name FROM duckdb_tables() "
         "WHERE database_name = current_database() AND schema_name = ?",
         [HIDDEN_SCHEMA],
     )
-    names = {name for (name,) in listed.fetchall()}
+    return {name for (name,) in listed.fetchall()}
+
+
+def prepare(connection: DuckDBPyConnection) -> None:
+    """Create the hidden schema, or update its format and drop what unfinished loads have left."""
+    names = _hidden_tables(connection)
     if not names:
         connection.execute(
             f"CREATE SCHEMA {HIDDEN_SCHEMA};"
@@ -62,13 +82,17 @@ def prepare(connection: DuckDBPyConnection) -> None:
             f"CREATE TABLE {_TABLES} (key VARCHAR, value VARCHAR)"
         )
         return
-    [(number,)] = connection.execute(f"SELECT number FROM {_FORMAT}").fetchall()
+    number = _format(connection)
     if number > FORMAT:
         raise NewerFormat(
             f"The warehouse's database has format {number}, and this release reads up to {FORMAT}. "
             "Upgrade Boreal."
         )
-    for name in names - {stored.name for stored in read_tables(connection).values()}:
+    tables = read_tables(connection)
+    if number < FORMAT:
+        write_tables(connection, tables, tables)
+        connection.execute(f"DELETE FROM {_FORMAT}; INSERT INTO {_FORMAT} VALUES ({FORMAT})")
+    for name in names - {stored.name for stored in tables.values()}:
         if name.startswith(_ROWS_PREFIX):
             connection.execute(f"DROP TABLE {HIDDEN_SCHEMA}.{name}")
 
@@ -87,6 +111,20 @@ def read_tables(connection: DuckDBPyConnection) -> dict[TableId, StoredTable]:
     """The loaded and the published tables."""
     rows = connection.execute(f"SELECT key, value FROM {_TABLES}").fetchall()
     return {key: _decode(value) for key, value in rows}
+
+
+def read_published(
+    connection: DuckDBPyConnection, database: str, schema: str, name: str
+) -> Table | None:
+    """The source table that a view of `database` shows."""
+    rows = connection.execute(
+        f"SELECT value FROM {quote(database)}.{_TABLES} WHERE "
+        "lower(json_extract_string(value, '$.table.name')) = lower(?)",
+        [name],
+    ).fetchall()
+    published = (each.table for (text,) in rows if (each := _decode(text)).is_published)
+    by_name = {(fold(each.schema), fold(each.name)): each for each in published}
+    return by_name.get((fold(schema), fold(name)))
 
 
 def write_tables(
@@ -135,9 +173,15 @@ def _view(stored: StoredTable) -> str:
     return f"{quote(stored.table.schema)}.{quote(stored.table.name)}"
 
 
+def _shown(column: Column) -> str:
+    """A char(n) is shown without its padding, which comparisons and most functions ignore."""
+    name = stored_name(column)
+    return name if column.padded_length is None else f"rtrim({name}, ' ')"
+
+
 def _create_view(connection: DuckDBPyConnection, database: str, stored: StoredTable) -> None:
     columns = ", ".join(
-        f"{stored_name(column)} AS {quote(column.name)}" for column in stored.table.columns
+        f"{_shown(column)} AS {quote(column.name)}" for column in stored.table.columns
     )
     connection.execute(
         f"CREATE SCHEMA IF NOT EXISTS {database}.{quote(stored.table.schema)};"

@@ -362,6 +362,25 @@ def settings(cluster, **values):
     until(lambda: not is_set(), "the defaults")
 
 
+async def test_values_that_ddl_generates_are_the_writers(model):
+    """The rows are numbered in the order of their inserts, and logged in that of their commits."""
+    model.run("create table people (name char(3))")
+    await model.check()
+    with model.cluster.connect() as slow, slow.cursor() as cursor:
+        cursor.execute("begin")
+        cursor.execute(f"insert {model.schema}.people values ('ann')")
+        model.run("insert people values ('bob')")
+        cursor.execute("commit")
+    model.run(
+        "alter table people add id int auto_increment primary key",
+        "delete from people where name = 'ann'",
+    )
+    await model.check()
+    assert model.table("people") == [("bob", "2")]
+    model.run("alter table people add seen datetime(6) default now(6)")
+    assert await model.check() == {"people"}
+
+
 async def test_the_clusters_settings_change_nothing(model):
     with settings(
         model.cluster,

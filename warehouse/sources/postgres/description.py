@@ -17,6 +17,7 @@ Description = Mapping[str, Any]
 MONEY: Final = 790
 """It is sent as a `numeric`."""
 _NUMERIC, _TEXT, _VARCHAR = 1700, 25, 1043
+_BPCHAR: Final = 1042
 _KINDS: Final = {
     16: Kind.BOOLEAN,
     17: Kind.BINARY,
@@ -166,8 +167,15 @@ def _column(column: Description) -> Column:
         precision=precision,
         scale=scale,
         is_array=bool(column["element"]),
-        source_type=column["type_name"],
+        source_type=_type_name(column),
     )
+
+
+def _type_name(column: Description) -> str:
+    """For a domain over char(n) that of its base type, which `Column.padded_length` reads."""
+    if column["type"] != _BPCHAR:
+        return str(column["type_name"])
+    return f"character({column['modifier'] - 4})" if column["modifier"] > 4 else "bpchar"
 
 
 def _digits(modifier: int) -> tuple[int, int] | tuple[None, None]:

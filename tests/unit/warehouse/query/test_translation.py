@@ -6,9 +6,15 @@ of the results with what Redshift's manual defines.
 
 from __future__ import annotations
 
+from contextlib import closing
+from dataclasses import replace
+
 import pytest
 
+from tests.unit.warehouse.query.warehouse import Warehouse, load, table
+from warehouse.model import Kind
 from warehouse.query.errors import StatementError
+from warehouse.replica.catalog import read_tables
 
 ROW = """(select 7 as i, 10.25::decimal(10, 2) as d, 'abc' as s, null::varchar as n,
     date '2024-01-31' as dt, timestamp '2024-01-31 15:20:30.5' as ts) t"""
@@ -220,3 +226,40 @@ async def test_parameters_are_values(shared):
 async def test_a_large_result_keeps_its_order(shared):
     rows = await shared.rows("select n from generate_series(1, 130000) g(n) order by n desc")
     assert [int(n) for (n,) in rows] == list(range(130000, 0, -1))
+
+
+async def test_a_column_reads_text_month_first(shared):
+    rows = await shared.rows(
+        "create temp table t (d date default '1/2/24', s varchar)",
+        "alter table t add column e date default '2024-01-01'",
+        "insert into t (d, s) values (default, '1/3/24'), (:day, null)",
+        "insert into t (d) select s from t where s is not null",
+        "update t set d = '1/5/24', s = d where d = :day",
+        "select d, try_cast(s as date), try_cast('1 2 3' as date) from t order by d",
+        day="1/4/24",
+    )
+    assert rows == [
+        ("2024-01-02", "2024-01-03", None),
+        ("2024-01-03", None, None),
+        ("2024-01-05", "2024-01-04", None),
+    ]
+    with pytest.raises(StatementError, match=r'^"1 2 3" cannot be read as DATE; write it like'):
+        await shared.run("select '1 2 3'::date")
+
+
+async def test_a_database_of_format_1_ignores_padding_without_its_stream(tmp_path):
+    plain = table("t")
+    padded = replace(plain.columns[1], kind=Kind.TEXT, source_type="character(4)")
+    old = Warehouse(tmp_path)
+    with closing(old.namespaces):
+        target = old.target()
+        load(target, replace(plain, columns=(plain.columns[0], padded)), [(1, "a   ")])
+        with target.connection() as connection:
+            [stored] = read_tables(connection).values()
+            connection.execute(
+                f"create or replace view public.t (id, amount) as from {stored.sql_name};"
+                "update _boreal.format set number = 1"
+            )
+    new = Warehouse(tmp_path)
+    with closing(new.namespaces):
+        assert await new.rows("select * from shop.public.t where amount = 'a'") == [("1", "a   ")]

@@ -1,4 +1,4 @@
-"""Finds decimals that DuckDB would round without being asked to.
+"""Finds the casts that DuckDB adds by itself, and that would round a decimal or misread a date.
 
 Where values of several decimal types become one column, as in CASE, UNION or IN (SELECT), and 38
 digits cannot hold all of those types, DuckDB gives up decimal places. Every sum has 38 digits, and
@@ -14,7 +14,9 @@ from typing import Any, Final
 
 from duckdb import DuckDBPyConnection
 
+from warehouse.query import datetime_input
 from warehouse.query.errors import StatementError
+from warehouse.query.sql_types import TEMPORAL, family_named
 from warehouse.replica.types import MAX_DIGITS
 
 _ASSIGNMENTS: Final = ("LOGICAL_INSERT", "LOGICAL_UPDATE", "LOGICAL_MERGE_INTO")
@@ -39,10 +41,10 @@ def check(cursor: DuckDBPyConnection, sql: str, values: Mapping[str, str]) -> No
     [(plan,)] = cursor.execute(
         "SELECT json_serialize_plan(?, optimize := false)", [_QUOTED_OR_PARAMETER.sub(inlined, sql)]
     ).fetchall()
-    if f'"width":{MAX_DIGITS}' not in plan:
+    if "OPERATOR_CAST" not in plan:
         return
     try:
-        casts = list(_implicit_casts(json.loads(plan), is_implicit=True))
+        casts = list(_implicit_casts(json.loads(plan, object_hook=_check_time), is_implicit=True))
     except RecursionError:
         raise StatementError("the statement is nested too deeply") from None
     for cast in casts:
@@ -58,10 +60,26 @@ def check(cursor: DuckDBPyConnection, sql: str, values: Mapping[str, str]) -> No
             )
 
 
+def _is_cast(node: _Node) -> bool:
+    """Whether it is a bound cast. A plan also has the unbound defaults of a table's columns."""
+    return node.get("type") == "OPERATOR_CAST" and "return_type" in node
+
+
+def _check_time(node: _Node) -> _Node:
+    """Refuse the cast of a string constant to a date or time that DuckDB may misread."""
+    if _is_cast(node):
+        family = family_named(node["return_type"]["id"])
+        text = node["children"][0].get("value", {}).get("value")
+        is_read = family in TEMPORAL and isinstance(text, str)
+        if is_read and not datetime_input.is_plain(text.strip(), family.name):
+            raise StatementError(f'"{text[:60]}"{datetime_input.refusal(family.name)}')
+    return node
+
+
 def _implicit_casts(node: object, *, is_implicit: bool) -> Iterator[_Node]:
     """Not those that assign to a table's column, nor the user's, which `dialect` puts under a +."""
     if isinstance(node, dict):
-        if node.get("type") == "OPERATOR_CAST" and is_implicit:
+        if _is_cast(node) and is_implicit:
             yield node
         if "expression_class" in node:
             is_plus = node.get("qname", {}).get("path", ())[-1:] == ["+"]

@@ -1,0 +1,160 @@
+"""Goal: a query gives PostgreSQL's answer, Redshift's documented one, or an error.
+
+Method: generated queries, by seed, on a stock PostgreSQL and on a replica of its table. PostgreSQL
+reads both answers as the type of its own, so that only their spelling may differ.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from contextlib import closing, contextmanager
+from decimal import Decimal
+from random import Random
+
+import psycopg
+import pyarrow as pa
+import pytest
+
+from tests.integration.warehouse.generated_queries import COLUMNS, choices, queries
+from tests.support.stock_postgres import stock_postgres
+from tests.unit.warehouse.query.warehouse import Warehouse
+from warehouse.model import Table, TableId
+from warehouse.query.errors import StatementError
+from warehouse.sources.postgres.description import _column
+
+_MOST_REFUSED = 0.1
+_DESCRIPTIONS = """
+    select json_build_object('number', attnum, 'name', attname, 'type', atttypid::int, 'element', 0,
+        'modifier', atttypmod, 'type_name', format_type(atttypid, atttypmod))
+    from pg_attribute where attrelid = 't'::regclass and attnum > 0 order by attnum
+"""
+_NUMBERS = {"int2", "int4", "int8", "numeric", "float4", "float8"}
+
+
+class Pair:
+    """A session of PostgreSQL and a warehouse, with the same table `t`."""
+
+    def __init__(self, session, warehouse):
+        self._session, self._warehouse = session, warehouse
+        columns = [choices(values) for values in COLUMNS.values()]
+        for place, values in enumerate(columns):
+            values.insert(9 - place % 4, "null")
+        session.execute(f"create table t (id int primary key, {', '.join(COLUMNS)})")
+        for number, row in enumerate(zip(*columns, strict=True)):
+            session.execute(f"insert into t values ({number}, {', '.join(row)})")
+        described = tuple(_column(each) for (each,) in session.execute(_DESCRIPTIONS))
+        table = Table(id=TableId("t"), schema="public", name="t", columns=described, key=(0,))
+        texts = list(map(list, zip(*self._ask("select * from t")[1], strict=True)))
+        target = warehouse.target()
+        with target.load(table) as write:
+            write(pa.record_batch(texts, names=[each.name for each in described]))
+        with target.begin() as transaction:
+            transaction.publish(table)
+            transaction.commit({})
+
+    async def compare(self, ours, theirs):
+        """The outcome, and its details."""
+        try:
+            types, expected = self._ask(theirs)
+        except (psycopg.DataError, psycopg.ProgrammingError, psycopg.NotSupportedError) as error:
+            return "invalid", str(error)
+        try:
+            found = await self._warehouse.rows(ours, database="shop")
+        except StatementError as error:
+            return "refused", error.message
+        if len(found) != len(expected):
+            return "wrong", f"{found}, not {expected}"
+        for row, wanted in zip(found, expected, strict=True):
+            if not all(self._is_same(*each) for each in zip(types, row, wanted, strict=True)):
+                return "wrong", f"{row}, not {wanted}"
+        return "same", ""
+
+    def _ask(self, sql):
+        result = self._session.execute(sql).pgresult
+        places = range(result.nfields)
+        rows = [[result.get_value(row, at) for at in places] for row in range(result.ntuples)]
+        return (
+            [psycopg.postgres.types[result.ftype(at)].name for at in places],
+            [tuple(None if each is None else each.decode() for each in row) for row in rows],
+        )
+
+    def _is_same(self, kind, found, expected):
+        if found == expected or None in (found, expected):
+            return found == expected
+        if kind in _NUMBERS and found not in ("true", "false"):
+            return math.isclose(Decimal(found), Decimal(expected), rel_tol=1e-12, abs_tol=1e-13)
+        if kind in ("bool", "interval"):
+            same = f"select %s::{kind}::text = %s::{kind}::text"
+            return self._session.execute(same, (found, expected)).fetchone()[0]
+        return False
+
+
+@contextmanager
+def paired(directory):
+    warehouse = Warehouse(directory)
+    with closing(warehouse.namespaces), stock_postgres({"TimeZone": "UTC"}) as server:
+        server.run("create database shop template template0 encoding utf8 locale 'C.UTF-8'")
+        with server.connect("shop") as session:
+            yield Pair(session, warehouse)
+
+
+@pytest.fixture(scope="module")
+def pair(tmp_path_factory):
+    with paired(tmp_path_factory.mktemp("warehouse")) as made:
+        yield made
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(3), *(pytest.param(each, marks=pytest.mark.long) for each in range(3, 21))]
+)
+async def test_generated_queries(pair, seed):
+    outcomes, wrong = Counter(), []
+    for ours, theirs in queries(Random(seed), depth=seed % 3):
+        outcome, details = await pair.compare(ours, theirs)
+        outcomes[outcome] += 1
+        if outcome == "wrong":
+            wrong.append(f"{ours}: {details}")
+    assert not wrong, "\n".join(wrong)
+    assert outcomes["refused"] <= _MOST_REFUSED * outcomes.total(), outcomes
+    assert outcomes["same"] >= 0.75 * outcomes.total(), outcomes
+
+
+SAME = """
+    c = 'open'; c = 'open  '; c like 'open'; c = e; length(c); c || '.'; '1/2/24'::date;
+    i > 0 is null; d = '1/2/24'; ts - '1/2/24'; ~ 1 + 2; date '2024-1-2'::text; char 'abc';
+    r = 0.1; r in (0.1, 3);
+    reverse(s); upper(s); rtrim('a' || chr(160)); s ~ 'a.b'; 1.005::float8::numeric(9, 2);
+    1e3::text; floor(0.3 / 0.1); 0.3 / 3 = 0.1; trunc(0.29 / 1, 2); (n / 1)::int; floor(m) % n;
+    round(f); coalesce(n, '1.239'); nullif(n, '0.501'); extract(year from date '0001-01-01' - 1);
+    '2024-01-02 03:00' at time zone 'Asia/Tokyo'; '2024-01-02 03:04:05.1234567'::timestamp;
+    (i, k) is not null; (i, k) < (2, 2); rank() over (order by ('1/' || id + 1 || '/24')::date);
+    rank() over (order by substring(s, 1, id));
+    (select count(*) from t u where t.c = (u.v || ' ')::varchar);
+    select round(avg(x), 2) from (values (1.00), (1.01)) v(x); select 1 union select '01';
+    select d from t union select '1/2/24' order by 1; d = any(array['1/2/24']::date[]);
+    select * from t join (select 1 as one, 7 as i) u using (i);
+    select x.c, y.e from (t x join t y on x.id = y.id) where y.e = 'a ' order by x.id;
+    select t.*, g from t, generate_series(1, 1) u(x) order by id;
+    select round(n / 3, 1), count(*) from t group by round(n / 3, 1) order by round(n / 3, 1);
+    with recursive w(x, n) as (select c, id from t union all select x, n + 10 from w where n < 10
+        and x = 'a ') select * from w order by n
+"""
+REFUSED = """
+    0x10; 1_000; interval '1.5' day; interval '1:00:00 2 days'; '2024-01-02 03:04:05 BC'::timestamp;
+    '2024-07-02 03:04:05 PST'::timestamptz; substring(s from '1'); regexp_substr(s, 'a|ab');
+    s ~ 'a' || 'b'; select generate_series(1, 2); select count(u) from t left join t u on false;
+    select b from t order by b fetch first 1 rows with ties;
+    select x > '1/2/24' from unnest(array[date '2020-01-01']) u(x)
+"""
+
+
+@pytest.mark.parametrize(
+    ("cases", "expected"), [(SAME, "same"), (REFUSED, "refused")], ids=["same", "refused"]
+)
+async def test_queries_that_duckdb_alone_answers_differently(pair, cases, expected):
+    outcomes = {}
+    for case in choices(cases):
+        sql = case if case.startswith(("select", "with")) else f"select {case} from t order by id"
+        outcomes[case] = await pair.compare(sql, sql)
+    assert not {case: found for case, found in outcomes.items() if found[0] != expected}

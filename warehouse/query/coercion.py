@@ -1,0 +1,308 @@
+"""Spells out PostgreSQL's conversions between types where DuckDB's differ. Pure.
+
+An operand whose type `inference` does not know is left to DuckDB, and to `implicit_casts`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Final
+
+from sqlglot import exp
+
+from warehouse.query import datetime_input, parameters
+from warehouse.query.dialect import Converted, Unrounded
+from warehouse.query.errors import StatementError
+from warehouse.query.inference import TYPE, Inference, is_star
+from warehouse.query.operators import COMPARISONS
+from warehouse.query.sql_types import (
+    ARITHMETIC,
+    DATES,
+    EXACT,
+    FLOATS,
+    STRINGS,
+    TEMPORAL,
+    Family,
+    alternatives,
+    common,
+    family_named,
+    operation,
+)
+from warehouse.replica.names import fold
+
+_MATCHES: Final = (exp.Like, exp.ILike, exp.SimilarTo, exp.RegexpLike, exp.RegexpILike)
+_TIME_ARGUMENTS: Final = {
+    **dict.fromkeys(("date", "date_part_year", "last_day"), (slice(1), Family.DATE)),
+    **dict.fromkeys(
+        ("dateadd", "date_add", "convert_timezone"), (slice(-1, None), Family.TIMESTAMP)
+    ),
+    **dict.fromkeys(("datediff", "date_diff"), (slice(1, None), Family.TIMESTAMP)),
+    "add_months": (slice(1), Family.TIMESTAMP),
+}
+"""The arguments that a function casts, and to what."""
+_TRIMMED: Final = "rtrim({0}, ' ')"
+_DOUBLE: Final = "CAST({0} AS DOUBLE)"
+_DIGITS: Final = "printf('%.15g', CAST({0} AS DOUBLE))"
+"""Those that a double has for certain. Without the rest, 0.3 / 0.1 is 3 and not just below it."""
+_NEAREST: Final = (
+    "CASE WHEN abs({0}) BETWEEN 1e-08 AND 1e12 "
+    "THEN round(CAST({0} AS DOUBLE), 14 - CAST(floor(log10(abs({0}) + 1e-99)) AS INTEGER)) "
+    "ELSE {0} END"
+)
+"""The same digits as a double, and several times faster."""
+_REMAINDER: Final = "((({0}) + 0 * ({1})) % (({1}) + 0 * ({0})))"
+"""With one type for both: DuckDB would take doubles if 38 digits cannot hold both types."""
+
+
+def apply(tree: exp.Expr, types: Inference, values: Mapping[str, str]) -> None:
+    """Change the tree in place. `values` are its parameters'. Raises StatementError."""
+    nodes = list(tree.walk())[::-1]  # operands first, so that a long chain needs no recursion
+    for node in nodes:
+        types.type_of(node)
+    coercion = _Coercion(types, values)
+    for node in nodes:
+        coercion.unify(node)
+        coercion.visit(node)
+
+
+class _Coercion:
+    def __init__(self, types: Inference, values: Mapping[str, str]) -> None:
+        self._types = types
+        self._values = values
+
+    def unify(self, node: exp.Expr) -> None:
+        """Convert the operands that must have one type."""
+        if isinstance(node, exp.EQ) and isinstance(node.parent, exp.Update):  # an assignment
+            self._assign(node.expression, self._family(node.this))
+            return
+        if isinstance(node, exp.ColumnDef) and node.kind:
+            for default in list(node.find_all(exp.DefaultColumnConstraint)):
+                self._assign(default.this, family_named(node.kind.this.name))
+        for operands in _compared(node):
+            self._compare(operands)
+        for operands in _combined(node):
+            family = common(map(self._types.type_of, operands)).family
+            for operand in operands:
+                self._read(operand, family)
+
+    def visit(self, node: exp.Expr) -> None:
+        """Convert what one kind of node needs."""
+        if operation(node) == "mod" and self._family(node) is Family.DECIMAL:
+            if len(operands := list(node.iter_expressions())) == 2:
+                _replace(node, _REMAINDER.format, operands)
+        elif isinstance(node, ARITHMETIC):
+            self._arithmetic(node)
+        elif isinstance(node, exp.Cast):
+            self._cast(node)
+        elif isinstance(node, exp.Anonymous) and node.expressions:
+            self._call(node)
+        elif isinstance(node, _MATCHES):
+            self._match(node)
+        elif isinstance(node, exp.AtTimeZone):
+            self._at_time_zone(node)
+        elif isinstance(node, exp.Insert):
+            self._insert(node)
+        elif isinstance(node, exp.Select):
+            self._expand_star(node)
+
+    def _family(self, node: exp.Expr) -> Family:
+        return self._types.type_of(node).family
+
+    def _constant(self, node: exp.Expr) -> str | None:
+        if isinstance(node, exp.Placeholder):
+            return self._values[node.name]
+        return node.name if node.is_string else None
+
+    def _read(self, node: exp.Expr, family: Family) -> None:
+        """If the node is a string, convert it to the family that it meets."""
+        if self._family(node) not in STRINGS or isinstance(node, Unrounded):
+            return
+        text = self._constant(node)
+        if family in TEMPORAL:
+            _convert(node, partial(datetime_input.from_text, type_name=family.name))
+        elif family is Family.CHAR:
+            if self._family(node) is not Family.CHAR and (text is None or text.endswith(" ")):
+                _convert(node, _TRIMMED.format)
+        elif family in EXACT and text and (name := parameters.number_type(text.strip())):
+            _convert(node, f"CAST({{0}} AS {name})".format)
+
+    def _assign(self, value: exp.Expr, column: Family) -> None:
+        """A plain constant stays as it is: ADD COLUMN takes no other default."""
+        text = self._constant(value) or ""
+        if column in TEMPORAL and not datetime_input.is_plain(text, column.name):
+            self._read(value, column)
+
+    def _compare(self, operands: Sequence[exp.Expr]) -> None:
+        families = set(map(self._family, operands))
+        for operand in operands:
+            family = self._family(operand)
+            if family in EXACT and Family.REAL in families and not _is_listed(operand):
+                _convert(operand, _DOUBLE.format)
+            elif family is Family.QUOTIENT and not families & FLOATS:
+                _convert(operand, _NEAREST.format)
+            else:
+                self._read(operand, max(families))
+
+    def _arithmetic(self, node: exp.Expr) -> None:
+        for operand, other in ((node.this, node.expression), (node.expression, node.this)):
+            family = self._family(other)
+            if family is Family.REAL and self._family(operand) in EXACT:
+                _convert(operand, _DOUBLE.format)
+            elif family in DATES and isinstance(node, exp.Sub):
+                self._read(operand, family)
+
+    def _cast(self, node: exp.Cast) -> None:
+        source, target = self._family(node.this), self._family(node)
+        if target in TEMPORAL:
+            self._read_time(node.this, target, "TRY_CAST" if node.key == "trycast" else "CAST")
+        elif node.to.this is exp.DType.ARRAY and node.to.expressions:
+            self._cast_elements(node.this, family_named(node.to.expressions[0].this.name))
+        elif target is Family.CHAR:
+            _convert(node, _TRIMMED.format)
+        elif target is Family.DECIMAL and source in FLOATS:  # as in float8_numeric, numeric.c
+            digits = 6 if source is Family.REAL else 15
+            _convert(node.this, f"printf('%.{digits}g', {_DOUBLE})".format)
+        elif target in EXACT and source is Family.QUOTIENT:
+            _convert(node.this, f"CAST({_NEAREST} AS VARCHAR)".format)
+
+    def _cast_elements(self, array: exp.Expr, family: Family) -> None:
+        if isinstance(array, exp.Array):
+            for element in array.expressions[:]:
+                self._read(element, family)
+        elif family in TEMPORAL and self._family(array) in STRINGS:
+            raise StatementError("write an array of dates or times as ARRAY[...], not as text")
+
+    def _read_time(self, node: exp.Expr, target: Family, keyword: str = "CAST") -> None:
+        source = self._family(node)
+        if source in STRINGS or source is Family.OTHER:
+            read = datetime_input.from_text if source in STRINGS else datetime_input.from_unknown
+            _convert(node, partial(read, type_name=target.name, keyword=keyword))
+        elif (source, target) == (Family.TIMESTAMPTZ, Family.TIME):
+            _convert(node, "CAST({0} AS TIMESTAMP)".format)
+
+    def _at_time_zone(self, node: exp.AtTimeZone) -> None:
+        if self._family(node.this) is Family.DATE:
+            _convert(node.this, "CAST({0} AS TIMESTAMPTZ)".format)
+        self._read(node.this, Family.TIMESTAMPTZ)
+
+    def _call(self, node: exp.Anonymous) -> None:
+        name, (first, *rest) = operation(node), node.expressions
+        family = self._family(first)
+        if name in _TIME_ARGUMENTS:
+            places, target = _TIME_ARGUMENTS[name]
+            for argument in node.expressions[places]:
+                self._read_time(argument, target)
+        elif name in ("octet_length", "concat", "concat_ws"):
+            for argument in node.expressions[name == "concat_ws" :]:
+                self._pad(argument)
+        elif name in ("floor", "ceil", "ceiling") and family is Family.QUOTIENT:
+            _convert(first, _NEAREST.format)
+        elif name in ("round", "trunc") and family is Family.QUOTIENT:
+            _replace(node, partial(_round_quotient, name), node.expressions)
+        elif name == "round" and family in FLOATS and not rest:
+            _replace(node, f"round_even({_DOUBLE}, 0)".format, [first])
+        elif name == "sign" and family in (EXACT | FLOATS) - {Family.INTEGER}:
+            _convert(node, (_DOUBLE if family in FLOATS else "CAST({0} AS DECIMAL(1, 0))").format)
+
+    def _match(self, node: exp.Expr) -> None:
+        """A pattern sees the padding of a CHAR."""
+        subject, pattern = self._types.type_of(node.this), self._constant(node.expression) or ""
+        is_like = isinstance(node, exp.Like | exp.ILike)
+        if subject.family is not Family.CHAR or (is_like and re.fullmatch(r"[^ _\\]*%", pattern)):
+            return
+        if not subject.length:
+            raise StatementError("a CHAR of no single length cannot be matched; cast it to VARCHAR")
+        self._pad(node.this)
+
+    def _pad(self, node: exp.Expr) -> None:
+        if length := self._types.type_of(node).length:
+            _convert(node, f"rpad({{0}}, {length}, ' ')".format)
+
+    def _insert(self, node: exp.Insert) -> None:
+        table = node.this.this if isinstance(node.this, exp.Schema) else node.this
+        if not isinstance(table, exp.Table) or not node.expression:
+            return
+        families = {fold(each.name): each.type.family for each in self._types.fields_of(table)}
+        names = [fold(each.name) for each in node.this.expressions] or list(families)
+        for row in _rows(node.expression):
+            for name, value in zip(names, row, strict=False):
+                self._assign(value, families.get(name, Family.OTHER))
+
+    def _expand_star(self, node: exp.Select) -> None:
+        """DuckDB does not put the columns of USING first."""
+        fields = self._types.inputs(node)
+        if not any(each.is_merged for each in fields):
+            return
+        names = [(each.name, each.table or None) for each in fields if not each.is_merged]
+        stars = [each for each in node.expressions if each == exp.Star()]
+        if len(stars) == 1 and all(name for name, _ in names) and len(set(names)) == len(names):
+            stars[0].replace([exp.column(*each) for each in names])
+
+
+def _round_quotient(name: str, value: str, *places: str) -> str:
+    exact = ", ".join([f"CAST({_DIGITS.format(value)} AS DECIMAL(38, 25))", *places])
+    return (
+        f"CASE WHEN abs({value}) < 1e12 THEN CAST({name}({exact}) AS DOUBLE) "
+        f"ELSE {name}({', '.join([value, *places])}) END"
+    )
+
+
+def _is_listed(node: exp.Expr) -> bool:
+    """Whether it is one of several constants after IN, which PostgreSQL casts to one type."""
+    is_listed = isinstance(node.parent, exp.In) and len(node.parent.expressions) > 1
+    return is_listed and node.arg_key == "expressions" and not node.find(exp.Column)
+
+
+def _compared(node: exp.Expr) -> Iterator[Sequence[exp.Expr]]:
+    """The groups of operands that a node compares with each other."""
+    operands: list[exp.Expr] = []
+    if isinstance(node, (*COMPARISONS, exp.In, exp.Between)):
+        operands = list(node.iter_expressions())
+    elif isinstance(node, exp.Case) and node.this:
+        operands = [node.this, *(each.this for each in node.args["ifs"])]
+    elif operation(node) == "nullif":
+        operands = node.expressions
+    elif operation(node) == "decode":
+        operands = node.expressions[:1] + node.expressions[1:-1:2]
+    return zip(*(row for each in operands for row in _rows(each)), strict=False)
+
+
+def _combined(node: exp.Expr) -> Iterator[Sequence[exp.Expr]]:
+    """The groups of operands that a node makes one column of."""
+    if isinstance(node, exp.SetOperation | exp.Values):
+        if not isinstance(node.parent, exp.SetOperation | exp.Insert):
+            yield from zip(*_rows(node), strict=False)
+    elif not isinstance(node, exp.Distinct) and (operands := alternatives(node)):
+        yield operands
+
+
+def _rows(node: exp.Expr) -> Iterator[list[exp.Expr]]:
+    """The expressions that give a value, a row or a query its columns; none for a `*`."""
+    pending = [node]
+    while pending:
+        match node := pending.pop():
+            case exp.Subquery() | exp.Paren() | exp.Any() | exp.All():
+                pending.append(node.this)
+            case exp.SetOperation():
+                pending += node.expression, node.this
+            case exp.Values() | exp.Array():
+                pending += reversed(node.expressions)
+            case exp.Select() | exp.Tuple():
+                if not any(map(is_star, node.expressions)):
+                    yield [each.unalias() for each in node.expressions]
+            case _:
+                yield [node]
+
+
+def _convert(node: exp.Expr, to_sql: Callable[[str], str]) -> None:
+    _replace(node, to_sql, [node])
+
+
+def _replace(node: exp.Expr, to_sql: Callable[..., str], operands: Sequence[exp.Expr]) -> None:
+    converted = Converted(to_sql=to_sql)
+    converted.meta[TYPE] = node.meta[TYPE]
+    is_named = isinstance(node, exp.Column) and isinstance(node.parent, exp.Select)
+    node.replace(exp.Alias(this=converted, alias=node.this.copy()) if is_named else converted)
+    converted.set("expressions", list(operands))

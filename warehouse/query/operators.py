@@ -1,0 +1,64 @@
+"""Operators whose precedence, or whose treatment of rows, differs in DuckDB. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from sqlglot import exp
+
+from warehouse.query.errors import StatementError
+
+_ORDERINGS: Final[dict[type[exp.Expr], str]] = {
+    exp.LT: "<",
+    exp.LTE: "<=",
+    exp.GT: ">",
+    exp.GTE: ">=",
+}
+COMPARISONS: Final[tuple[type[exp.Expr], ...]] = (
+    exp.EQ,
+    exp.NEQ,
+    exp.NullSafeEQ,
+    exp.NullSafeNEQ,
+    *_ORDERINGS,
+)
+ON_ROWS: Final[tuple[type[exp.Expr], ...]] = (exp.EQ, exp.NEQ, exp.In, exp.Is, *_ORDERINGS)
+"""DuckDB takes a row for a struct, in which NULL is a value like any other."""
+_OPERATORS: Final = (exp.Binary, exp.Neg, exp.BitwiseNot, exp.Not, exp.In, exp.Between)
+_CHAINS: Final[tuple[set[type], ...]] = ({exp.And}, {exp.Or}, {exp.Add, exp.Sub}, {exp.DPipe})
+"""Left-associative in DuckDB too. Parentheses would make a long chain too deep for it."""
+
+
+def parenthesize(tree: exp.Expr) -> None:
+    """Put nested operators in parentheses, so that DuckDB's precedence decides nothing."""
+    for node in list(tree.find_all(*_OPERATORS)):
+        parent = node.parent
+        is_chain = node.arg_key == "this" and any({type(node), type(parent)} <= x for x in _CHAINS)
+        if isinstance(parent, _OPERATORS) and not is_chain and not isinstance(parent, exp.Escape):
+            parentheses = exp.Paren()
+            node.replace(parentheses)
+            parentheses.set("this", node)
+
+
+def on_rows(node: exp.Expr, sql_of: Callable[[exp.Expr], str]) -> str | None:
+    """SQL that applies one of `ON_ROWS` column by column; None unless its operands are rows."""
+    if not isinstance(node.this.unnest(), exp.Tuple):
+        return None
+    operands = [node.this, *(node.expressions or filter(None, [node.expression]))]
+    rows = [each.unnest() for each in operands if isinstance(each.unnest(), exp.Tuple)]
+    is_null_test = isinstance(node, exp.Is) and isinstance(node.expression, exp.Null)
+    if not is_null_test and len(rows) < max(len(operands), 2):
+        return None
+    left, *others = ([f"({sql_of(each)})" for each in row.expressions] for row in rows)
+    if not left or any(len(each) != len(left) for each in others):
+        raise StatementError("rows that are compared need the same number of columns")
+    if is_null_test:
+        test = "IS NOT NULL" if node.args.get("negate") else "IS NULL"
+        return "(" + " AND ".join(f"{each} {test}" for each in left) + ")"
+    if operator := _ORDERINGS.get(type(node)):
+        sql = f"({left[-1]} {operator} {others[0][-1]})"
+        for one, other in zip(left[-2::-1], others[0][-2::-1], strict=True):
+            sql = f"CASE WHEN {one} = {other} THEN {sql} ELSE {one} {operator} {other} END"
+        return sql
+    equal = " OR ".join(" AND ".join(map("{} = {}".format, left, each)) for each in others)
+    return f"(NOT ({equal}))" if isinstance(node, exp.NEQ) else f"({equal})"

@@ -1,0 +1,120 @@
+"""sqlglot's parser of Redshift, corrected where it reads a statement unlike PostgreSQL. Pure."""
+
+from __future__ import annotations
+
+import re
+from itertools import pairwise
+from typing import Any, ClassVar, Final
+
+from sqlglot import exp
+from sqlglot.dialects.redshift import Redshift
+from sqlglot.errors import ParseError, SqlglotError
+from sqlglot.parsers.postgres import PostgresParser
+from sqlglot.parsers.redshift import RedshiftParser
+from sqlglot.tokenizer_core import Token, TokenType
+
+from warehouse.query.errors import StatementError
+
+_NODES_PER_TOKEN: Final = 20
+"""Bounds the parser's backtracking."""
+WORD: Final = re.compile(r"[0-9a-zA-Z_]+")
+_OTHER_NUMBER: Final = re.compile(r"0[xob][0-9a-f]+|[0-9.]+_[0-9]+", re.IGNORECASE)
+"""sqlglot reads these as a number and an alias."""
+_WHOLE_UNITS: Final = ("YEAR", "MONTH", "DAY", "HOUR", "MINUTE")
+_SYNTAX_FUNCTIONS: Final = (
+    "CAST TRY_CAST CONVERT EXTRACT LISTAGG STRING_AGG POSITION SUBSTRING TRIM".split()
+)
+
+
+class _Parser(RedshiftParser):
+    FUNCTIONS: ClassVar[dict[str, Any]] = {  # APPROXIMATE needs to recognize this one
+        "COUNT": RedshiftParser.FUNCTIONS["COUNT"]
+    }
+    FUNCTION_PARSERS: ClassVar[dict[str, Any]] = {
+        name: RedshiftParser.FUNCTION_PARSERS[name] for name in _SYNTAX_FUNCTIONS
+    }
+    CONSTRAINT_PARSERS: ClassVar[dict[str, Any]] = {
+        **RedshiftParser.CONSTRAINT_PARSERS,
+        "DISTKEY": lambda _: exp.DistKeyProperty(),
+        "SORTKEY": lambda _: exp.SortKeyProperty(),
+    }
+    IS_PREDICATE_PRECEDENCE = PostgresParser.IS_PREDICATE_PRECEDENCE  # `a > 0 IS NULL`
+    SUPPORTS_IMPLICIT_UNNEST = False  # it would misread `FROM sales.sales, sales.items`
+
+    UNARY_PARSERS: ClassVar[dict[TokenType, Any]] = {  # `~ 1 + 2` is `~ (1 + 2)`
+        **RedshiftParser.UNARY_PARSERS,
+        **dict.fromkeys((TokenType.TILDE, TokenType.RLIKE), lambda self: self.parse_complement()),
+    }
+
+    def parse_complement(self) -> exp.Expr:
+        return self.expression(exp.BitwiseNot(this=self._parse_term()))
+
+    def _parse_is_rhs(self, distinct: bool = False) -> exp.Expr | None:
+        """IS TRUE ends with that word."""
+        if distinct:
+            return super()._parse_is_rhs(distinct)
+        return self._parse_null() or self._parse_boolean()
+
+    def _parse_range_rhs(self) -> exp.Expr | None:
+        """Unlike LIKE, an operator such as `~` does not wait for a `||` on its right."""
+        return self._parse_term() if "~" in self._prev.text else super()._parse_range_rhs()
+
+    def _parse_type(
+        self, parse_interval: bool = True, fallback_to_identifier: bool = False
+    ) -> exp.Expr | None:
+        """In `date '...'::text`, sqlglot applies the constant's type last."""
+        start, first = self._index, self._curr.token_type
+        if first is TokenType.INTERVAL:
+            texts = [each.text.upper() for each in self._tokens[start + 1 : start + 3]]
+            if len(texts) == 2 and "." in texts[0] and texts[1] in _WHOLE_UNITS:
+                raise StatementError("put the unit of a fraction in the quotes: INTERVAL '1.5 day'")
+        elif first in self.TYPE_TOKENS:
+            named = self._parse_types(check_func=True, allow_identifiers=False)
+            if isinstance(named, exp.DataType) and self._curr.token_type is TokenType.STRING:
+                if named.this is exp.DType.CHAR:  # a constant has no default length
+                    named.set("this", exp.DType.BPCHAR)
+                return self._parse_column_ops(exp.Cast(this=self._parse_primary(), to=named))
+            self._retreat(start)
+        return super()._parse_type(parse_interval, fallback_to_identifier)
+
+    def _warn_unsupported(self) -> None:
+        """The base class logs the statement, which may hold users' data."""
+
+
+def tokenize(sql: str) -> list[Token]:
+    """The tokens of one statement, without final semicolons. Raises StatementError."""
+    try:
+        tokens = Redshift().tokenize(sql)
+    except SqlglotError:
+        raise StatementError("syntax error: a quote or a comment does not end") from None
+    while tokens and tokens[-1].token_type is TokenType.SEMICOLON:
+        tokens.pop()
+    if not tokens:
+        raise StatementError("the statement is empty")
+    if any(token.token_type is TokenType.SEMICOLON for token in tokens):
+        raise StatementError("give one statement at a time, or several to BatchExecuteStatement")
+    for token in tokens:
+        if token.token_type is TokenType.NUMBER and (bad := _OTHER_NUMBER.match(sql, token.start)):
+            raise StatementError(f"write the number {bad[0][:60]} with decimal digits only")
+    for colon, name in pairwise(tokens):  # a parameter's name may be a keyword or a number
+        if colon.token_type is TokenType.COLON and WORD.fullmatch(sql, colon.end + 1, name.end + 1):
+            name.token_type, name.text = TokenType.VAR, sql[colon.end + 1 : name.end + 1]
+    return tokens
+
+
+def parse(tokens: list[Token], sql: str) -> exp.Expr:
+    """Raises StatementError."""
+    dialect = Redshift()
+    dialect.NORMALIZE_NOT_NULL = False  # of a row, IS NOT NULL is not the opposite of IS NULL
+    parser = _Parser(dialect=dialect, max_nodes=_NODES_PER_TOKEN * len(tokens) + 1000)
+    try:
+        tree = next(iter(parser.parse(tokens, sql)), None)  # none if it starts with ELSE
+    except ParseError as error:
+        where = next(iter(error.errors), {})
+        raise StatementError(
+            f'syntax error at or near "{str(where.get("highlight"))[:60]}" '
+            f"(line {where.get('line')}, column {where.get('col')})"
+        ) from None
+    if tree is None:
+        raise StatementError(f'syntax error at or near "{tokens[0].text[:60]}"')
+    return tree

@@ -1,0 +1,188 @@
+"""The types of Redshift's expressions, as far as they decide a translation. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from enum import IntEnum, auto
+from typing import Final
+
+from sqlglot import exp
+
+
+class Family(IntEnum):
+    """Similar types. Where two numbers or two dates meet, the result has the later family."""
+
+    NULL = auto()
+    LITERAL = auto()
+    """A string constant or a parameter, which takes the type of what it meets."""
+    TEXT = auto()
+    CHAR = auto()
+    """In DuckDB: text without its trailing blanks."""
+    INTEGER = auto()
+    DECIMAL = auto()
+    QUOTIENT = auto()
+    """A decimal that DuckDB has as a DOUBLE, because it comes from a division."""
+    REAL = auto()
+    DOUBLE = auto()
+    INTERVAL = auto()
+    TIME = auto()
+    DATE = auto()
+    TIMESTAMP = auto()
+    TIMESTAMPTZ = auto()
+    OTHER = auto()
+    """Also any that is not known."""
+
+
+STRINGS: Final = frozenset({Family.LITERAL, Family.TEXT, Family.CHAR})
+EXACT: Final = frozenset({Family.INTEGER, Family.DECIMAL, Family.QUOTIENT})
+FLOATS: Final = frozenset({Family.REAL, Family.DOUBLE})
+DATES: Final = frozenset({Family.DATE, Family.TIMESTAMP, Family.TIMESTAMPTZ})
+TEMPORAL: Final = DATES | {Family.TIME, Family.INTERVAL}
+
+
+@dataclass(frozen=True, slots=True)
+class SqlType:
+    """The type of a column or an expression."""
+
+    family: Family = Family.OTHER
+    length: int = 0
+    """What a CHAR is padded to; 0 if its values differ in that."""
+
+
+def _by_word(words: dict[Family, str]) -> dict[str, Family]:
+    return {word: family for family, text in words.items() for word in text.split()}
+
+
+_NAMED: Final = {
+    **{family.name: family for family in (*TEMPORAL, Family.DECIMAL, Family.DOUBLE)},
+    **_by_word(
+        {
+            Family.TEXT: "VARCHAR NVARCHAR TEXT",
+            Family.CHAR: "CHAR NCHAR BPCHAR",
+            Family.INTEGER: "TINYINT SMALLINT INT INTEGER BIGINT HUGEINT",
+            Family.REAL: "FLOAT",
+        }
+    ),
+    "TIMESTAMP WITH TIME ZONE": Family.TIMESTAMPTZ,
+}
+_RESULTS: Final = _by_word(
+    {
+        Family.TEXT: """btrim chr concat dpipe groupconcat json_extract_path_text left lower lpad
+            ltrim md5 regexp_replace regexp_substr repeat replace reverse right rpad rtrim
+            split_part substr substring to_char translate trim upper""",
+        Family.INTEGER: """ascii bitwiseand bitwiseleftshift bitwisenot bitwiseor bitwiserightshift
+            char_length charindex count date_diff datediff dense_rank extract len length ntile
+            octet_length rank regexp_count row_number strpos strposition""",
+        Family.DOUBLE: """acos asin atan atan2 cbrt cos cot cume_dist date_part datepart degrees
+            percent_rank pi radians random sin tan""",
+        Family.INTERVAL: "interval",
+        Family.DATE: "currentdate date last_day to_date",
+        Family.TIMESTAMP: "add_months convert_timezone date_add dateadd getdate",
+        Family.TIMESTAMPTZ: "currenttimestamp now to_timestamp",
+        Family.NULL: "null",
+        Family.LITERAL: "placeholder unrounded",
+    }
+)
+"""By `operation`."""
+_LIKE_FIRST_ARGUMENT: Final = frozenset(
+    """abs any_value ceil ceiling first_value floor last_value max min nth_value nullif round sign
+    trunc""".split()
+)
+_INEXACT: Final = frozenset("exp ln log pow power sqrt".split())
+_TRANSPARENT: Final = (
+    *(exp.Alias, exp.Paren, exp.Neg, exp.Window, exp.Filter, exp.WithinGroup),
+    *(exp.IgnoreNulls, exp.RespectNulls),
+)
+ARITHMETIC: Final = (exp.Add, exp.Sub, exp.Mul, exp.Div, exp.Mod)
+
+
+def family_named(name: str) -> Family:
+    """The family of a type, by DuckDB's or sqlglot's name."""
+    return Family.OTHER if name.endswith("]") else _NAMED.get(name.partition("(")[0], Family.OTHER)
+
+
+def operation(node: exp.Expr) -> str:
+    """The name of the function that a node calls, or else sqlglot's name of the node."""
+    return node.name.lower() if isinstance(node, exp.Anonymous) else node.key
+
+
+def alternatives(node: exp.Expr) -> list[exp.Expr]:
+    """The operands of which a node such as CASE returns one; the first decides a string's type."""
+    arguments = node.expressions
+    match operation(node):
+        case "case" if isinstance(node, exp.Case):
+            results = [node.args.get("default"), *(each.args["true"] for each in node.args["ifs"])]
+            return list(filter(None, results))
+        case "coalesce" | "nvl" | "isnull" | "greatest" | "least" | "distinct":
+            return arguments[:]
+        case "nvl2":
+            return arguments[1:]
+        case "lag" | "lead":
+            return arguments[::2]
+        case "decode":
+            return arguments[2::2] + ([] if len(arguments) % 2 else arguments[-1:])
+    return []
+
+
+def common(types: Iterable[SqlType]) -> SqlType:
+    """The type in which values become one column (select_common_type, parse_coerce.c)."""
+    given = [each for each in types if each.family is not Family.NULL]
+    families = [each.family for each in given if each.family is not Family.LITERAL]
+    if not families:
+        return SqlType(Family.TEXT if given else Family.NULL)
+    if len(set(given)) == 1:
+        return given[0]
+    return SqlType(families[0] if STRINGS.issuperset(families) else max(families))
+
+
+def derive(node: exp.Expr, type_of: Callable[[exp.Expr], SqlType]) -> SqlType:
+    """The type of a node that is no column and no query, from those of its operands."""
+    if isinstance(node, _TRANSPARENT):
+        return type_of(node.this)
+    if isinstance(node, exp.Cast):
+        return _declared(node.to)
+    if results := alternatives(node):
+        return common(map(type_of, results))
+    if operation(node) in _LIKE_FIRST_ARGUMENT and node.expressions:
+        return common([type_of(node.expressions[0])])
+    if isinstance(node, exp.Literal):
+        number = Family.INTEGER if node.name.isdecimal() else Family.DECIMAL
+        return SqlType(Family.LITERAL if node.is_string else number)
+    return SqlType(_RESULTS.get(operation(node)) or _computed(node, type_of))
+
+
+def _declared(node: exp.DataType) -> SqlType:
+    family = family_named(node.this.name)
+    default = "0" if node.this is exp.DType.BPCHAR else "1"
+    length = node.expressions[0].name if node.expressions else default
+    is_padded = family is Family.CHAR and length.isdecimal() and len(length) < 6
+    return SqlType(family, int(length) if is_padded else 0)
+
+
+def _computed(node: exp.Expr, type_of: Callable[[exp.Expr], SqlType]) -> Family:
+    if not isinstance(node, (*ARITHMETIC, exp.Pow, exp.AtTimeZone, exp.Anonymous)):
+        return Family.OTHER
+    name = operation(node)
+    families = [type_of(each).family for each in node.iter_expressions()] or [Family.OTHER]
+    widest = max(families)
+    if isinstance(node, ARITHMETIC) or name == "mod":
+        return _arithmetic(name, families[0], families[-1])
+    if name in _INEXACT:
+        return Family.QUOTIENT if widest in (Family.DECIMAL, Family.QUOTIENT) else Family.DOUBLE
+    return {
+        "sum": Family.DOUBLE if widest is Family.REAL else widest,
+        "date_trunc": max(families[-1], Family.TIMESTAMP),
+        "attimezone": Family.TIMESTAMPTZ if families[0] is Family.TIMESTAMP else Family.TIMESTAMP,
+    }.get(name, Family.OTHER)
+
+
+def _arithmetic(name: str, left: Family, right: Family) -> Family:
+    low, high = sorted((left, right))
+    if low in DATES and high in DATES:
+        return Family.INTEGER if high is Family.DATE else Family.INTERVAL
+    if high is Family.DATE and low in TEMPORAL:
+        return Family.TIMESTAMP
+    if high is Family.REAL and low in EXACT:
+        return Family.DOUBLE
+    return Family.QUOTIENT if name == "div" and high is Family.DECIMAL else high
