@@ -39,6 +39,8 @@ class Command:
         encrypt: bool,
         retention_days: int | None,
         capacity: CapacityRange | None = None,
+        engine: str = "",
+        allow_untested: bool = False,
     ) -> None:
         """Check the source and, unless `check_only`, import it. A physical import is resumed."""
         name = self.destination.name
@@ -49,8 +51,12 @@ class Command:
         self.destination.check_available()
         if not check_only:
             self.destination.check_password()
-        checked = checked_source(self.given, self.destination.place, method)
+        checked = checked_source(
+            self.given, self.destination.place, method, engine=engine, allow_untested=allow_untested
+        )
         source, findings = checked.source, checked.findings
+        if engine not in {"", source.engine}:
+            raise BadUsage(f"the source needs the engine {source.engine}; leave out --engine")
         severities = {finding.severity for finding in findings}
         result = {
             "source": source.address,

@@ -14,19 +14,28 @@ _SCHEME = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://")
 _POSTGRES = ("postgres", "postgresql")
 
 
-def checked_source(given: str, place: Place, method: Method) -> Checked:
+def checked_source(
+    given: str, place: Place, method: Method, *, engine: str = "", allow_untested: bool = False
+) -> Checked:
     """Open the source by the method that fits it, and check it."""
     scheme = _scheme(given)
     if method is Method.AUTO and scheme in _POSTGRES:
         from boreal_cli.imports.postgres.choice import choose
 
-        return choose(scheme + given[len(scheme) :], place)
+        return choose(scheme + given[len(scheme) :], place, allow_untested=allow_untested)
     method = Method.LOGICAL if method is Method.AUTO else method
-    source = open_source(given, place, method)
+    source = open_source(given, place, method, engine=engine, allow_untested=allow_untested)
     return Checked(source=source, method=method, findings=source.check())
 
 
-def open_source(given: str, place: Place, method: Method = Method.LOGICAL) -> Source:
+def open_source(
+    given: str,
+    place: Place,
+    method: Method = Method.LOGICAL,
+    *,
+    engine: str = "",
+    allow_untested: bool = False,
+) -> Source:
     """The source that a URL or a path names. It connects to nothing yet. BadUsage."""
     scheme = _scheme(given)
     if method is Method.PHYSICAL:
@@ -34,7 +43,7 @@ def open_source(given: str, place: Place, method: Method = Method.LOGICAL) -> So
             raise BadUsage("--method physical needs a running PostgreSQL 16: postgresql://...")
         from boreal_cli.imports.postgres.physical.source import PhysicalPostgres
 
-        return PhysicalPostgres(scheme + given[len(scheme) :], place)
+        return PhysicalPostgres(scheme + given[len(scheme) :], place, allow_untested=allow_untested)
     if scheme in _POSTGRES:
         from boreal_cli.imports.postgres.live import LivePostgres
 
@@ -47,7 +56,7 @@ def open_source(given: str, place: Place, method: Method = Method.LOGICAL) -> So
     if not scheme and (not re.search("[@=]", given) or os.path.lexists(given)):
         from boreal_cli.imports.files.source import FileSource
 
-        return FileSource(Path(given), place)
+        return FileSource(Path(given), place, engine)
     raise BadUsage("--from takes a postgresql:// or mysql:// URL, or the path of an existing file")
 
 

@@ -9,13 +9,23 @@ import click
 from boreal.capacity import CapacityRange
 from boreal.client.durations import Duration
 from boreal.errors import BadUsage
-from boreal.names import ENVIRONMENT_PREFIX, check_name
+from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX, check_name
 from boreal_cli.backup_options import retention_option
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import data_dir_option, not_empty, on_command_line, place_of
 from boreal_cli.verbs.clusters import encrypt_option, pause_option, pause_with, port_option
+from boreal_cli.version_options import untested_option
 
-_ONLY_AT_BEGIN = ("check", "method", "port", "capacity", "pause_after", "encrypt", "retention")
+_ONLY_AT_BEGIN = (
+    "check",
+    "method",
+    "engine",
+    "port",
+    "capacity",
+    "pause_after",
+    "encrypt",
+    "retention",
+)
 
 
 @click.command("import")
@@ -27,7 +37,7 @@ _ONLY_AT_BEGIN = ("check", "method", "port", "capacity", "pause_after", "encrypt
     default="",
     metavar="URL|PATH",
     callback=not_empty,
-    help="A running server (postgresql://USER@HOST/DATABASE, mysql://...), or a dump or a backup.",
+    help="A running server (postgresql://USER@HOST/DATABASE, mysql://...), a file or a directory.",
 )
 @click.option(
     "--method",
@@ -36,6 +46,12 @@ _ONLY_AT_BEGIN = ("check", "method", "port", "capacity", "pause_after", "encrypt
     show_default=True,
     help="For a running PostgreSQL: all of a 16 by base backup and WAL, or one database by SQL.",
 )
+@click.option(
+    "--engine",
+    type=click.Choice(list(ENGINE_TITLES)),
+    help="For an SQL script without a dump's header.  [default: by its syntax, else postgres]",
+)
+@untested_option
 @click.option("--check", is_flag=True, help="Only list what would be refused or left behind.")
 @click.option("--finish", is_flag=True, help="Cut over, once writes to the source have stopped.")
 @click.option("--abort", is_flag=True, help="Clean up the source, and delete the cluster.")
@@ -66,6 +82,8 @@ def import_(
     name: str,
     source: str,
     method: str,
+    engine: str | None,
+    allow_untested: bool,
     check: bool,
     finish: bool,
     abort: bool,
@@ -104,6 +122,8 @@ def import_(
     if begins:
         command.begin(
             method=Method(method),
+            engine=engine or "",
+            allow_untested=allow_untested,
             check_only=check,
             port=port,
             capacity=capacity,

@@ -1,28 +1,38 @@
-"""Sorts the script of pg_dump or pg_dumpall into what is run, made beforehand and left behind.
+"""Sorts a psql script into what is run, made beforehand and left behind. Pure.
 
-Pure. The patterns follow pg_dump's own spelling. They guard nothing: a statement that none of them
-matches is run with the master user's rights, and the server decides.
+Between pg_dump's header and its last line, statements can be reordered. Any others keep their order
+and their effect under psql. The patterns guard nothing: a statement that none of them matches is
+run with the master user's rights, and the server decides.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from boreal.errors import BadUsage, CorruptData
 from boreal.names import DATABASE
 from boreal_cli.imports.files.dump_roles import DumpRoles
+from boreal_cli.imports.files.psql_commands import check_ignored, connection_of
 from boreal_cli.imports.files.script import Command, Comment, Item, Statement
-from boreal_cli.imports.files.syntax import decoded, name_of, pattern, shown, string_of
+from boreal_cli.imports.files.syntax import loose, name_of, pattern, shown, string_of
 from boreal_cli.imports.postgres.databases import Locale
 from boreal_cli.imports.postgres.roles import INTEGRATION, is_built_in
+from boreal_cli.imports.truncation import ADMINER, Markers, Sections, missing_end
 
 _TEMPLATE = "template1"
 """It belongs to the superuser."""
-_MARK = re.compile(rb"-- PostgreSQL database (?:cluster )?dump( complete)?")
-_CONNECT = pattern(rb"""\\connect (?:(<name>)|-reuse-previous=on "dbname=(?:([\w.]+)|'(.*)')")""")
-_IGNORED_COMMAND = re.compile(rb"\\(restrict|unrestrict|encoding) \w+")
+_PG_DUMP = Markers(
+    rb"-- PostgreSQL database (cluster )?dump\Z",
+    # The second is a comment of pg_dump 7, which writes no last line.
+    rb"-- PostgreSQL database (cluster )?dump complete\Z|-- (Data for )?TOC entry \d+ \(OID ",
+    "-- PostgreSQL database dump complete",
+)
+_ENTRY = re.compile(rb"-- (Data for )?Name: ")
+_HEADER = b"-- PostgreSQL database dump"
+_BOUNDARY = re.compile(rb"-- PostgreSQL database (?:cluster )?dump( complete)?")
+_TRANSACTION = loose(rb"(BEGIN|START TRANSACTION)\b|(?:COMMIT|END|ABORT|ROLLBACK)\b(?!.*\sTO )")
 _SESSION = re.compile(rb"SET (?!SESSION )|SELECT pg_catalog\.set_config\('search_path'")
 _ENCODING = re.compile(rb"SET client_encoding = '\w+';")
 _CLEANUP = pattern(
@@ -31,7 +41,8 @@ _CLEANUP = pattern(
 )
 """What --clean puts first. A new cluster has nothing to drop."""
 _NEEDLESS = pattern(
-    rb'CREATE SCHEMA "?public"?;|COMMENT ON EXTENSION "?plpgsql"? '
+    rb'(COMMENT ON EXTENSION|(CREATE|CREATE OR REPLACE|ALTER)( PROCEDURAL)? LANGUAGE) "?plpgsql\b'
+    rb"|SET default_with_oids = "
     rb"|SET default_tablespace = '';|SET SESSION AUTHORIZATION DEFAULT;"
     rb"|SELECT \* FROM pg_catalog\.pg_restore_(relation|attribute|extended)_stats\("
     rb"|(ALTER|COMMENT ON|(GRANT|REVOKE) [A-Z, ]+ ON) (PUBLICATION|SUBSCRIPTION|TABLESPACE) "
@@ -52,8 +63,14 @@ _LEFT_BEHIND = {
     ),
 }
 _MAINTAIN = pattern(rb"GRANT [A-Z,]*MAINTAIN ON TABLE (<name>\.<name>)")
-_CREATE_DATABASE = pattern(rb"CREATE DATABASE (<name>)( .*)?;")
-_DATABASE_OPTION = pattern(rb" (\w+) = +(<string>|<name>)")
+_CREATE_PUBLIC = loose(rb'\ACREATE SCHEMA "?public"?(?: AUTHORIZATION <name>)?\s*;')
+_TO_POSTGRES = loose(rb'ALTER .*\sOWNER TO "?postgres"?\s*;\Z')
+_ALL_TRIGGERS = loose(
+    rb"(ALTER TABLE (?:ONLY )?(?:<name>\.)?(<name>) (?:(DISABLE)|ENABLE) TRIGGER )ALL\s*;"
+)
+_CREATE_DATABASE = loose(rb"CREATE DATABASE (?!IF NOT )(<name>)(\s.*)?;")
+_DROP_DATABASE = loose(rb"DROP DATABASE (?:IF EXISTS )?(<name>)")
+_DATABASE_OPTION = loose(rb"\s(?!WITH |CONNECTION )(\w+)(?:\s*=\s*| )(<string>|-?<name>)")
 _OF_DATABASE = pattern(
     rb"(?:ALTER|COMMENT ON|(?:GRANT|REVOKE) [A-Z, ]+ ON) DATABASE (?P<database>(?:<name>)) "
     rb"(?:SET (?P<setting>(?:<name>)(?:\.<name>)*) )?"
@@ -63,10 +80,11 @@ _OF_ROLE = pattern(
     rb"ALTER ROLE (?P<role>(?:<name>)) (?:IN DATABASE (?P<database>(?:<name>)) )?"
     rb"SET (?P<setting>(?:<name>)(?:\.<name>)*) "
 )
-_OTHER_ROLE_STATEMENT = re.compile(rb"(?i)(CREATE|ALTER)\s+(ROLE|USER)\s+(?!MAPPING\s)")
-_FOREIGN_TABLE = pattern(rb"CREATE FOREIGN TABLE (<name>\.<name>)")
-_ROWS = pattern(rb"(?:COPY|INSERT INTO) (<name>\.<name>)")
-_EXTENSION = pattern(rb"CREATE EXTENSION (?:IF NOT EXISTS )?(<name>)")
+_ROLE_STATEMENT = loose(rb"(?:CREATE|ALTER) (?:ROLE|USER|GROUP) (?!MAPPING )(<name>)")
+_OWN_ROLE = ("current_user", "current_role", "session_user")
+_FOREIGN_TABLE = loose(rb"CREATE FOREIGN TABLE (?:IF NOT EXISTS )?((?:<name>\.)?<name>)")
+_ROWS = loose(rb"(?:COPY|INSERT INTO) ((?:<name>\.)?(<name>))")
+_EXTENSION = loose(rb"CREATE EXTENSION (?:IF NOT EXISTS )?(<name>)")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,6 +95,21 @@ class Property:
     set_encoding: bytes
     setting: str
     """Which setting of whom it changes; empty if it changes none."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Step(Statement):
+    """A statement to run, and how."""
+
+    connection: int
+    """Counts the `\\connect` commands before it."""
+    is_dumped: bool
+    """Whether it is within the output of pg_dump."""
+    without_triggers: bool = False
+    secret: str = ""
+    """If its text may hold a password: what messages call it."""
+    is_optional: bool = False
+    """Whether the import goes on if it fails."""
 
 
 class DumpPlan:
@@ -94,60 +127,119 @@ class DumpPlan:
         self._database = DATABASE
         self._set_encoding = b"SET client_encoding = 'UTF8';"
         self._foreign_tables: set[tuple[str, bytes]] = set()
-        self._open_dumps = 0
-        self._may_clean = True
+        self.sections = Sections(_PG_DUMP, ADMINER)
+        self._may_clean = self._is_data = False
+        self._connection = self._transaction_line = self._empty_dump_line = 0
+        self._filled: set[str] = set()
+        self._triggers_disabled: set[bytes] = set()
 
-    def statements(self, script: Iterable[Item]) -> Iterator[tuple[str, Statement]]:
+    def statements(self, script: Iterable[Item]) -> Iterator[tuple[str, Step]]:
         """Yield what is to be run, with its database. CorruptData if the dump is truncated."""
         for item in script:
             if isinstance(item, Comment):
-                if mark := _MARK.fullmatch(item.text):
-                    self._open_dumps += -1 if mark[1] else 1
-                    self._may_clean = not mark[1]
+                self._read_comment(item)
             elif isinstance(item, Command):
                 self._follow(item)
-            elif self._is_run(item):
-                yield self._database, item
-        if self._open_dumps:
-            raise CorruptData('the dump is truncated: it lacks the line "dump complete" at its end')
+            elif step := self._step(item):
+                yield self._database, step
+        if problem := self.sections.problem():
+            raise CorruptData(problem)
+        self._check_committed()
+
+    def _read_comment(self, comment: Comment) -> None:
+        text = comment.text
+        if text == _HEADER and self._empty_dump_line:  # as in a file that was put together by hand
+            kind = "the rest of dumps that have neither tables nor an end, if they are truncated"
+            self._leave(kind, f"line {self._empty_dump_line}")
+        else:
+            self.sections.read(text, comment.line)
+        if entry := _ENTRY.match(text):
+            self._is_data = bool(entry[1])
+        if found := _BOUNDARY.fullmatch(text):
+            self._may_clean, self._is_data = not found[1], False
+            self._empty_dump_line = comment.line if text == _HEADER else 0
 
     def _follow(self, command: Command) -> None:
-        if found := _CONNECT.fullmatch(command.text):
-            quoted = re.sub(rb"\\(.)", rb"\1", (found[2] or found[3] or b"").replace(b'""', b'"'))
-            self._database = name_of(found[1]) if found[1] else decoded(quoted)
-        elif not _IGNORED_COMMAND.fullmatch(command.text):
-            raise BadUsage(
-                f"line {command.line} has the psql command {shown(command.text.split()[0])!r}, "
-                "which pg_dump does not write and an import does not run. Remove it"
-            )
+        if not (connection := connection_of(command)):
+            check_ignored(command)
+            return
+        self._check_committed()
+        database, user = connection
+        self._database = database or self._database
+        self._connection += 1
+        if user not in {"", "postgres"}:
+            self._leave("users that \\connect names; the master user owns their objects", user)
 
-    def _is_run(self, statement: Statement) -> bool:
+    def _check_committed(self) -> None:
+        if self._transaction_line:
+            raise CorruptData(missing_end(self._transaction_line, "COMMIT;"))
+
+    def _step(self, statement: Statement) -> Step | None:
         text = statement.text
-        if rows := _ROWS.match(text):
-            if (self._database, rows[1]) in self._foreign_tables:  # they would go to its server
-                self._leave("the rows of foreign tables", shown(rows[1]))
-                return False
-            self._check_line_ends(statement)
-        elif self._is_skipped(text) or self.roles.define(text) or self._is_global(text):
-            return False
-        elif _OTHER_ROLE_STATEMENT.match(text):
-            raise BadUsage(
-                f"line {statement.line} creates or changes a role in a form that pg_dumpall does "
-                "not write. Remove it, and run it after the import"
-            )
-        elif _SESSION.match(text):
+        given = Step(
+            text=text,
+            line=statement.line,
+            data=statement.data,
+            connection=self._connection,
+            is_dumped=self.sections.is_open(_PG_DUMP),
+        )
+        if _SESSION.match(text):
             self._set_encoding = text if _ENCODING.fullmatch(text) else self._set_encoding
-            return self._database != _TEMPLATE
+            self.roles.notice(text)
+            return None if self._is_skipped(text) or self._database == _TEMPLATE else given
+        step = self._rows(given, rows) if (rows := _ROWS.match(text)) else self._definition(given)
+        if step is None:
+            return None
         self._may_clean = False
         if self._database == _TEMPLATE:
             self._leave("the contents of databases that belong to the superuser", _TEMPLATE)
-            return False
+            return None
+        if found := _TRANSACTION.match(text):
+            self._transaction_line = step.line if found[1] else 0
         self._record(text)
-        return True
+        return step
+
+    def _rows(self, step: Step, table: re.Match[bytes]) -> Step | None:
+        if (self._database, table[1]) in self._foreign_tables:  # they would go to its server
+            self._leave("the rows of foreign tables", shown(table[1]))
+            return None
+        self._check_line_ends(step)
+        if self._is_data or table[2].strip(b'"').lower() in self._triggers_disabled:
+            return replace(step, without_triggers=True)
+        return step
+
+    def _definition(self, step: Step) -> Step | None:
+        text = step.text
+        defines_roles = step.is_dumped or b" GRANTED BY " in text
+        if (
+            self._is_skipped(text)
+            or (defines_roles and self.roles.define(text))
+            or self._is_about_database(step)
+            # The master user stands for the superuser that a script expects to run it.
+            or (not step.is_dumped and _TO_POSTGRES.match(text))
+        ):
+            return None
+        if found := _OF_DATABASE.match(text) or _OF_ROLE.match(text):
+            return self._property(step, found)
+        if found := _ROLE_STATEMENT.match(text):
+            if is_built_in(role := name_of(found[1])) or role in _OWN_ROLE:
+                raise BadUsage(
+                    f"line {step.line} creates or changes a role that every cluster has, {role}. "
+                    "Remove it, and run it after the import"
+                )
+            return replace(step, secret=f"the role {role}")
+        if found := _ALL_TRIGGERS.fullmatch(text):  # those of foreign keys need a superuser
+            change = self._triggers_disabled.add if found[3] else self._triggers_disabled.discard
+            change(found[2].strip(b'"').lower())
+            return replace(step, text=found[1] + b"USER;")
+        return replace(step, text=_CREATE_PUBLIC.sub(b"CREATE SCHEMA IF NOT EXISTS public;", text))
 
     def _record(self, text: bytes) -> None:
         """Remember what a statement that is run needs and makes."""
         self.databases.setdefault(self._database, Locale())
+        self._filled.add(self._database)
+        if not text.startswith((b"SELECT", b"ALTER")):
+            self._empty_dump_line = 0
         self.roles.notice(text)
         if found := _EXTENSION.match(text):
             self.extensions.add(name_of(found[1]))
@@ -165,14 +257,30 @@ class DumpPlan:
                 return True
         return False
 
-    def _is_global(self, text: bytes) -> bool:
-        """Take in a statement if it is about a database or a role's settings."""
-        if found := _CREATE_DATABASE.fullmatch(text):
-            if (name := name_of(found[1])) != _TEMPLATE:
-                self.databases[name] = _locale(found[2] or b"")
-            return True
-        if not (found := _OF_DATABASE.match(text) or _OF_ROLE.match(text)):
-            return False
+    def _is_about_database(self, step: Step) -> bool:
+        """Take in CREATE DATABASE and DROP DATABASE. All databases are created beforehand."""
+        if found := _DROP_DATABASE.match(step.text):
+            self._check_empty(name_of(found[1]), step)
+            self.databases.pop(name_of(found[1]), None)
+        elif (found := _CREATE_DATABASE.fullmatch(step.text)) and name_of(found[1]) != _TEMPLATE:
+            options = {key.upper(): text for key, text in _DATABASE_OPTION.findall(found[2] or b"")}
+            self._check_empty(name_of(options.get(b"TEMPLATE", b"").strip(b"'")), step)
+            self.databases[name_of(found[1])] = _locale(options)
+            for key, words in ((b"OWNER", b"OWNER TO"), (b"LIMIT", b"CONNECTION LIMIT")):
+                value = options.get(key, b"default").replace(b"'", b'"')
+                if value.lower() not in {b"default", b"postgres"}:
+                    self._postpone(b"ALTER DATABASE %b %b %b;" % (found[1], words, value), "")
+        return bool(found)
+
+    def _check_empty(self, database: str, step: Step) -> None:
+        if database in self._filled:
+            raise BadUsage(
+                f"line {step.line} drops or copies the database {database} after filling it, and "
+                "an import creates all databases first. Remove it, and run it after the import"
+            )
+
+    def _property(self, step: Step, found: re.Match[bytes]) -> Step | None:
+        """A statement about a database or a role's settings. A script may depend on it at once."""
         role, database = (
             name_of(found.groupdict().get(key) or b"") for key in ("role", "database")
         )
@@ -180,12 +288,18 @@ class DumpPlan:
         if database == _TEMPLATE or is_built_in(role):
             if setting:
                 self._leave("settings of roles and databases that every cluster has", setting)
-        elif not _TO_INTEGRATION.fullmatch(text):
-            self.roles.notice(text)
-            self.properties.append(
-                Property(text=text, set_encoding=self._set_encoding, setting=setting)
-            )
-        return True
+        elif not step.is_dumped:
+            secret = f"the setting {setting}" if setting else ""
+            return replace(step, secret=secret, is_optional=True)
+        elif not _TO_INTEGRATION.fullmatch(step.text):
+            self._postpone(step.text, setting)
+        return None
+
+    def _postpone(self, text: bytes, setting: str) -> None:
+        self.roles.notice(text)
+        self.properties.append(
+            Property(text=text, set_encoding=self._set_encoding, setting=setting)
+        )
 
     def _check_line_ends(self, statement: Statement) -> None:
         """COPY escapes the line ends in a value, and INSERT does not."""
@@ -199,15 +313,16 @@ class DumpPlan:
         self.left_behind.setdefault(kind, {})[name] = None
 
 
-def _locale(options: bytes) -> Locale:
+def _locale(options: dict[bytes, bytes]) -> Locale:
     """From the options of CREATE DATABASE."""
     given = {
-        key.decode(): string_of(value) if value.endswith(b"'") else shown(value)
-        for key, value in _DATABASE_OPTION.findall(options)
+        key.decode(): string_of(value) if value.endswith(b"'") else shown(value.strip(b'"'))
+        for key, value in options.items()
     }
     both = given.get("LOCALE", Locale().collate)
+    encoding = given.get("ENCODING", Locale().encoding).upper()
     return Locale(
-        encoding=given.get("ENCODING", Locale().encoding),
+        encoding="UTF8" if encoding in {"UTF-8", "UNICODE", "DEFAULT"} else encoding,
         collate=given.get("LC_COLLATE", both),
         ctype=given.get("LC_CTYPE", both),
         provider={"icu": "i", "builtin": "b"}.get(given.get("LOCALE_PROVIDER", ""), "c"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
-from boreal_cli.imports.files.syntax import NAME, name_of, pattern, string_of
+from boreal_cli.imports.files.syntax import NAME, loose, name_of, pattern, string_of
 from boreal_cli.imports.postgres.roles import Membership, Role, check_roles, is_built_in
 from boreal_cli.imports.source import Finding, left_behind, note
 
@@ -19,12 +19,17 @@ _COMMENT = pattern(rb"COMMENT ON ROLE (<name>) IS +(<string>);")
 _MEMBERSHIP = pattern(rb"GRANT (<name>) TO (<name>)(?: WITH ([A-Z, ]+?))?(?: GRANTED BY <name>)?;")
 _MENTIONS = tuple(
     map(
-        pattern,
+        loose,
         (
-            rb"ALTER .* OWNER TO (<name>);\Z",
-            rb"(?:GRANT|REVOKE|ALTER DEFAULT) .* (?:TO|FROM) (<name>)(?: WITH GRANT OPTION)?;\Z",
+            rb"ALTER .*\sOWNER TO (<name>)\s*;\Z",
+            (
+                rb"(?:GRANT|REVOKE|ALTER DEFAULT) .*\s(?:TO|FROM) (<name>(?:\s*,\s*<name>)*)"
+                rb"(?: WITH GRANT OPTION)?\s*;\Z"
+            ),
+            rb"CREATE SCHEMA (?:IF NOT EXISTS )?(?:<name> )?AUTHORIZATION (<name>)",
             rb"ALTER DEFAULT PRIVILEGES FOR ROLE (<name>) ",
-            rb"ALTER ROLE (<name>) IN DATABASE ",
+            rb"ALTER (?:ROLE|USER) (?!MAPPING |ALL )(<name>) ",
+            rb"SET ROLE (?:TO )?(<name>)\s*;",
             rb"SET SESSION AUTHORIZATION (<name>);",
             rb"CREATE USER MAPPING FOR (<name>) ",
             (
@@ -34,6 +39,8 @@ _MENTIONS = tuple(
         ),
     )
 )
+_CREATED = loose(rb"\bCREATE (?:ROLE|USER|GROUP) (?!MAPPING )(<name>)")
+_KEYWORDS = ("public", "current_user", "current_role", "session_user", "none", "default")
 _EVENT_TRIGGER_OWNER = pattern(rb"ALTER EVENT TRIGGER <name> OWNER TO (<name>);")
 
 
@@ -43,6 +50,8 @@ class DumpRoles:
     def __init__(self) -> None:
         self._defined: dict[str, Role] = {}
         self._mentioned: dict[str, Role] = {}
+        self._created: set[str] = set()
+        """Those that the script's own statements create."""
 
     def define(self, text: bytes) -> bool:
         """Take in a statement if it is a part of a role's definition."""
@@ -65,7 +74,9 @@ class DumpRoles:
         return True
 
     def notice(self, text: bytes) -> None:
-        """Remember the roles that a statement needs."""
+        """Remember the roles that a statement needs or creates."""
+        if text[:2].upper() == b"DO" or _CREATED.match(text):
+            self._created.update(map(name_of, _CREATED.findall(text)))
         for form in _MENTIONS:
             if found := form.match(text):
                 for identifier in re.findall(NAME, found[1]):
@@ -76,7 +87,8 @@ class DumpRoles:
 
     def all(self) -> list[Role]:
         """Those that a new cluster lacks."""
-        roles = {**self._mentioned, **self._defined}
+        roles = {name: role for name, role in self._mentioned.items() if name not in self._created}
+        roles |= self._defined
         if any(role.password for role in roles.values()):  # else they were left out of the dump
             roles = {name: replace(r, password=r.password or "") for name, r in roles.items()}
         return [role for name, role in sorted(roles.items()) if not is_built_in(name)]
@@ -94,7 +106,7 @@ class DumpRoles:
         return [*(each for each in findings if each.objects), *check_roles(self.all())]
 
     def _mention(self, name: str) -> None:
-        if name != "public":
+        if name not in _KEYWORDS:
             self._mentioned.setdefault(name, Role(name=name))
 
 

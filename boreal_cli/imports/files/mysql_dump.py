@@ -1,4 +1,4 @@
-"""A mysqldump in a file."""
+"""A file for the `mysql` client: a dump, an export or a script."""
 
 from __future__ import annotations
 
@@ -6,28 +6,39 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from boreal_cli.imports.files.compression import chunks_of, with_progress
-from boreal_cli.imports.files.text import normalized
+from boreal_cli.imports.files.text import Text
 from boreal_cli.imports.mysql.dump import Dump
-from boreal_cli.imports.mysql.load import load_dump
+from boreal_cli.imports.mysql.load import DEFAULT_DATABASE, load_dump
 from boreal_cli.imports.mysql.script import Script
-from boreal_cli.imports.source import Finding, Job, left_behind
+from boreal_cli.imports.source import Finding, Job, left_behind, note
+from boreal_cli.imports.truncation import UNVERIFIED
 
 
 class MysqlDump:
     """Reads the file once to check it, and again to load it."""
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
+    def __init__(self, path: Path, *, is_script: bool) -> None:
+        self._path, self._is_script = path, is_script
 
     def check(self) -> Sequence[Finding]:
         """What would be skipped or changed. BorealError if the file is truncated or damaged."""
         dump = Dump((), enable_events=True)
         with with_progress("checking the dump", self._path) as content:
-            for statement in Script(chunks_of(normalized(content).content)):
+            text = Text(content)
+            script = Script(chunks_of(text.content))
+            for statement in script:
                 dump.translate(statement)
-        return [left_behind(notice) for notice in dump.end()]
+                script.backslash_escapes = dump.backslash_escapes
+        databases = sorted({name or DEFAULT_DATABASE for name in dump.databases})
+        return [
+            *map(left_behind, dump.end()),
+            *text.findings(),
+            *([] if dump.sections.has_any else [note(UNVERIFIED)]),
+            *([note("databases", databases)] if databases else []),
+        ]
 
     def copy(self, job: Job) -> None:
         """Load it."""
         with with_progress("loading the dump", self._path) as content:
-            load_dump(chunks_of(normalized(content).content), job.target, job.reporter)
+            chunks = chunks_of(Text(content).content)
+            load_dump(chunks, job.target, job.reporter, is_script=self._is_script)

@@ -1,9 +1,9 @@
-"""The output of pg_dump or pg_dumpall, restored with the rights of the master user."""
+"""A psql script or the output of pg_dump or pg_dumpall, run with the rights of the master user."""
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -11,31 +11,33 @@ from boreal.client.control import Place
 from boreal.errors import EngineError
 from boreal.names import DATABASE
 from boreal_cli.imports.files import archive
-from boreal_cli.imports.files.compression import CHUNK_BYTES, decompressed
-from boreal_cli.imports.files.dump_plan import DumpPlan, Property
-from boreal_cli.imports.files.script import Statement, items
+from boreal_cli.imports.files.compression import decompressed
+from boreal_cli.imports.files.dump_plan import DumpPlan, Property, Step
+from boreal_cli.imports.files.dump_session import DumpSession
+from boreal_cli.imports.files.recognize import Kind
+from boreal_cli.imports.files.script import items
 from boreal_cli.imports.files.syntax import shown
-from boreal_cli.imports.files.text import normalized
+from boreal_cli.imports.files.text import Text
 from boreal_cli.imports.postgres.capabilities import Capabilities
-from boreal_cli.imports.postgres.contents import phase, refresh_views
+from boreal_cli.imports.postgres.contents import phase
 from boreal_cli.imports.postgres.databases import Database, check_database, create_database
 from boreal_cli.imports.postgres.programs import client_for
 from boreal_cli.imports.postgres.roles import create_roles
-from boreal_cli.imports.postgres.schema import Restore
-from boreal_cli.imports.postgres.server import Server, Session, explained, run
+from boreal_cli.imports.postgres.server import Server, Session, explained
 from boreal_cli.imports.source import Finding, Job, left_behind, note, progress, refused
+from boreal_cli.imports.truncation import UNVERIFIED
 
-_REFRESH = b"REFRESH MATERIALIZED VIEW "
-_Statements = Iterator[tuple[str, Statement]]
+_Statements = Iterator[tuple[str, Step]]
 
 
 class PostgresDump:
     """Reads the whole dump once to check it, and again to restore it."""
 
-    def __init__(self, path: Path, place: Place, *, is_archive: bool) -> None:
-        self._path, self._is_archive = path, is_archive
+    def __init__(self, path: Path, place: Place, kind: Kind) -> None:
+        self._path, self._kind = path, kind
         self._capabilities = Capabilities.of(place)
         self._plan = DumpPlan()
+        self._text: Text | None = None
 
     def check(self) -> Sequence[Finding]:
         """What would be left behind. BorealError if the dump is truncated or damaged."""
@@ -53,13 +55,15 @@ class PostgresDump:
             for database in self._databases():
                 create_database(target, database, self._capabilities)
         with self._read("restoring the dump") as (_plan, statements):
-            for name, group in itertools.groupby(statements, key=lambda pair: pair[0]):
+            sessions = itertools.groupby(statements, key=lambda pair: (pair[0], pair[1].connection))
+            for (name, _), group in sessions:
                 if name in self._plan.databases:  # else the dump only passes through it
                     with (
                         phase(job.reporter, f"{name}: schema, rows, indexes, privileges"),
-                        Server.of(job.target, name).session() as target,
+                        explained("PostgreSQL"),
+                        Server.of(job.target, name).connect() as target,
                     ):
-                        _restore(target, (statement for _, statement in group), job)
+                        DumpSession(target, job.reporter).run(step for _, step in group)
         with Server.of(job.target).session() as target:
             for each in self._plan.properties:
                 _apply(target, each, job)
@@ -67,7 +71,7 @@ class PostgresDump:
     @contextmanager
     def _read(self, what: str) -> Iterator[tuple[DumpPlan, _Statements]]:
         size_bytes = None if self._path.is_dir() else self._path.stat().st_size
-        if self._is_archive:
+        if self._kind in {Kind.CUSTOM_DUMP, Kind.DIRECTORY_DUMP}:
             pg_restore = client_for("pg_restore", archive.reader_version(self._path))
             with (
                 progress(what, size_bytes) as advance,
@@ -77,8 +81,9 @@ class PostgresDump:
                 yield plan, plan.statements(items(script))
         else:
             with progress(what, size_bytes) as advance, decompressed(self._path, advance) as script:
-                text = normalized(script)
-                plan = DumpPlan(had_crlf=text.had_crlf)
+                # psql keeps a CR within a string. In a dump, it may have been added later.
+                text = self._text = Text(script, keep_crlf=self._kind is not Kind.PLAIN_DUMP)
+                plan = DumpPlan(had_crlf=text.converts_crlf)
                 yield plan, plan.statements(items(text.content))
 
     def _databases(self) -> list[Database]:
@@ -98,6 +103,9 @@ class PostgresDump:
 
     def _findings(self) -> Iterator[Finding]:
         plan = self._plan
+        yield from self._text.findings() if self._text else ()
+        if not plan.sections.has_any:
+            yield note(UNVERIFIED)
         yield from plan.roles.findings()
         yield from (left_behind(kind, list(names)) for kind, names in plan.left_behind.items())
         for database in self._databases():
@@ -119,44 +127,6 @@ class PostgresDump:
                 "the dump, or run a PostgreSQL that has them (`boreal up --postgres`)",
                 lacking,
             )
-
-
-def _restore(target: Session, statements: Iterable[Statement], job: Job) -> None:
-    restore, views = Restore(target, job.reporter), []
-    for statement in _with_inserts_joined(statements):
-        if statement.data is not None:
-            with (
-                explained(f"cannot restore `{shown(statement.text)}`"),
-                target.cursor().copy(statement.text) as sink,
-            ):
-                for chunk in statement.data:
-                    sink.write(chunk)
-        elif statement.text.startswith(_REFRESH):
-            views.append(statement.text[len(_REFRESH) : -1])
-        else:
-            restore.run(iter([statement.text]))
-    run(target, "analyze")
-    restore.finish()
-    encoding = target.info.encoding.replace("ascii", "utf-8")  # SQL_ASCII converts nothing
-    run(target, "reset client_encoding")
-    refresh_views(target, [view.decode(encoding, "replace") for view in views], job.reporter)
-
-
-def _with_inserts_joined(statements: Iterable[Statement]) -> Iterator[Statement]:
-    """A commit for each row of `pg_dump --inserts` would wait for the storage nodes each time."""
-    joined, line = bytearray(), 0
-    for statement in statements:
-        is_insert = statement.text.startswith(b"INSERT")
-        if joined and (not is_insert or len(joined) >= CHUNK_BYTES):
-            yield Statement(text=bytes(joined), line=line)
-            joined.clear()
-        if is_insert:
-            line = line if joined else statement.line
-            joined += statement.text + b"\n"
-        else:
-            yield statement
-    if joined:
-        yield Statement(text=bytes(joined), line=line)
 
 
 def _apply(target: Session, change: Property, job: Job) -> None:

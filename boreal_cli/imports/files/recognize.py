@@ -7,10 +7,12 @@ import tarfile
 from enum import Enum
 from pathlib import Path, PurePosixPath
 
+from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import BadUsage, CorruptData
 from boreal_cli.imports.files.compression import decompressed
+from boreal_cli.imports.files.dialect import dialect_of
 
-_HEAD_BYTES = 64 * 1024
+_HEAD_BYTES = 256 * 1024
 _ARCHIVE = b"PGDMP"
 _CUSTOM_FORMAT = 1
 """In the header of pg_dump's archives (ArchiveFormat, pg_backup.h)."""
@@ -19,7 +21,7 @@ _POSTGRES = re.compile(rb"^-- PostgreSQL database (cluster )?dump\r*$", re.MULTI
 _MYSQL = re.compile(rb"^(-- (MySQL|MariaDB) dump |/\*![0-9]{5} SET )", re.MULTILINE)
 _WIDE_TEXT = re.compile(rb"\xff\xfe|\xfe\xff|\0\0\xfe\xff|([^\0]\0){8}|(\0[^\0]){8}")
 _OTHERS = (
-    (rb"[^\n]*\r-- [^\n]*\Z", "text whose line ends were converted to CR. Dump again"),
+    (rb"[^\n\r\0]*+\r[^\n\0]++\Z", "text whose line ends were converted to CR. Change them to LF"),
     (rb"PAR1", "a Parquet file, as RDS exports a snapshot to S3. Restore the snapshot and dump it"),
     (rb"SQLite format 3\0", "an SQLite database"),
     (rb"XBSTCK01", "an XtraBackup stream"),
@@ -30,7 +32,9 @@ _OTHERS = (
     (rb'\{ "PostgreSQL-Backup-Manifest', "a base backup's manifest. Name its directory"),
 )
 _BASE_TAR = re.compile(r"base\.(tar(\.\w+)?|tgz)")
-_ACCEPTED = "--from takes the output of pg_dump, pg_dumpall, pg_basebackup or mysqldump"
+_ACCEPTED = (
+    "--from takes an SQL script, or the output of pg_dump, pg_dumpall, pg_basebackup or mysqldump"
+)
 
 
 class Kind(Enum):
@@ -44,12 +48,24 @@ class Kind(Enum):
     PACKED_DIRECTORY = "a tar file of a dump or a base backup"
     """Unpacked, pg_dump's tar format is its directory format."""
     MYSQL_DUMP = "a mysqldump"
+    POSTGRES_SCRIPT = "an SQL script for PostgreSQL"
+    MYSQL_SCRIPT = "an SQL script for MySQL"
+    PORTABLE_SCRIPT = "an SQL script for PostgreSQL, unless you say --engine mysql"
+
+    @property
+    def engine(self) -> str:
+        """The engine that loads it."""
+        return MYSQL if self in {Kind.MYSQL_DUMP, Kind.MYSQL_SCRIPT} else POSTGRES
 
 
-def recognize(path: Path, known_as: Path | None = None) -> Kind:
+_SCRIPTS = {POSTGRES: Kind.POSTGRES_SCRIPT, MYSQL: Kind.MYSQL_SCRIPT, "": Kind.PORTABLE_SCRIPT}
+
+
+def recognize(path: Path, known_as: Path | None = None, *, engine: str = "") -> Kind:
     """BadUsage, with what was found, if it cannot be imported.
 
-    `known_as` is the tar file that a directory was unpacked from.
+    `known_as` is the tar file that a directory was unpacked from. `engine` is that of a script
+    without a header, if the user has named it.
     """
     try:
         if path.is_dir():
@@ -61,7 +77,7 @@ def recognize(path: Path, known_as: Path | None = None) -> Kind:
         raise BadUsage(f"cannot read {error.filename or path}: {error.strerror}") from None
     with decompressed(path) as content:
         head = content.read(_HEAD_BYTES)
-    return _tar_kind(path) if head[257:262] == b"ustar" else _file_kind(path, head)
+    return _tar_kind(path) if head[257:262] == b"ustar" else _file_kind(path, head, engine)
 
 
 def base_tar(directory: Path) -> Path | None:
@@ -69,7 +85,7 @@ def base_tar(directory: Path) -> Path | None:
     return next((p for p in sorted(directory.iterdir()) if _BASE_TAR.fullmatch(p.name)), None)
 
 
-def _file_kind(path: Path, head: bytes) -> Kind:
+def _file_kind(path: Path, head: bytes, engine: str) -> Kind:
     if head.startswith(_ARCHIVE):
         if head[_FORMAT_OFFSET : _FORMAT_OFFSET + 1] in {b"", bytes([_CUSTOM_FORMAT])}:
             return Kind.CUSTOM_DUMP
@@ -79,25 +95,31 @@ def _file_kind(path: Path, head: bytes) -> Kind:
         raise BadUsage(
             f"{path} was re-encoded as text (UTF-16, or a byte order mark), as `>` in Windows "
             "PowerShell does, which also changes binary data and characters outside ASCII. Dump "
-            "again with `pg_dump --file` or `mysqldump --result-file`"
+            "again with `pg_dump --file` or `mysqldump --result-file`, or save a script as UTF-8"
         )
+    for magic, what in _OTHERS:
+        if re.match(magic, text):
+            raise _unknown(path, what)
     # Whichever comes first: a table's rows may quote the other kind's header.
     marks = ((_POSTGRES.search(text), Kind.PLAIN_DUMP), (_MYSQL.search(text), Kind.MYSQL_DUMP))
     if found := {mark.start(): kind for mark, kind in marks if mark}:
-        return found[min(found)]
-    raise _unknown(path, _description(text))
+        kind, is_embedded = found[min(found)], dialect_of(text[: min(found)]) is not None
+        return Kind.POSTGRES_SCRIPT if kind is Kind.PLAIN_DUMP and is_embedded else kind
+    dialect = engine if engine and text.strip() else dialect_of(text)
+    if dialect is None:
+        raise _unknown(path, _description(text))
+    if dialect not in _SCRIPTS:
+        raise _unknown(path, f"a script for {dialect}. If it is not, name its engine with --engine")
+    return _SCRIPTS[dialect]
 
 
 def _description(head: bytes) -> str:
     if not head.strip():
         return "empty"
-    for magic, what in _OTHERS:
-        if re.match(magic, head):
-            return what
     if b"\0" in head:
         return f"binary data that begins with {head[:8].hex(' ')}"
     # Not quoted: it may be a file of passwords that was named by mistake.
-    return "text without the header of a dump. `boreal psql` and `boreal mysql` run other scripts"
+    return "text without the header of a dump, and does not begin with an SQL statement"
 
 
 def _tar_kind(path: Path) -> Kind:

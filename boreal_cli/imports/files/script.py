@@ -1,4 +1,4 @@
-"""A lexer that splits pg_dump's SQL into statements, COPY data, comments and psql commands.
+"""A lexer that splits a psql script into statements, COPY data, comments and psql commands.
 
 Boreal sends the statements itself because psql would also run the commands in a dump (`\\!`,
 `\\copy`) and substitute variables. The rules are those of PostgreSQL's fe_utils/psqlscan.l. The
@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import IO
 
 from boreal.errors import CorruptData
+from boreal_cli.imports.truncation import looks_complete, missing_end
 
 _CHUNK_BYTES = 256 * 1024
 _MAX_STATEMENT_BYTES = 1024**3
@@ -25,8 +26,10 @@ _TOKEN = re.compile(
 )
 _COMMENT_MARK = re.compile(rb"/\*|\*/")
 _ESCAPE_OR_QUOTE = re.compile(rb"\\.|''|'", re.DOTALL)
-_COPY = re.compile(rb"COPY\s.*\sFROM\s+stdin\b[^\"]*;", re.DOTALL | re.IGNORECASE)
-_STRINGS = re.compile(rb"SET standard_conforming_strings = '?(on|off)'?;")
+_COPY = re.compile(rb'(?i)COPY\b(?:[^"\']|"[^"]*+")*?\bFROM\s+stdin\b')
+_STRINGS = re.compile(rb"(?i)SET\s+standard_conforming_strings\s*(?:=|TO)\s*'?(on|off)'?\s*;")
+_ENCODING = re.compile(rb"\\encoding\s+'?([\w-]+)'?;?")
+_QUIT = re.compile(rb"\\q(uit)?;?\s*")
 _END_OF_DATA = (b"\\.\n", b"\\.\r\n", b"\\.")
 
 
@@ -72,13 +75,21 @@ class _Lexer:
         self._line, self._position, self._number = b"", 0, 0
         self._earlier = bytearray()
         self._backslash_escapes = False
+        self._first = 0
 
     def items(self) -> Iterator[Item]:
         while True:
             self._line, self._position = self._line[self._position :].lstrip(), 0
+            self._first = self._number
             if not self._line:
                 if not self._read_line():
                     return
+            elif _QUIT.fullmatch(self._line):
+                return
+            elif found := _ENCODING.match(self._line):
+                self._line = b"SET client_encoding = '%b';" % found[1]
+            elif self._line.startswith(b"\\") and _COPY.match(self._line, 1):
+                self._line = self._line[1:].rstrip(b"; \t\r\n") + b";"
             elif self._line.startswith((b"--", b"\\")):
                 kind = Comment if self._line.startswith(b"--") else Command
                 yield kind(text=self._line.rstrip(), line=self._number)
@@ -103,37 +114,43 @@ class _Lexer:
             raise CorruptData(f"the dump is damaged: line {self._number} has a zero byte")
         return bool(self._line)
 
-    def _find(self, pattern: re.Pattern[bytes]) -> re.Match[bytes]:
+    def _find(self, pattern: re.Pattern[bytes], *, may_end: bool = False) -> re.Match[bytes]:
         """Advance past the next match, on this line or a later one."""
         while not (found := pattern.search(self._line, self._position)):
             self._earlier += self._line
             if not self._read_line():
-                raise CorruptData("the dump is truncated: it ends inside a statement")
+                if not (may_end and looks_complete(bytes(self._earlier))):
+                    raise CorruptData(missing_end(self._first, ";"))
+                self._line = b";"
         self._position = found.end()
         return found
 
     def _statement(self) -> Statement:
-        first = self._number
         self._skip_to_semicolon()
         text = bytes(self._earlier) + self._line[: self._position]
         self._earlier.clear()
         if setting := _STRINGS.fullmatch(text):
-            self._backslash_escapes = setting[1] == b"off"
-        return Statement(text=text, line=first, data=self._rows() if _COPY.match(text) else None)
+            self._backslash_escapes = setting[1].lower() == b"off"
+        return Statement(
+            text=text, line=self._first, data=self._rows() if _COPY.match(text) else None
+        )
 
     def _skip_to_semicolon(self) -> None:
         """Semicolons inside parentheses (rules) and BEGIN ATOMIC (functions) do not count."""
         parentheses = blocks = 0
         previous = b""
         while True:
-            token = self._find(_TOKEN)
+            token = self._find(_TOKEN, may_end=parentheses <= 0 and not blocks)
             text = token[0].lower()
             if token.lastgroup == "quote":
                 self._skip_quoted(token[0])
             elif token.lastgroup == "nested":
                 self._skip_comment()
             elif text == b"\\":
-                raise CorruptData(f"line {self._number} has a psql command inside a statement")
+                raise CorruptData(
+                    f"line {self._number} has a psql command inside a statement, such as \\gexec, "
+                    "which an import does not run. Replace it with SQL"
+                )
             elif text in {b"(", b")"}:
                 parentheses += 1 if text == b"(" else -1
             elif parentheses > 0:
@@ -170,4 +187,4 @@ class _Lexer:
             if len(chunk) >= _CHUNK_BYTES:
                 yield bytes(chunk)
                 chunk.clear()
-        raise CorruptData("the dump is truncated: it ends inside a table's rows")
+        raise CorruptData(missing_end(self._first, "\\."))

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Protocol
 
 from boreal.client.control import Place
-from boreal.engines import MYSQL, POSTGRES
+from boreal.engines import MYSQL
 from boreal_cli.imports.files import unpack
 from boreal_cli.imports.files.base_backup import BaseBackup, unpack_tars
 from boreal_cli.imports.files.mysql_dump import MysqlDump
@@ -29,9 +29,9 @@ class _Reader(Protocol):
 class FileSource:
     """A `Source`. What `check` unpacks or starts lasts until `copy` or this process has ended."""
 
-    def __init__(self, path: Path, place: Place) -> None:
+    def __init__(self, path: Path, place: Place, engine: str = "") -> None:
         self._path, self._place = path.absolute(), place
-        self._kind = recognize(self._path)
+        self._kind = recognize(self._path, engine=engine)
         self._temporary = ExitStack()
         self._reader: _Reader | None = None
         weakref.finalize(self, self._temporary.close)
@@ -39,7 +39,7 @@ class FileSource:
     @property
     def engine(self) -> str:
         """The engine that wrote the file."""
-        return MYSQL if self._kind is Kind.MYSQL_DUMP else POSTGRES
+        return self._kind.engine
 
     @property
     def address(self) -> str:
@@ -62,14 +62,14 @@ class FileSource:
 
     def _open(self) -> _Reader:
         path = self._path
-        if self._kind is Kind.MYSQL_DUMP:
-            return MysqlDump(path)
+        if self.engine == MYSQL:
+            return MysqlDump(path, is_script=self._kind is Kind.MYSQL_SCRIPT)
         if self._kind in _UNPACKED:
             home = self._temporary.enter_context(scratch())
             path = self._unpack(home)
             if self._kind is not Kind.DIRECTORY_DUMP:
                 return BaseBackup(path, home, self._place, self._temporary)
-        return PostgresDump(path, self._place, is_archive=self._kind is not Kind.PLAIN_DUMP)
+        return PostgresDump(path, self._place, self._kind)
 
     def _unpack(self, home: Scratch) -> Path:
         """Make the private copy, and find out what a tar file holds."""

@@ -1,4 +1,4 @@
-"""Names and strings as pg_dump writes them."""
+"""Names and strings in PostgreSQL's SQL."""
 
 from __future__ import annotations
 
@@ -15,6 +15,11 @@ def pattern(template: bytes) -> re.Pattern[bytes]:
     """Compile a regular expression in which <name> and <string> stand for those."""
     expanded = re.sub(rb"(?<!\?P)<name>", lambda _: NAME, template).replace(b"<string>", STRING)
     return re.compile(expanded, re.DOTALL)
+
+
+def loose(template: bytes) -> re.Pattern[bytes]:
+    """A `pattern` for SQL as people write it: in any case, and with any white space for a space."""
+    return pattern(b"(?i)" + template.replace(b" ", rb"\s++"))
 
 
 def name_of(identifier: bytes) -> str:

@@ -1,4 +1,4 @@
-"""Decides what to run for each statement of a mysqldump, and whether the dump is complete. Pure."""
+"""Decides what to run for each statement of a MySQL script, and whether it is complete. Pure."""
 
 from __future__ import annotations
 
@@ -7,38 +7,77 @@ from collections.abc import Collection
 
 from boreal.errors import BadUsage
 from boreal_cli.imports.mysql.script import Statement
+from boreal_cli.imports.truncation import ADMINER, Markers, Sections, missing_end
 
 SYSTEM_SCHEMAS = ("mysql", "sys", "performance_schema", "information_schema")
 
 _HEAD_BYTES = 4096
 """All that is edited or recognized lies this close to the start of a statement."""
-_NAME = rb"(`(?:[^`]|``)*`|\"(?:[^\"]|\"\")*\"|[\w$]+)"
+_NAME = rb"(`(?:[^`]|``)*`|\"(?:[^\"]|\"\")*\"|'[^']*'|[\w$.%\x80-\xff-]+)"
 _VERSION_MARK = re.compile(rb"/\*!\d*|\*/")
-_USE = re.compile(rb"(?i)USE\s*%s" % _NAME)
+_USE = re.compile(rb"(?i)USE\b\s*%s" % _NAME)
 _DATABASE = re.compile(
     rb"(?i)(?:CREATE|DROP|ALTER)\s+(?:DATABASE|SCHEMA)\s+(?:IF\s+(?:NOT\s+)?EXISTS\s+)?%s" % _NAME
 )
 _FOR_THE_SERVER = re.compile(
-    rb"(?i)SET\s+(?:@@GLOBAL\.GTID_PURGED|@@SESSION\.SQL_LOG_BIN|GLOBAL\s+INNODB_STATS_AUTO_RECALC)"
+    rb"(?i)SET\s+(?:@@GLOBAL\.GTID_PURGED|GLOBAL\s+INNODB_STATS_AUTO_RECALC)"
+    rb"|SET\s+(?:@@SESSION\.|@@|SESSION\s+)?SQL_LOG_BIN\b[^,]*\Z"
     rb"|CHANGE\s+(?:MASTER|REPLICATION\s+SOURCE)\s|(?:START|STOP)\s+(?:SLAVE|REPLICA)\b"
 )
+_GLOBAL = re.compile(rb"(?i)SET\s+(?:@@)?(?:GLOBAL|PERSIST)[\s.]+(\w+)(?:[^,']|'[^']*')*\Z")
 _DEFINER = re.compile(
-    rb"(?:/\*!\d+ )?CREATE(?: ALGORITHM=\w+)?\s*(?:\*/\s*/\*!\d+ )?(?P<clause>DEFINER=%s@%s)"
-    % (_NAME, _NAME)
+    rb"(?i)(?:(?:DROP|USE)\s[^;]*;\s*)*"  # after DELIMITER, these are a part of the same text
+    rb"(?:/\*!\d+ )?(?:CREATE|ALTER)(?:\s+OR\s+REPLACE)?(?:\s+ALGORITHM\s*=\s*\w+)?\s*"
+    rb"(?:\*/\s*/\*!\d+ )?(?P<clause>DEFINER\s*=\s*%s\s*@\s*%s)" % (_NAME, _NAME)
 )
 _ENABLED_EVENT = re.compile(
     rb"\*/ /\*!\d+ EVENT %s ON SCHEDULE .*? ON COMPLETION (?:NOT )?PRESERVE (?P<state>\w+)" % _NAME
 )
 _REMOVED_MODE = re.compile(rb",NO_AUTO_CREATE_USER|NO_AUTO_CREATE_USER,?")
+_SQL_MODE = re.compile(rb"(?i)\bsql_mode\s*=")
+_TABLE = re.compile(rb"(?i)(?:CREATE|ALTER)\s+(?:TEMPORARY\s+)?TABLE\b")
+_TABLE_OPTION = re.compile(
+    rb"(?is)'(?:[^'\\]|\\.)*'|\"(?:[^\"\\]|\\.)*\"|`[^`]*`|(?:--\s|\#)[^\n]*|/\*(?!!).*?\*/"
+    rb"|\bSELECT\b.*|\(\s*engine\b"
+    rb"|\b(?P<option>(?:default_storage_)?ENGINE)\b\s*=?\s*['`\"]?"
+    rb"(?P<engine>MyISAM|Aria|MEMORY|HEAP|ARCHIVE|CSV)\b['`\"]?(?=[^)]*(?:\(|\Z|COMMENT))"
+    rb"|\b(?P<format>ROW_FORMAT\s*=?\s*(?:FIXED|PAGE|COMPRESSED)\b)"
+)
+"""The alternatives without a group pass over text that only resembles a table's option."""
 _TABLE_ENGINE = re.compile(rb"\n\) ENGINE=(\w+)")
-_HEADER = re.compile(rb"^-- (?:MySQL|MariaDB) dump ", re.MULTILINE)
-_HEADER_DATABASE = re.compile(rb"^-- Host: .*    Database: (.+?)\r?$", re.MULTILINE)
+_BECOME_INNODB = "tables of these engines have become InnoDB"
+_BEGIN = re.compile(rb"(?i)START\s+TRANSACTION\b|BEGIN(\s+WORK)?\Z")
+_ENDS_TRANSACTION = re.compile(
+    rb"(?i)(COMMIT|ROLLBACK|CREATE|ALTER|DROP|TRUNCATE|RENAME|GRANT|(UN)?LOCK)\b"
+    rb"|SET\s+autocommit\s*=\s*1"
+)
+_HEADER = re.compile(rb"-- (?:(?:MySQL|MariaDB) dump |phpMyAdmin SQL Dump)")
+_HEADER_DATABASE = re.compile(
+    rb"-- Host: .*    Database: (.+)|-- [^:`]{1,40}(?::|\xef\xbc\x9a) *`(.+)`"
+)
+"""That of mysqldump, and that of phpMyAdmin in any language."""
+_OLD_PHPMYADMIN = re.compile(rb"-- version (2\.|3\.[0-3]\.)")
+"""These versions save the session's settings, and do not restore them."""
+_COMPLETED = b"-- Dump completed"
+_MARKERS = (
+    Markers(rb"-- (MySQL|MariaDB) dump ", _COMPLETED, _COMPLETED.decode()),
+    # Export programs save settings in their first lines, and restore them in their last.
+    *(
+        Markers(
+            rb"SET @OLD_%b\s*=" % name.encode(),
+            rb"(?is)SET\s.*=\s*(IF\w*\()?@OLD_(%b|SQL_NOTES)" % name.encode(),
+            f"SET {name}=@OLD_{name};",
+        )
+        for name in ("CHARACTER_SET_CLIENT", "UNIQUE_CHECKS")
+    ),
+    ADMINER,
+)
 
 
 def unquote(name: bytes) -> str:
     """The name that an identifier stands for."""
     quote = name[:1]
-    if quote in {b"`", b'"'}:
+    if quote in {b"`", b'"', b"'"}:
         name = name[1:-1].replace(quote * 2, quote)
     return name.decode(errors="surrogateescape")
 
@@ -57,55 +96,98 @@ class Dump:
         self._enable_events = enable_events
         self._database: str | None = None
         self._named_database = ""
-        self._has_header = self._restores_settings = self._has_ended = False
+        self._has_header = self._is_old_phpmyadmin = self._has_restored_settings = False
+        self._transaction_line = 0
+        self.sections = Sections(*_MARKERS)
+        self.databases: set[str] = set()
+        """Those that statements run in. An empty name stands for the session's first."""
+        self.backslash_escapes = True
+        """As far as the statements tell, for a reader that has no session to ask."""
         self._statements = 0
         self._changes: dict[str, dict[str, None]] = {}
 
     def translate(self, statement: Statement) -> list[bytes]:
         """What to run in its place."""
-        self._read_comments(statement.comments)
+        self._read_comments(statement)
         if not statement.text:
             return []
-        self._statements += 1
         head = _VERSION_MARK.sub(b" ", statement.text[:_HEAD_BYTES]).strip()
+        self._statements += 1
+        if _ENDS_TRANSACTION.match(head):
+            self._transaction_line = 0
         if _FOR_THE_SERVER.match(head):
             return []
+        if _BEGIN.match(head):
+            self._transaction_line = statement.line
+            return [statement.text]
         if head[:3].upper() == b"SET":
-            return [self._setting(statement.text, head)]
-        self._has_ended = False
-        if found := _USE.match(head):
-            self._database = unquote(found[1])
-        if found := found or _DATABASE.match(head):
-            return [] if self._skips(unquote(found[1])) else [statement.text]
-        first = self._choose_database() if self._database is None else []
-        return [] if self._skips(self._database) else [*first, self._edit(statement.text, head)]
+            return self._setting(statement, head)
+        return self._in_database(statement.text, head)
 
     def end(self) -> list[str]:
         """What the user should know. BadUsage unless the dump was complete."""
+        if problem := self.sections.problem():
+            raise BadUsage(problem)
+        if self._transaction_line:
+            raise BadUsage(missing_end(self._transaction_line, "COMMIT;"))
         if not self._statements:
             raise BadUsage("the dump has no statements; make it again")
-        notices = [f"{what}: {', '.join(names)}" for what, names in self._changes.items()]
-        if not self._has_header and not self._restores_settings:
-            notices.append("the file lacks mysqldump's header, so a truncation would go unnoticed")
-        elif not self._has_ended:
-            raise BadUsage("the dump is truncated: mysqldump's last lines are missing")
-        return notices
+        return [f"{what}: {', '.join(names)}" for what, names in self._changes.items()]
 
-    def _read_comments(self, comments: bytes) -> None:
-        if _HEADER.search(comments):
-            named = _HEADER_DATABASE.search(comments)
-            self._named_database = named[1].decode(errors="surrogateescape") if named else ""
-            self._has_header, self._has_ended, self._database = True, False, None
-        elif b"-- Dump completed" in comments:
-            self._has_ended = True
+    def _in_database(self, text: bytes, head: bytes) -> list[bytes]:
+        if found := _USE.match(head):
+            self._database = unquote(found[1])
+            if found.end() == len(head):  # the client takes names that the server needs quoted
+                text = b"USE " + identifier(self._database).encode(errors="surrogateescape")
+        if found := found or _DATABASE.match(head):
+            return [] if self._skips(unquote(found[1])) else [self._edit(text, head)]
+        first = self._choose_database() if self._database is None else []
+        if self._skips(self._database):
+            return []
+        self.databases.add(self._database or "")
+        return [*first, self._edit(text, head)]
 
-    def _setting(self, text: bytes, head: bytes) -> bytes:
-        # With --skip-comments, only the settings show where a dump begins and ends.
-        if head.startswith(b"SET @OLD_CHARACTER_SET_CLIENT="):
-            self._restores_settings = True
-        elif head == b"SET SQL_NOTES=@OLD_SQL_NOTES" and not self._has_header:
-            self._has_ended = True
-        return _REMOVED_MODE.sub(b"", text) if head.startswith(b"SET sql_mode") else text
+    def _read_comments(self, statement: Statement) -> None:
+        lines = [line.strip() for line in statement.comments.split(b"\n")]
+        for number, line in enumerate(lines, statement.line - len(lines) + 1):
+            if not (self._has_restored_settings and line.startswith(_COMPLETED)):
+                self.sections.read(line, number)
+            if _HEADER.match(line):
+                # A USE before the first header was put there to choose the database.
+                self._database = None if self._has_header else self._database
+                self._has_header, self._has_restored_settings = True, False
+                self._named_database = ""
+            elif self._has_header and (named := _HEADER_DATABASE.fullmatch(line)):
+                name = (named[1] or named[2]).decode(errors="surrogateescape")
+                self._named_database = self._named_database or name
+            elif self._has_header and _OLD_PHPMYADMIN.match(line):
+                self._is_old_phpmyadmin = True
+
+    def _setting(self, statement: Statement, head: bytes) -> list[bytes]:
+        if not self._is_old_phpmyadmin:
+            self.sections.read(head, statement.line)
+        if head == b"SET SQL_NOTES=@OLD_SQL_NOTES":  # people remove the line after it for its date
+            self.sections.read(_COMPLETED, statement.line)
+            self._has_restored_settings = True
+        if found := _GLOBAL.match(head):
+            self._changed("global variables; set them with `boreal settings`", found[1].decode())
+            return []
+        if _SQL_MODE.search(head):
+            self.backslash_escapes = b"NO_BACKSLASH_ESCAPES" not in head.upper()
+            return [_REMOVED_MODE.sub(b"", statement.text)]
+        if b"default_storage_engine" in head.lower():
+            return [_TABLE_OPTION.sub(self._table_option, statement.text)]
+        return [statement.text]
+
+    def _table_option(self, found: re.Match[bytes]) -> bytes:
+        """The server substitutes InnoDB only in some SQL modes, and keeps the row format."""
+        if found["engine"]:
+            self._changed(_BECOME_INNODB, found["engine"].decode())
+            return found["option"] + b"=InnoDB"
+        if found["format"]:
+            self._changed("these have become ROW_FORMAT=DYNAMIC", found["format"].decode())
+            return b"ROW_FORMAT=DYNAMIC"
+        return found[0]
 
     def _choose_database(self) -> list[bytes]:
         """A dump of one database names it only in its header."""
@@ -121,10 +203,11 @@ class Dump:
         return database in SYSTEM_SCHEMAS
 
     def _edit(self, text: bytes, head: bytes) -> bytes:
-        if head.startswith(b"CREATE TABLE"):
+        if _TABLE.match(head):
+            text = _TABLE_OPTION.sub(self._table_option, text)
             engine = _TABLE_ENGINE.search(text)
-            if engine and engine[1] != b"InnoDB":
-                self._changed("tables of these engines have become InnoDB", engine[1].decode())
+            if engine and engine[1].lower() != b"innodb":
+                self._changed(_BECOME_INNODB, engine[1].decode())
         definer = _DEFINER.match(text)
         if definer is None:
             return text

@@ -1,8 +1,10 @@
-"""Loads the output of mysqldump into the new cluster, as its master user."""
+"""Loads a dump or a script into the new cluster, as its master user."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+
+from pymysql.constants import CLIENT, ER
 
 from boreal_cli.imports.mysql.dump import Dump
 from boreal_cli.imports.mysql.script import Script
@@ -12,19 +14,32 @@ from boreal_cli.printable import printable
 from boreal_cli.reporter import Reporter
 
 DEFAULT_DATABASE = "boreal"
+_INCORRECT_STRING = "Incorrect string value"
+_ENCODING_HINT = "If the file is not UTF-8, name its encoding in it, as in SET NAMES latin1;"
+_DEPRECATED = (1287, 1681, 3719, 3720, 4095, 4096)
+"""Warnings about syntax, such as N'text' or the date '1999/1/2'."""
 _INVALID_CHARACTERS = 1300
 """A warning about the statement's text, for binary strings. The value is stored as it is."""
 
 
 def load_dump(
-    chunks: Iterable[bytes], target: Target, reporter: Reporter, *, enable_events: bool = True
+    chunks: Iterable[bytes],
+    target: Target,
+    reporter: Reporter,
+    *,
+    enable_events: bool = True,
+    is_script: bool = False,
 ) -> None:
     """Run a dump, given as pieces of any size. Whatever is not loaded as it is gets a notice.
 
     A dump without USE goes into the database that its header names, else into `boreal`.
+    A script starts in the server's SQL mode, and a dump in none.
     BadUsage if it is truncated, SqlFailed at the first statement that the server refuses.
     """
-    with target_session(target, DEFAULT_DATABASE) as session:
+    # After DELIMITER, the text between two delimiters may be several statements.
+    with target_session(target, DEFAULT_DATABASE, client_flag=CLIENT.MULTI_STATEMENTS) as session:
+        if is_script:
+            session.rows("SET sql_mode = DEFAULT, time_zone = DEFAULT")
         dump = Dump(_definers(session), enable_events=enable_events)
         session.rows("SET restrict_fk_on_non_standard_key = OFF")  # MySQL 8.0 allows such keys
         script = Script(chunks)
@@ -32,9 +47,7 @@ def load_dump(
         for statement in script:
             for sql in dump.translate(statement):
                 try:
-                    _, warnings = session.run(sql)
-                    is_rows = sql.startswith((b"INSERT", b"REPLACE"))
-                    warning = first_warning(session) if warnings and is_rows else ""
+                    warning = _run(session, sql)
                 except SqlFailed as error:
                     raise error.during(f"line {statement.line} of the dump") from None
                 if warning and not warned:
@@ -46,6 +59,26 @@ def load_dump(
         reporter.notice(printable(notice))
 
 
+def _run(session: Session, sql: bytes) -> str:
+    """Run one statement, and return its first warning if it inserts rows."""
+    try:
+        _, warnings = session.run(sql)
+    except SqlFailed as error:
+        if _INCORRECT_STRING in error.message:
+            raise SqlFailed(f"{error.message}. {_ENCODING_HINT}", error.number) from None
+        if error.number != ER.BAD_DB_ERROR or not sql.startswith(b"USE "):
+            raise
+        # Nobody could create the database beforehand, as such a script expects.
+        session.run(b"CREATE DATABASE " + sql.removeprefix(b"USE "))
+        _, warnings = session.run(sql)
+    is_rows = sql[:7].upper().startswith((b"INSERT", b"REPLACE"))
+    warning = first_warning(session) if warnings and is_rows else ""
+    if _INCORRECT_STRING in warning:  # outside the strict mode, the value ends at that character
+        message = f"the new cluster: {warning}. {_ENCODING_HINT}"
+        raise SqlFailed(message, ER.TRUNCATED_WRONG_VALUE_FOR_FIELD)
+    return warning
+
+
 def _definers(session: Session) -> set[tuple[str, str]]:
     """Boreal's and MySQL's own accounts have SYSTEM_USER, and the master user cannot name them."""
     protected = "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'"
@@ -55,4 +88,5 @@ def _definers(session: Session) -> set[tuple[str, str]]:
 def first_warning(session: Session) -> str:
     """That of the last INSERT, if any. Outside the strict mode, it may have changed a value."""
     shown = session.rows("SHOW WARNINGS")
-    return next((text for _, number, text in shown if number != _INVALID_CHARACTERS), "")
+    harmless = (_INVALID_CHARACTERS, *_DEPRECATED)
+    return next((text for _, number, text in shown if number not in harmless), "")

@@ -24,7 +24,7 @@ from boreal_cli.imports.files import script, unpack
 from boreal_cli.imports.files.compression import CHUNK_BYTES, decompressed
 from boreal_cli.imports.files.dump_plan import DumpPlan
 from boreal_cli.imports.files.recognize import Kind, recognize
-from boreal_cli.imports.files.text import normalized
+from boreal_cli.imports.files.text import Text
 
 if sys.version_info >= (3, 14):
     from compression import zstd
@@ -142,7 +142,10 @@ def test_other_files_are_named(file, content, found):
 
 def test_windows_text():
     def text(content):
-        return normalized(io.BytesIO(content)).content.read()
+        opened = Text(io.BytesIO(content))
+        whole = opened.content.read()
+        assert not opened.findings()
+        return whole
 
     assert text(codecs.BOM_UTF8 + DUMP.replace(b"\n", b"\r\n")) == DUMP
     assert text(b"--\n'a\r\nb'") == b"--\n'a\r\nb'"
