@@ -94,6 +94,11 @@ class Command:
         lines = view.status_lines(self.destination.name, record, status)
         self._print(view.status_json(record, status), *lines)
 
+    def verify(self, wait_s: float) -> None:
+        """Compare all tables with the source."""
+        run.verify(self.destination, self.given, wait_s, Terminal(err=self.as_json))
+        self._print({"stage": Stage.FOLLOWING}, view.next_step(self.destination.name))
+
     def finish(self, wait_s: float) -> None:
         """Cut over."""
         seconds = run.finish(self.destination, self.given, wait_s, Terminal(err=self.as_json))

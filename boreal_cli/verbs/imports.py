@@ -53,6 +53,7 @@ _ONLY_AT_BEGIN = (
 )
 @untested_option
 @click.option("--check", is_flag=True, help="Only list what would be refused or left behind.")
+@click.option("--verify", is_flag=True, help="Compare all tables with the source; writes go on.")
 @click.option("--finish", is_flag=True, help="Cut over, once writes to the source have stopped.")
 @click.option("--abort", is_flag=True, help="Clean up the source, and delete the cluster.")
 @click.option(
@@ -85,6 +86,7 @@ def import_(
     engine: str | None,
     allow_untested: bool,
     check: bool,
+    verify: bool,
     finish: bool,
     abort: bool,
     wait: int,
@@ -109,7 +111,9 @@ def import_(
     check_name(name)
     if finish and abort:
         raise BadUsage("say --finish or --abort, not both")
-    begins = bool(source) and not finish and not abort
+    if verify and (finish or abort):
+        raise BadUsage("--verify is a step of its own; run it before --finish")
+    begins = bool(source) and not (verify or finish or abort)
     context = click.get_current_context()
     for option in _ONLY_AT_BEGIN:
         if not begins and on_command_line(context, option):
@@ -131,6 +135,8 @@ def import_(
             encrypt=encrypt,
             retention_days=retention,
         )
+    elif verify:
+        command.verify(wait)
     elif finish:
         command.finish(wait)
     elif abort:
