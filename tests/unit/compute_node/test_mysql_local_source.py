@@ -4,7 +4,10 @@ Method: a model writer's volume is served as pages up to a record's end, and as 
 No server runs: the tests look at the events that it would get, and at the source that it would use.
 """
 
+import asyncio
 import random
+import socket
+from contextlib import suppress
 from types import SimpleNamespace
 
 import pytest
@@ -16,7 +19,7 @@ from boreal.engines.mysql.volume_state import VolumeFile
 from boreal.quorum import Lineage
 from compute_node.engines.mysql.bundles import DurableState
 from compute_node.engines.mysql.reader import Reader
-from compute_node.engines.mysql.replication.local_source import _Feed
+from compute_node.engines.mysql.replication.local_source import LocalSource, _Feed
 from compute_node.storage.volume_client import VolumeClient
 from compute_node.tasks import task_group
 from tests.support.waiting import until_async
@@ -120,3 +123,22 @@ async def test_a_running_reader_has_a_local_source_only_while_its_cluster_is_a_s
                 "the source of that role",
             )
         await tasks.end()
+
+
+async def test_the_source_ends_if_it_is_cancelled_while_its_server_leaves():
+    """A reader that starts over kills its server and cancels the source at almost the same time."""
+
+    class Leaving(LocalSource):
+        async def _serve(self, client, _password, _start):
+            with client, suppress(ConnectionError):
+                async with task_group() as tasks:
+                    tasks.spawn(asyncio.Event().wait(), "feed")
+                    serving.cancel()
+                    raise ConnectionResetError
+
+    sources = asyncio.Queue()
+    source = Leaving(None, SimpleNamespace(following=sources.put_nowait))
+    serving = asyncio.create_task(source.run(None))
+    address = await sources.get()
+    with socket.create_connection((address.host, address.port)):
+        await until_async(serving.cancelled, "the source to end")

@@ -96,6 +96,9 @@ class LocalSource:
                     client, _ = await loop.sock_accept(listener)
                     if await self._serve(client, password, start):
                         start = None
+                    # A task group drops a cancellation that arrives while it handles an error.
+                    if (task := asyncio.current_task()) and task.cancelling():
+                        raise asyncio.CancelledError
             finally:
                 self._receiver.following(None)
 
