@@ -8,9 +8,13 @@ from concurrent.futures import ThreadPoolExecutor
 from boreal.engines.postgres.table_checksum import PLATFORM, checksum_query
 from boreal.errors import Failed
 from boreal_cli.imports.postgres import tables
-from boreal_cli.imports.postgres.server import Session, explained, literal, run
+from boreal_cli.imports.postgres.server import Session, column, explained, literal, run
 from boreal_cli.imports.postgres.tables import Table
 from boreal_cli.printable import printable
+
+_ONE_BYTE_COLUMNS = """select quote_ident(attname) from pg_attribute
+where attrelid = {}::regclass and atttypid = '"char"'::regtype"""
+"""PostgreSQL 15 changed how their values outside ASCII are printed."""
 
 
 class Comparison:
@@ -35,6 +39,8 @@ class Comparison:
             name: f"convert_to({name}::text, {encoding})"
             for name in (*table.columns, *table.generated)
         }
+        for name in column(self._source, _ONE_BYTE_COLUMNS.format(literal(table.name))):
+            as_bytes[name] = f"{name}::int"
         if self._agree(table, list(as_bytes.values())):
             return
         names = [name for name, value in as_bytes.items() if not self._agree(table, [value])]
