@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import threading
 from contextlib import contextmanager
+from dataclasses import replace
 
+from boreal import conda
+from boreal.engines.downloads import cached_download
 from boreal.local.cluster import directory_of
 from tests.e2e.imports.json_output import checked_json
 from tests.e2e.mysql.cluster import MysqlCluster, rows
+from tests.support.mysql_server import mysql_binaries
 from tests.support.waiting import until
 
 PASSWORD = "m0ver-secret'\\pw"
@@ -57,6 +61,14 @@ SHOP = (
     "create table no_key (f float)",
     "insert into no_key values (16777215), (0.1), (0.1)",
 )
+
+
+def binaries_of(version):
+    if version == "8.4":
+        return mysql_binaries()
+    home = cached_download(f"mysql-{version}")
+    conda.install([f"mysql-server {version}.*"], home)
+    return replace(mysql_binaries(), home=home, version=version)
 
 
 def url_of(source, *, lock="RELOAD"):

@@ -192,6 +192,7 @@ def test_a_managed_server_without_gtids_moves_in(fleet, name):
         source.run(*PREPARE_XA[:1], "insert into shop.no_key values (7)", *PREPARE_XA[1:])
         assert "prepared XA" in refused_cutover(fleet, name, source)
         source.run("xa commit 'x'", "set sql_log_bin = 0", "create table shop.unlogged (id int)")
+        until(lambda: "shop.unlogged" in str(status_of(fleet, name)["problems"]), "the problem")
         assert "shop.unlogged" in refused_cutover(fleet, name, source)
         source.run("set sql_log_bin = 0", "drop table shop.unlogged")
 

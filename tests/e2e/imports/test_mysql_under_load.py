@@ -10,16 +10,13 @@ from __future__ import annotations
 import os
 import subprocess
 import time
-from dataclasses import replace
 
 import pytest
 
 from bench.load import Target
 from bench.mysql import sysbench
-from boreal import conda
-from boreal.engines.downloads import cached_download
-from tests.e2e.imports.mysql_source import SHOP, contents, imported, status_of, url_of
-from tests.support.mysql_server import mysql_binaries, stock_mysql
+from tests.e2e.imports.mysql_source import SHOP, binaries_of, contents, imported, status_of, url_of
+from tests.support.mysql_server import stock_mysql
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
@@ -28,14 +25,6 @@ SIZE_MB = int(os.environ.get("BOREAL_IMPORT_MB", "10"))
 TABLES = sysbench.Tables(count=4, rows=SIZE_MB * 2**20 // 4 // sysbench.ROW_BYTES)
 RATE = int(os.environ.get("BOREAL_IMPORT_TPS", "50"))
 """Transactions per second, so that the source leaves CPU to the cluster on the same machine."""
-
-
-def binaries_of(version):
-    if version == "8.4":
-        return mysql_binaries()
-    home = cached_download(f"mysql-{version}")
-    conda.install([f"mysql-server {version}.*"], home)
-    return replace(mysql_binaries(), home=home, version=version)
 
 
 @pytest.mark.parametrize(("version", "gtids"), [("8.4", "ON"), ("8.0", "OFF")])

@@ -51,6 +51,18 @@ create table edited (n int unique, what text);
 create table tally (n int);
 insert into edited values (1, 'a'), (2, 'b');
 insert into tally values (1), (1), (2);
+create domain positive as int;
+create table ledger (n positive, at timestamptz check (at::date = '2026-03-02'));
+create table old_ledger (note text) inherits (ledger);
+create table stock (id int primary key, n positive);
+alter database shop set timezone = 'Asia/Tokyo';
+set timezone = 'Asia/Tokyo';
+insert into old_ledger values (-1, '2026-03-02 01:00'), (1, null);
+insert into stock values (1, -1), (2, 2);
+alter table old_ledger add constraint "above %s" check (n > 0) not valid;
+alter table ledger add constraint "above %s" check (n > 0) not valid;
+alter domain positive add constraint above check (value > 0) not valid;
+comment on constraint above on domain positive is 'since ''26';
 create unlogged table scratch (n int primary key);
 create table no_columns ();
 insert into no_columns default values;
@@ -84,6 +96,7 @@ update orders set note = 'changed' where id = 2; delete from orders where id = 3
 update parts set n = 12 where n = 1; insert into private values (3, 'clerk');
 delete from edited where n = 1; insert into edited values (1, 'again');
 update tally set n = 3 where n = 2; insert into scratch values (1);
+update old_ledger set n = 2 where n = 1; update stock set id = 3 where id = 1;
 """
 
 
@@ -146,6 +159,10 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
     with writing(source, "shop", load):
         said = fleet.boreal("import", name, "--from", source.url("shop"), "--yes")
         source.server.run(CHANGES, database="shop")
+        with imported(fleet, name, "shop") as new:
+            new.execute("begin read write; update stock set n = 9 where id = 2; commit")
+        verified = fleet.boreal("import", name, "--verify", check=False)
+        assert verified.strip().endswith("because they differ: public.stock")
         cluster.kill_cold()
         cluster.query("select 1")
         refusal = fleet.boreal("import", name, "--finish", "--wait=1", check=False)
@@ -162,7 +179,8 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
 
     assert checked_json("--finish (postgres)", finished)["stage"] == "finished"
     assert "public.history is equal" in finished
-    assert "public.tally is copied again" in finished
+    for table in ("tally", "old_ledger", "stock"):
+        assert f"public.{table} is copied again" in finished
     assert source.leftovers("shop") == []
     assert schema_of(f"{cluster.dsn.rpartition('/')[0]}/shop") == schema_of(source.url("shop"))
     with imported(fleet, name, "shop", user="clerk", password="clerk-secret") as clerk:
@@ -182,6 +200,18 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
     assert "import" not in cluster.entry().spec.attributes
     assert cluster.entry().spec.pause_after_s > 0
     assert not (cluster.directory / "import-source").exists()
+
+
+def test_a_copy_that_differs_is_not_reported_as_a_success(fleet, source, name, small):
+    function = "create or replace function f(int) returns int immutable return $1 + {}"
+    with source.connect(name, "manager") as session:
+        session.execute(function.format(1))
+        session.execute("alter table t add stale int generated always as (f(n)) stored")
+        session.execute(function.format(2))
+    said = fleet.boreal("import", name, "--from", small, "--yes", check=False)
+    assert "public.t differs from the source in stale" in said
+    assert source.leftovers(name) == []
+    assert name not in fleet.boreal("clusters")
 
 
 def test_after_a_schema_change_or_a_backtrack_only_abort_works(fleet, source, name, small):

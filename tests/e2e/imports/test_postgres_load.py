@@ -71,6 +71,9 @@ def test_pgbench_moves_in(fleet, name, major, method):
                     fleet.boreal("failover", f"--cluster={name}")
                     fleet.boreal("kill", f"--cluster={name}", "db-2")
                 until(is_close, "the new cluster to catch up", timeout_s=LIMIT_S)
+                if not physical:
+                    print(fleet.boreal("import", name, "--verify", timeout_s=LIMIT_S))
+                    until(is_close, "the new cluster to catch up again", timeout_s=LIMIT_S)
                 assert writes.poll() is None, "a write to the source has failed"
             finally:
                 writes.terminate()
