@@ -182,6 +182,11 @@ class _Lexer:
             if at_start and piece in _END_OF_DATA:
                 yield bytes(chunk)
                 return
+            if at_start and piece[0] == 0x5C and piece.rstrip() == b"\\.":
+                raise CorruptData(
+                    f"line {self._number} has white space after `\\.`, and the rows before it may "
+                    "have got some too. Remove it"
+                )
             at_start = piece[-1] == 0x0A
             chunk += piece
             if len(chunk) >= _CHUNK_BYTES:

@@ -92,13 +92,14 @@ def test_a_script_needs_no_last_semicolon_but_must_not_be_cut(read):
         (for_mysql, b"DO 1;\nsource rows.sql\n", "line 2 .* SOURCE"),
         (for_postgres, b"\\i rows.sql\n", "other files"),
         (for_postgres, b"\\copy t from 'rows from stdin.csv'\n", "other files"),
+        (for_postgres, b"COPY t FROM stdin; \n1 \n\\. \n", "line 3 has white space"),
         (for_postgres, b"\\set name 1\n", "variables"),
         (for_postgres, b"\\echo a \\\\ DELETE FROM t;\n", "psql command"),
         (for_postgres, b"\\c a\n%bCREATE DATABASE b TEMPLATE a;" % BODY, "copies the database a"),
     ],
 )
 def test_what_an_import_cannot_do_is_named(read, text, cause):
-    with pytest.raises(BadUsage, match=cause):
+    with pytest.raises(BorealError, match=cause):
         read(text)
 
 
