@@ -135,7 +135,6 @@ class Ingest:
             self._resume_if_repaired()
             try:
                 await self._catch_up()
-                self._freeze_for_space()
             except (lmdb.Error, OSError) as error:
                 self._index.layer.roll_back()
                 _log.error("index cannot be read", volume=self._volume, error=str(error))
@@ -194,6 +193,9 @@ class Ingest:
             durable = max(self._shared.vdl, self._reader_vdl)
             step = min(READ_BYTES, self._index.layer_bytes)
             bound = min(scl, durable, self._covered + step)
+            self._freeze_for_space()
+            if self._covered < self._shared.reclaim_lsn:  # a layer is to end there
+                bound = min(bound, self._shared.reclaim_lsn)
             if bound <= self._covered or not self._ensure_capacity():
                 return
             try:

@@ -84,8 +84,8 @@ class BundleStore:
         """Besides the newest few, keep the bundles for this much WAL before the last one."""
         self.history_s = math.inf
         """The maximum age of those, except for the one needed to restore to that age."""
-        self.history_from = Lsn(0)
-        """The history before this LSN is given up, to make room on a full disk."""
+        self.reclaim_lsn = Lsn(0)
+        """Unless 0: give up the history, one time, when the newest few bundles are past this."""
         self.backup_lsn: Lsn | None = None
         """WAL retention: also keep the states from this LSN on, for continuous backup."""
         self.backup_bytes = 0
@@ -289,8 +289,8 @@ class BundleStore:
         found = self._newest_first()
         ends = [end for end, _ in found]
         for_history, for_backup = bundles_to_keep(ends, self.history_bytes), self._for_backup(ends)
-        if min(ends[:KEPT_BUNDLES]) >= self.history_from:
-            for_history = {end for end in for_history if end >= self.history_from}
+        if 0 < self.reclaim_lsn <= min(ends[:KEPT_BUNDLES]):
+            for_history, self.reclaim_lsn = set(ends[:KEPT_BUNDLES]), Lsn(0)
         wanted = for_history | for_backup
         try:
             read = [self.read_manifest(path) for end, path in found if end in wanted]

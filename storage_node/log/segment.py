@@ -408,8 +408,12 @@ class Segment:
     # --- garbage collection --------------------------------------------------------------------
 
     def reclaim_below(self, lsn: Lsn) -> None:
-        """Give up the states before `lsn`, once there are enough bundles after it."""
-        self.shared.reclaim_lsn = self.bundles.history_from = max(lsn, self.bundles.history_from)
+        """Give up the history until the garbage below `lsn` is collected. Call it repeatedly.
+
+        The GC horizon must pass the end of the layer that has `lsn`, which is some bundles later.
+        """
+        self.shared.reclaim_lsn = lsn
+        self.bundles.reclaim_lsn = lsn if self.shared.gc_cutoff < lsn else Lsn(0)
 
     def raise_gc_horizon(self) -> None:
         """Advance `SharedState.gc_horizon`.
