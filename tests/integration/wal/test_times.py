@@ -123,6 +123,14 @@ def test_a_time_that_the_clock_showed_twice_has_both_places(back_s) -> None:
         assert (found.lsn, found.alternative.lsn) == (first.same_until, second.same_until)
 
 
+def test_of_two_wrong_clocks_only_the_one_at_that_time_makes_it_ambiguous() -> None:
+    log = Log(60, offset_s=lambda number: {10: 30 * 86400, 40: -3600}.get(number, 0))
+    for number in (10, 40):
+        found = log.before(NOON_US + number * 1_000_000)
+        assert found == log.after(number - 1)._replace(alternative=log.after(number))
+    assert log.before(log.ends[25][0]) == log.after(25)
+
+
 def test_a_process_that_stopped_after_taking_its_timestamp_is_no_wrong_clock() -> None:
     log = Log(60, offset_s=lambda number: -20 * (number == 40))
     for number in (10, 30, 50):

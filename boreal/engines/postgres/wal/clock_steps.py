@@ -59,9 +59,10 @@ def point_among(stamps: Sequence[Stamp], end: Lsn, unix_us: int, end_us: int) ->
     shown = [each for each in passes if not _is_jump(each, steps)]
     if not shown and stamps[0].unix_us > unix_us:
         return None if passes else _before_first(stamps[0], steps)
+    wrong_then = [each for each in passes if _was_wrong_at(unix_us, each, steps)]
     points = {
         point
-        for each in shown or passes
+        for each in shown or wrong_then or passes
         for point in (
             each.point,
             *(step.point for step in _opposite(each, steps) if step.size_us >= _LARGE_STEP_US),
@@ -106,6 +107,14 @@ def _opposite(gap: _Interval, steps: Sequence[_Interval]) -> Iterator[_Interval]
 
 def _is_jump(gap: _Interval, steps: Sequence[_Interval]) -> bool:
     return any(gap.size_us <= step.size_us * _JUMP_RATIO for step in _opposite(gap, steps))
+
+
+def _was_wrong_at(unix_us: int, gap: _Interval, steps: Sequence[_Interval]) -> bool:
+    """Whether a time within `gap` lies between the right timestamps around the wrong ones."""
+    return any(
+        unix_us < step.to_us if step.point.lsn > gap.point.lsn else step.from_us <= unix_us
+        for step in _opposite(gap, steps)
+    )
 
 
 def _before_first(first: Stamp, steps: Sequence[_Interval]) -> TimePoint | None:
