@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import pairwise
 from typing import Final
 
 from boreal.errors import BadUsage, NotNow
@@ -80,6 +81,14 @@ def parent_of(durable: DurableState, wanted: RecoveryTarget, now_ms: int) -> Vol
             if from_ms * 1000 <= wanted.unix_us or from_ms > now_ms
         ]
         parent = earlier[-1] if earlier else volume_history[0][0]
+        if any(
+            left == parent and left_ms > now_ms
+            for (left, _), (_, left_ms) in pairwise(volume_history)
+        ):
+            raise BadUsage(
+                "the cluster was backtracked while the clock was ahead, so that time may be before "
+                "or after the backtrack; name an LSN instead"
+            )
     while wanted.lsn and parent in branches and _begins_after(branches[parent], wanted.lsn):
         parent = branches[parent].parent
     if parent not in durable.complete_volumes:

@@ -23,7 +23,7 @@ from control_plane.catalog.store import Catalog, Entry, now_ms
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster_service import ClusterService
 from control_plane.fleet.nodes import StorageNodes
-from control_plane.recovery.rules import ROOT, contradiction, is_dropped
+from control_plane.recovery.rules import ROOT, confirms, contradiction, is_dropped, is_durable
 
 _PUBLISH_S: Final = 1.0
 """Changes of volumes and of members are published at once, all others within this time."""
@@ -75,7 +75,7 @@ class CatalogCopies(recovery_pb2_grpc.RecoveryServicer):
         self.contradicted = asyncio.Event()
         self.contradiction = ""
         """Why the state must not be used. Once set, it stays."""
-        self._was_copied = catalog.first.state.revision() > 0
+        self._is_new = not (catalog.volumes.owners or catalog.first.state.revision())
         self._stored: dict[str, int | None] = {}
         """The revision on each node that has confirmed the state; None: of an earlier release."""
         self._foreign: set[str] = set()
@@ -86,7 +86,9 @@ class CatalogCopies(recovery_pb2_grpc.RecoveryServicer):
         self._published: dict[bytes, bytes] = {}
         """The stores of `_manifest` by their hash; empty until this process has published."""
         self._volumes = {
-            entry.spec.uid: (entry.service.state.current.volume, 0) for entry in catalog
+            entry.spec.uid: (entry.service.state.current.volume, 0)
+            for entry in catalog
+            if not entry.service.state.current.switch
         }
         """Each cluster's volume, and a revision that names it; 0 once a quorum has that."""
         self._progress = ChangeSignal()
@@ -97,7 +99,7 @@ class CatalogCopies(recovery_pb2_grpc.RecoveryServicer):
         """Raise unless the node may be heard. Its first heartbeat here is always a full one."""
         self._check_usable()
         if request.HasField("catalog"):
-            if request.segments and not self._catalog.volumes.owners and not self._was_copied:
+            if request.segments and not self._catalog.volumes.owners and self._is_new:
                 self._contradict(_MISSING)
             self._check_copy(request.node.name, request.catalog)
         elif not request.rest_as_told:
@@ -139,10 +141,10 @@ class CatalogCopies(recovery_pb2_grpc.RecoveryServicer):
             raise RecoveryNeeded.because(self.contradiction)
 
     def _has_read_quorum(self) -> bool:
-        return len(self._stored) >= SIX_WAY.read and not self.contradiction
+        return confirms(self._stored.values()) and not self.contradiction
 
     def _is_confirmed(self) -> bool:
-        return self._has_read_quorum() or not self._was_copied
+        return self._has_read_quorum() or self._is_new
 
     async def await_confirmed(self) -> None:
         """Return once the storage nodes have confirmed that the state is not an older one."""
@@ -166,17 +168,16 @@ class CatalogCopies(recovery_pb2_grpc.RecoveryServicer):
             return
         members = entry.service.coordinator.storage_names()
 
-        def count(revision: int) -> int:
-            stored = (self._stored[name] for name in members if name in self._stored)
-            return sum(each is None or each >= revision for each in stored)
+        def stored() -> list[int | None]:
+            return [self._stored[name] for name in members if name in self._stored]
 
-        await self._require(lambda: not self._was_copied or count(0) >= SIX_WAY.read)
+        await self._require(lambda: self._is_new or confirms(stored()))
         known, needed = self._volumes.get(uid, (None, 0))
         if known != volume:
             self._publish()
             self._volumes[uid] = volume, (needed := self._manifest.revision)
         if needed:
-            await self._require(lambda: count(needed) >= SIX_WAY.write)
+            await self._require(lambda: is_durable(needed, stored()))
             self._volumes[uid] = volume, 0
 
     async def _require(self, condition: Callable[[], bool], within_s: float = _WAIT_S) -> None:

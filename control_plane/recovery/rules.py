@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import PurePath
 from typing import Final
 
@@ -20,6 +20,20 @@ def is_dropped(directory: str) -> bool:
     return PurePath(directory).name.startswith(".")
 
 
+def confirms(stored: Collection[int | None]) -> bool:
+    """Whether enough nodes agree with the state. `stored` are the revisions of their copies.
+
+    None is a node of an earlier release. Nodes without a copy may have lost their disks, so it
+    takes more of them than a volume can lose.
+    """
+    return sum(each != 0 for each in stored) >= SIX_WAY.read or len(stored) >= SIX_WAY.write
+
+
+def is_durable(revision: int, stored: Collection[int | None]) -> bool:
+    """Whether a write quorum has that revision, or is of an earlier release."""
+    return sum(each is None or each >= revision for each in stored) >= SIX_WAY.write
+
+
 def contradiction(revisions: Mapping[str, int], copy: CatalogManifest) -> str:
     """How a copy of the same fleet proves stores with these revisions outdated; empty if not."""
     if copy.revision > revisions[ROOT]:
@@ -27,12 +41,14 @@ def contradiction(revisions: Mapping[str, int], copy: CatalogManifest) -> str:
             "the control plane's state is older than the storage nodes' copy of it "
             f"(revision {revisions[ROOT]}, and they have {copy.revision})"
         )
-    if copy.revision < revisions[ROOT]:
-        return ""  # its clusters may have been dropped since
     for directory, store in sorted(copy.stores.items()):
-        if not is_dropped(directory) and revisions.get(directory, 0) < store.revision:
-            what = "older than the storage nodes' copy" if revisions.get(directory) else "missing"
-            return f"the control plane's state of {PurePath(directory).name} is {what}"
+        revision, name = revisions.get(directory, 0), PurePath(directory).name
+        if is_dropped(directory) or revision >= store.revision:
+            continue
+        if revision:
+            return f"the control plane's state of {name} is older than the storage nodes' copy"
+        if copy.revision == revisions[ROOT]:  # otherwise it may have been dropped since
+            return f"the control plane's state of {name} is missing"
     return ""
 
 

@@ -60,6 +60,8 @@ class Supervisor:
         await self._integrations[integration].refresh(source_database, tables)
 
     def _take(self, listing: CatalogListing, group: asyncio.TaskGroup) -> None:
+        if not any(entry.state.volume_id or entry.spec.integrations for entry in listing.entries):
+            return  # a new fleet, or a control plane that has not yet noticed its lost state
         self._context.writers.update(listing)
         wanted = {
             integration: Record.of(entry.spec, integration)

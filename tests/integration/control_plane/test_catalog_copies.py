@@ -66,7 +66,7 @@ async def test_a_volume_is_served_with_four_copies_and_after_a_restart_with_thre
         incarnation = nodes.members.one.incarnation
     async with started(tmp_path) as nodes:
         nodes.members.one.incarnation = incarnation
-        await nodes.report(5, 6)
+        await nodes.report(2, 3)
         with pytest.raises(NotNow):
             await nodes.members.one.report()
         await nodes.report(1)

@@ -67,8 +67,8 @@ async def test_a_killed_control_plane_continues(tmp_path: Path) -> None:
         assert len(status.storage) == 6
         assert not any(node.alive for node in status.storage)
         members.one.incarnation = incarnation
-        assert await members.one.report() == order
         await members.all_storage()
+        assert await members.one.report() == order
         assert (await members.one.start_over()).volume.epoch == 3
 
 

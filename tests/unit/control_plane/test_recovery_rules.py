@@ -26,6 +26,7 @@ def manifest(revision, stores=(), fleet="ours"):
     [
         ({".": 8, "clusters/dev": 5}, "revision 8, and they have 9"),
         ({".": 9, "clusters/dev": 4}, "state of dev is older"),
+        ({".": 10, "clusters/dev": 4}, "state of dev is older"),
         ({".": 9}, "state of dev is missing"),
         ({".": 9, "clusters/dev": 0}, "state of dev is missing"),
         ({".": 9, "clusters/dev": 5, "clusters/new": 0}, ""),
@@ -36,6 +37,11 @@ def manifest(revision, stores=(), fleet="ours"):
 def test_contradictions(revisions, cause):
     found = rules.contradiction(revisions, manifest(9, {"clusters/dev": 5, "clusters/.old-1": 2}))
     assert cause in found if cause else not found
+
+
+def test_three_nodes_without_a_copy_confirm_nothing():
+    assert not rules.confirms([0, 0, 0])
+    assert all(map(rules.confirms, ([7, 7, 7], [0, 0, 0, 7], [None] * 3)))
 
 
 def test_the_newest_copy_of_the_majoritys_fleet_is_chosen():

@@ -41,7 +41,7 @@ class World:
             source.put(source.create_table("t"), "1")
             source.commit()
         self.listing = CatalogListing()
-        self.spec = self.listing.entries.add().spec
+        self.spec = self.listing.entries.add(state={"volume_id": "vol-1"}).spec
         self.spec.name, self.spec.uid, self.spec.engine = "main", "1", "postgres"
         self.integration = self.spec.integrations[ID]
         self.integration.name, self.integration.default_database = "my-shop", "shop"
@@ -114,6 +114,13 @@ async def test_it_goes_by_its_records_while_the_control_plane_is_down(world):
     world.is_reachable = False
     async with world.running():
         await world.until_synced("shop")
+
+
+async def test_a_lost_catalog_deletes_no_integration(world):
+    world.listing = CatalogListing(entries=[{"spec": {"name": "main", "uid": "2"}}])
+    async with world.running() as supervisor:
+        await world.until_synced("shop")
+        assert supervisor.statuses(False)[0].state != IntegrationStatus.DELETING
 
 
 async def test_a_deletion_waits_for_the_source_and_keeps_the_tables(world):
