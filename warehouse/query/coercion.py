@@ -12,9 +12,9 @@ from typing import Final
 
 from sqlglot import exp
 
-from warehouse.query import datetime_input, parameters
+from warehouse.query import datetime_input, parameters, patterns, text_output
 from warehouse.query.dialect import Converted, Unrounded
-from warehouse.query.errors import StatementError
+from warehouse.query.errors import ROUNDED_BY_RECURSION, StatementError
 from warehouse.query.inference import TYPE, Inference, is_star
 from warehouse.query.operators import COMPARISONS
 from warehouse.query.sql_types import (
@@ -25,6 +25,7 @@ from warehouse.query.sql_types import (
     STRINGS,
     TEMPORAL,
     Family,
+    SqlType,
     alternatives,
     common,
     family_named,
@@ -42,6 +43,7 @@ _TIME_ARGUMENTS: Final = {
     "add_months": (slice(1), Family.TIMESTAMP),
 }
 """The arguments that a function casts, and to what."""
+_NO_LENGTH: Final = "the padding of a CHAR of no single length is unknown; cast it to VARCHAR"
 _TRIMMED: Final = "rtrim({0}, ' ')"
 _DOUBLE: Final = "CAST({0} AS DOUBLE)"
 _DIGITS: Final = "printf('%.15g', CAST({0} AS DOUBLE))"
@@ -54,6 +56,14 @@ _NEAREST: Final = (
 """The same digits as a double, and several times faster."""
 _REMAINDER: Final = "((({0}) + 0 * ({1})) % (({1}) + 0 * ({0})))"
 """With one type for both: DuckDB would take doubles if 38 digits cannot hold both types."""
+_QUOTIENT: Final = (
+    "CASE WHEN regexp_full_match(typeof({0}) || typeof({1}), "
+    r"'(DECIMAL\(\d+, ?[0-4]\)|[A-Z]+INT|INTEGER)+') "
+    "THEN round(({0}) * 1e4) / round(({1}) * 1e4) ELSE ({0}) / ({1}) END"
+)
+"""A double holds whole numbers exactly, so equal ratios such as 0.3 / 0.1 and 3 / 1 stay equal."""
+_CHOICES: Final = ("case", "coalesce", "nvl", "isnull", "nvl2", "decode")
+"""They return one of their `alternatives` without comparing those."""
 
 
 def apply(tree: exp.Expr, types: Inference, values: Mapping[str, str]) -> None:
@@ -63,14 +73,27 @@ def apply(tree: exp.Expr, types: Inference, values: Mapping[str, str]) -> None:
         types.type_of(node)
     coercion = _Coercion(types, values)
     for node in nodes:
+        coercion.check(node)
         coercion.unify(node)
+        coercion.spell(node)
         coercion.visit(node)
+    if isinstance(tree, exp.Select):
+        coercion.pad_result(tree)
 
 
 class _Coercion:
     def __init__(self, types: Inference, values: Mapping[str, str]) -> None:
         self._types = types
         self._values = values
+
+    def check(self, node: exp.Expr) -> None:
+        """Refuse what no conversion makes right."""
+        if isinstance(node, exp.CTE):
+            self._check_recursion(node)
+        elif isinstance(node, exp.RegexpLike | exp.RegexpILike):
+            patterns.check(self._constant(node.expression) or "", uses_extent=False)
+        elif operation(node).startswith("regexp_") and len(node.expressions) > 1:
+            patterns.check(self._constant(node.expressions[1]) or "", uses_extent=True)
 
     def unify(self, node: exp.Expr) -> None:
         """Convert the operands that must have one type."""
@@ -87,6 +110,28 @@ class _Coercion:
             for operand in operands:
                 self._read(operand, family)
 
+    def spell(self, node: exp.Expr) -> None:
+        """Convert the operands that become text."""
+        is_cast = isinstance(node, exp.Cast) and self._family(node) in STRINGS
+        if is_cast or operation(node) in ("dpipe", "concat", "concat_ws"):
+            for operand in list(node.iter_expressions()):
+                if template := text_output.template(self._types.type_of(operand)):
+                    _convert(operand, template.format)
+
+    def pad_result(self, query: exp.Select) -> None:
+        """Pad the columns that mix lengths of CHAR, unless the query may compare their values."""
+        if query.args.get("distinct") or query.args.get("group"):
+            return
+        order = query.args.get("order") or exp.Order()
+        used = {fold(each.name) for each in query.find_all(exp.Column)}
+        used -= {fold(each.name) for each in self._types.inputs(query)}  # those hide an alias
+        used |= {fold(each.name) for each in order.find_all(exp.Column)}
+        is_by_number = any(each.this.is_int for each in order.expressions)
+        for item in () if is_by_number else query.expressions:
+            is_mixed = self._types.type_of(item) == SqlType(Family.CHAR)
+            if is_mixed and isinstance(item, exp.Alias) and fold(item.alias) not in used:
+                self._pad(item.this)
+
     def visit(self, node: exp.Expr) -> None:
         """Convert what one kind of node needs."""
         if operation(node) == "mod" and self._family(node) is Family.DECIMAL:
@@ -98,6 +143,7 @@ class _Coercion:
             self._cast(node)
         elif isinstance(node, exp.Anonymous) and node.expressions:
             self._call(node)
+            self._aggregate(node)
         elif isinstance(node, _MATCHES):
             self._match(node)
         elif isinstance(node, exp.AtTimeZone):
@@ -152,6 +198,18 @@ class _Coercion:
                 _convert(operand, _DOUBLE.format)
             elif family in DATES and isinstance(node, exp.Sub):
                 self._read(operand, family)
+        if self._family(node) is Family.QUOTIENT:
+            self._quotient(node)
+
+    def _quotient(self, node: exp.Expr) -> None:
+        operands = [node.this, node.expression]
+        if {Family.INTEGER, Family.DECIMAL}.issuperset(map(self._family, operands)):
+            if not node.find(Converted, exp.Query):  # too costly to repeat
+                _replace(node, _QUOTIENT.format, operands)
+        elif isinstance(node, exp.Sub):  # in `new / old - 1`, the uncertain digits would move up
+            wholes = (x.name.partition(".")[0] for x in operands if isinstance(x, exp.Literal))
+            if whole := next((each for each in wholes if each in ("1", "100")), None):
+                _convert(node, f"round({{0}}, {15 - len(whole)})".format)
 
     def _cast(self, node: exp.Cast) -> None:
         source, target = self._family(node.this), self._family(node)
@@ -196,7 +254,8 @@ class _Coercion:
                 self._read_time(argument, target)
         elif name in ("octet_length", "concat", "concat_ws"):
             for argument in node.expressions[name == "concat_ws" :]:
-                self._pad(argument)
+                if not self._pad(argument) and name == "octet_length":
+                    raise StatementError(_NO_LENGTH)
         elif name in ("floor", "ceil", "ceiling") and family is Family.QUOTIENT:
             _convert(first, _NEAREST.format)
         elif name in ("round", "trunc") and family is Family.QUOTIENT:
@@ -206,19 +265,53 @@ class _Coercion:
         elif name == "sign" and family in (EXACT | FLOATS) - {Family.INTEGER}:
             _convert(node, (_DOUBLE if family in FLOATS else "CAST({0} AS DECIMAL(1, 0))").format)
 
+    def _aggregate(self, node: exp.Anonymous) -> None:
+        """DuckDB interpolates in the type of the values, and has NaN for no correlation."""
+        name, first = operation(node), node.expressions[0]
+        if name == "median" and self._family(first) is Family.DECIMAL:
+            value = first.expressions[0] if isinstance(first, exp.Distinct) else first
+            _convert(value, "({0}) * CAST(1 AS DECIMAL(19, 1))".format)
+        elif name == "percentile_cont" and isinstance(node.parent, exp.WithinGroup):
+            key = node.parent.find(exp.Ordered)
+            if key and self._family(key.this) in (Family.DECIMAL, Family.REAL):
+                _convert(key.this, _DOUBLE.format)
+        elif name == "corr":
+            whole: exp.Expr = node
+            while isinstance(whole.parent, exp.Filter | exp.Window) and whole.arg_key == "this":
+                whole = whole.parent
+            _convert(whole, "nullif({0}, 'NaN')".format)
+
+    def _check_recursion(self, node: exp.CTE) -> None:
+        """For quotients. `implicit_casts` knows the places of other decimals."""
+        query, names = node.this, (each.name for each in node.find_all(exp.Table))
+        if not isinstance(query, exp.Union) or node.alias not in names:
+            return
+        first, later = map(self._types.outputs, (query.this, query.expression))
+        is_rounded = any(self._types.type_of(x).places is not None for x in query.expression.walk())
+        families = [(x.type.family, y.type.family) for x, y in zip(first, later, strict=False)]
+        if (Family.DECIMAL, Family.QUOTIENT) in families and not is_rounded:
+            raise StatementError(ROUNDED_BY_RECURSION)
+
     def _match(self, node: exp.Expr) -> None:
         """A pattern sees the padding of a CHAR."""
         subject, pattern = self._types.type_of(node.this), self._constant(node.expression) or ""
         is_like = isinstance(node, exp.Like | exp.ILike)
         if subject.family is not Family.CHAR or (is_like and re.fullmatch(r"[^ _\\]*%", pattern)):
             return
-        if not subject.length:
-            raise StatementError("a CHAR of no single length cannot be matched; cast it to VARCHAR")
-        self._pad(node.this)
+        if not self._pad(node.this):
+            raise StatementError(_NO_LENGTH)
 
-    def _pad(self, node: exp.Expr) -> None:
-        if length := self._types.type_of(node).length:
-            _convert(node, f"rpad({{0}}, {length}, ' ')".format)
+    def _pad(self, node: exp.Expr) -> bool:
+        """Give a CHAR its padding. False if that is unknown for some of its values."""
+        kind = self._types.type_of(node)
+        if kind.length:
+            _convert(node, f"rpad({{0}}, {kind.length}, ' ')".format)
+        elif kind.family is Family.CHAR:
+            choice = node.unnest()
+            results = alternatives(choice) if operation(choice) in _CHOICES else []
+            is_known = [self._pad(each) and not isinstance(each, Converted) for each in results]
+            return bool(results) and all(is_known)
+        return True
 
     def _insert(self, node: exp.Insert) -> None:
         table = node.this.this if isinstance(node.this, exp.Schema) else node.this

@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from boreal.errors import Failed
+
+ROUNDED_BY_RECURSION: Final = (
+    "a recursive query would round a column to the decimal places of its first SELECT; "
+    "cast the column to one type in both, such as DECIMAL(38, 10) or FLOAT"
+)
 
 
 class StatementError(Failed):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from itertools import pairwise
 from typing import Final
 
 from warehouse.query import datetimes
@@ -133,15 +132,6 @@ def _lag(name: str, arguments: Sequence[str]) -> str:
     return f"{name}({', '.join(arguments)})"
 
 
-def _check_alternatives(pattern: str) -> None:
-    """POSIX takes the longest alternative that matches, and RE2 the first."""
-    for group in re.split(r"[()']", pattern):
-        places = {text: place for place, text in reversed(list(enumerate(group.split("|"))))}
-        for short, long in pairwise(sorted(filter(str.isalnum, places))):
-            if long.startswith(short) and places[short] < places[long]:
-                raise StatementError(f"in the pattern, put {long[:40]} before {short[:40]}")
-
-
 _BUILDERS: Final[Mapping[str, Callable[[Sequence[str]], str]]] = {
     "convert_timezone": datetimes.convert_timezone,
     "date_add": datetimes.dateadd,
@@ -166,8 +156,6 @@ def call(name: str, arguments: Sequence[str]) -> str:
         return f"{name}({', '.join(arguments)})"
     if name in ("lag", "lead"):
         return _lag(name, arguments)
-    if name.startswith("regexp_") and len(arguments) > 1:
-        _check_alternatives(arguments[1])
     if template := _TEMPLATES.get((name, len(arguments))):
         return f"({template.format(*map(_operand, arguments))})"
     if builder := _BUILDERS.get(name):

@@ -15,7 +15,7 @@ from typing import Any, Final
 from duckdb import DuckDBPyConnection
 
 from warehouse.query import datetime_input
-from warehouse.query.errors import StatementError
+from warehouse.query.errors import ROUNDED_BY_RECURSION, StatementError
 from warehouse.query.sql_types import TEMPORAL, family_named
 from warehouse.replica.types import MAX_DIGITS
 
@@ -44,7 +44,7 @@ def check(cursor: DuckDBPyConnection, sql: str, values: Mapping[str, str]) -> No
     if "OPERATOR_CAST" not in plan:
         return
     try:
-        casts = list(_implicit_casts(json.loads(plan, object_hook=_check_time), is_implicit=True))
+        casts = list(_implicit_casts(json.loads(plan, object_hook=_checked), is_implicit=True))
     except RecursionError:
         raise StatementError("the statement is nested too deeply") from None
     for cast in casts:
@@ -65,7 +65,17 @@ def _is_cast(node: _Node) -> bool:
     return node.get("type") == "OPERATOR_CAST" and "return_type" in node
 
 
-def _check_time(node: _Node) -> _Node:
+def _checked(node: _Node) -> _Node:
+    _check_time(node)
+    if node.get("type") == "LOGICAL_RECURSIVE_CTE":
+        for cast in filter(_is_cast, node["children"][1].get("expressions", ())):
+            source, target = _digits(cast["arguments"][0]), _digits(cast["return_type"])
+            if source and target and source[1] > target[1]:
+                raise StatementError(ROUNDED_BY_RECURSION)
+    return node
+
+
+def _check_time(node: _Node) -> None:
     """Refuse the cast of a string constant to a date or time that DuckDB may misread."""
     if _is_cast(node):
         family = family_named(node["return_type"]["id"])
@@ -73,7 +83,6 @@ def _check_time(node: _Node) -> _Node:
         is_read = family in TEMPORAL and isinstance(text, str)
         if is_read and not datetime_input.is_plain(text.strip(), family.name):
             raise StatementError(f'"{text[:60]}"{datetime_input.refusal(family.name)}')
-    return node
 
 
 def _implicit_casts(node: object, *, is_implicit: bool) -> Iterator[_Node]:

@@ -14,7 +14,7 @@ from typing import Final
 from sqlglot import exp
 
 from warehouse.query.errors import StatementError
-from warehouse.query.sql_types import SqlType, common, derive
+from warehouse.query.sql_types import Family, SqlType, common, derive
 from warehouse.replica.names import fold
 
 _MAX_FIELDS: Final = 10_000
@@ -46,6 +46,9 @@ class Inference:
         self.fields_of = fields_of
         self._common_tables = {cte.alias: cte for cte in tree.find_all(exp.CTE)}
         self._fields: dict[tuple[int, str], Sequence[Field]] = {}
+        for lateral in tree.find_all(exp.Lateral):  # its columns depend on the tables before it
+            if lateral.parent_select:
+                self.inputs(lateral.parent_select)
 
     def type_of(self, node: exp.Expr) -> SqlType:
         """The type of an expression."""
@@ -118,6 +121,9 @@ class Inference:
     def _table(self, table: exp.Table) -> Sequence[Field]:
         if table.db:
             return self.fields_of(table)
+        if isinstance(table.this, exp.Anonymous):  # generate_series
+            is_integer = common(map(self.type_of, table.this.expressions)).family is Family.INTEGER
+            return [Field(table.alias, SqlType(Family.INTEGER)) if is_integer else Field()]
         if (cte := self._common_tables.get(table.name)) is None:
             return [Field()]
         is_recursive = table.find_ancestor(exp.CTE) is cte and isinstance(cte.this, exp.Union)
@@ -141,6 +147,8 @@ class Inference:
     def _with_joins(self, left: Sequence[Field], node: exp.Expr) -> Sequence[Field]:
         before: list[Field] = []
         for join in node.args.get("joins") or ():
+            if isinstance(join.this, exp.Lateral):
+                self._fields[id(node), self._inputs.__name__] = [*before, *left, Field()]
             right = self._joined(join.this)
             if not any(map(join.args.get, ("on", "using", "kind", "method"))):  # a comma
                 before, left = [*before, *left], []

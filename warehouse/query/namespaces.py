@@ -182,7 +182,11 @@ class Namespace:
         path = _literal(str(self._directory / f"{alias}.data"))
         cursor.execute(f"ATTACH {path} AS {alias} (TYPE duckdb)")
         if database.integration:
-            catalog.upgrade(cursor, alias)
+            try:
+                catalog.upgrade(cursor, alias)
+            except duckdb.Error:  # queries would misread the old format
+                cursor.execute(f"DETACH DATABASE {alias}")
+                raise
         else:
             cursor.execute(f"CREATE SCHEMA IF NOT EXISTS {alias}.{DEFAULT_SCHEMA}")
             cursor.execute(f"CREATE SCHEMA IF NOT EXISTS {alias}.{HIDDEN_SCHEMA}")

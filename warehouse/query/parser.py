@@ -7,8 +7,10 @@ from itertools import pairwise
 from typing import Any, ClassVar, Final
 
 from sqlglot import exp
+from sqlglot.dialects.duckdb import DuckDB
 from sqlglot.dialects.redshift import Redshift
 from sqlglot.errors import ParseError, SqlglotError
+from sqlglot.parsers.duckdb import DuckDBParser
 from sqlglot.parsers.postgres import PostgresParser
 from sqlglot.parsers.redshift import RedshiftParser
 from sqlglot.tokenizer_core import Token, TokenType
@@ -79,6 +81,31 @@ class _Parser(RedshiftParser):
 
     def _warn_unsupported(self) -> None:
         """The base class logs the statement, which may hold users' data."""
+
+
+class _ViewParser(DuckDBParser):
+    FACTOR: ClassVar[dict[TokenType, Any]] = {  # with `integer_division`, / is printed as //
+        **DuckDBParser.FACTOR,
+        TokenType.DIV: exp.Div,
+    }
+    FUNCTIONS: ClassVar[dict[str, Any]] = {"COUNT_STAR": lambda _: exp.Count(this=exp.Star())}
+    FUNCTION_PARSERS: ClassVar[dict[str, Any]] = {
+        name: DuckDBParser.FUNCTION_PARSERS[name] for name in ("CAST", "TRY_CAST")
+    }
+
+    def _warn_unsupported(self) -> None:
+        """As in `_Parser`."""
+
+
+def parse_view(definition: str) -> exp.Query | None:
+    """The query of a CREATE VIEW that DuckDB has printed, if sqlglot can read it."""
+    try:
+        tokens = DuckDB().tokenize(definition)
+        parser = _ViewParser(dialect=DuckDB(), max_nodes=_NODES_PER_TOKEN * len(tokens))
+        tree = parser.parse(tokens, definition)[0]
+    except (SqlglotError, RecursionError):
+        return None
+    return tree.expression if tree and isinstance(tree.expression, exp.Query) else None
 
 
 def tokenize(sql: str) -> list[Token]:

@@ -48,6 +48,8 @@ class SqlType:
     family: Family = Family.OTHER
     length: int = 0
     """What a CHAR is padded to; 0 if its values differ in that."""
+    places: int | None = None
+    """The decimal places that ROUND or TRUNC has given a decimal."""
 
 
 def _by_word(words: dict[Family, str]) -> dict[str, Family]:
@@ -75,7 +77,7 @@ _RESULTS: Final = _by_word(
             char_length charindex count date_diff datediff dense_rank extract len length ntile
             octet_length rank regexp_count row_number strpos strposition""",
         Family.DOUBLE: """acos asin atan atan2 cbrt cos cot cume_dist date_part datepart degrees
-            percent_rank pi radians random sin tan""",
+            corr covar_pop covar_samp percent_rank pi radians random sin tan""",
         Family.INTERVAL: "interval",
         Family.DATE: "currentdate date last_day to_date",
         Family.TIMESTAMP: "add_months convert_timezone date_add dateadd getdate",
@@ -86,9 +88,10 @@ _RESULTS: Final = _by_word(
 )
 """By `operation`."""
 _LIKE_FIRST_ARGUMENT: Final = frozenset(
-    """abs any_value ceil ceiling first_value floor last_value max min nth_value nullif round sign
-    trunc""".split()
+    "abs any_value first_value last_value max min nth_value nullif".split()
 )
+_ROUNDING: Final = frozenset("ceil ceiling floor round sign trunc".split())
+_STATISTICS: Final = frozenset("stddev stddev_pop stddev_samp var_pop var_samp variance".split())
 _INEXACT: Final = frozenset("exp ln log pow power sqrt".split())
 _TRANSPARENT: Final = (
     *(exp.Alias, exp.Paren, exp.Neg, exp.Window, exp.Filter, exp.WithinGroup),
@@ -133,23 +136,51 @@ def common(types: Iterable[SqlType]) -> SqlType:
         return SqlType(Family.TEXT if given else Family.NULL)
     if len(set(given)) == 1:
         return given[0]
+    fractions = {each for each in given if each.family is not Family.INTEGER}
+    if len(fractions) == 1 and (only := fractions.pop()).places is not None:
+        return only
     return SqlType(families[0] if STRINGS.issuperset(families) else max(families))
 
 
 def derive(node: exp.Expr, type_of: Callable[[exp.Expr], SqlType]) -> SqlType:
     """The type of a node that is no column and no query, from those of its operands."""
     if isinstance(node, _TRANSPARENT):
-        return type_of(node.this)
+        return _ordered_set(node, type_of) or type_of(node.this)
     if isinstance(node, exp.Cast):
         return _declared(node.to)
     if results := alternatives(node):
         return common(map(type_of, results))
     if operation(node) in _LIKE_FIRST_ARGUMENT and node.expressions:
         return common([type_of(node.expressions[0])])
-    if isinstance(node, exp.Literal):
-        number = Family.INTEGER if node.name.isdecimal() else Family.DECIMAL
-        return SqlType(Family.LITERAL if node.is_string else number)
+    if operation(node) in _ROUNDING and node.expressions:
+        return _rounded(node, type_of(node.expressions[0]).family)
     return SqlType(_RESULTS.get(operation(node)) or _computed(node, type_of))
+
+
+def _rounded(call: exp.Expr, family: Family) -> SqlType:
+    if family is Family.INTEGER and operation(call) in ("ceil", "ceiling", "floor"):
+        return SqlType(Family.DOUBLE)
+    places = call.expressions[1] if len(call.expressions) > 1 else exp.Literal.number(0)
+    is_known = isinstance(places, exp.Literal) and places.name.isdecimal() and len(places.name) < 3
+    if is_known and family in (Family.DECIMAL, Family.QUOTIENT):
+        return SqlType(family, places=int(places.name))
+    return SqlType(Family.OTHER if family in STRINGS else family)
+
+
+def _ordered_set(node: exp.Expr, type_of: Callable[[exp.Expr], SqlType]) -> SqlType | None:
+    """The type of an aggregate that returns its sort key, or interpolates it."""
+    if not isinstance(node, exp.WithinGroup) or not (key := node.find(exp.Ordered)):
+        return None
+    if operation(node.this) == "percentile_cont":
+        return SqlType(_fractional(type_of(key.this).family))
+    return type_of(key.this) if operation(node.this) in ("percentile_disc", "mode") else None
+
+
+def _fractional(family: Family) -> Family:
+    """The family of a statistic that DuckDB computes as a DOUBLE."""
+    if family in EXACT:
+        return Family.QUOTIENT
+    return Family.DOUBLE if family in FLOATS else Family.OTHER
 
 
 def _declared(node: exp.DataType) -> SqlType:
@@ -161,6 +192,9 @@ def _declared(node: exp.DataType) -> SqlType:
 
 
 def _computed(node: exp.Expr, type_of: Callable[[exp.Expr], SqlType]) -> Family:
+    if isinstance(node, exp.Literal):
+        number = Family.INTEGER if node.name.isdecimal() else Family.DECIMAL
+        return Family.LITERAL if node.is_string else number
     if not isinstance(node, (*ARITHMETIC, exp.Pow, exp.AtTimeZone, exp.Anonymous)):
         return Family.OTHER
     name = operation(node)
@@ -170,7 +204,10 @@ def _computed(node: exp.Expr, type_of: Callable[[exp.Expr], SqlType]) -> Family:
         return _arithmetic(name, families[0], families[-1])
     if name in _INEXACT:
         return Family.QUOTIENT if widest in (Family.DECIMAL, Family.QUOTIENT) else Family.DOUBLE
+    if name in _STATISTICS:
+        return _fractional(widest)
     return {
+        "median": widest if widest in (Family.DECIMAL, Family.REAL) else _fractional(widest),
         "sum": Family.DOUBLE if widest is Family.REAL else widest,
         "date_trunc": max(families[-1], Family.TIMESTAMP),
         "attimezone": Family.TIMESTAMPTZ if families[0] is Family.TIMESTAMP else Family.TIMESTAMP,

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from duckdb import DuckDBPyConnection
 from sqlglot import exp
 
-from warehouse.query import dialect
+from warehouse.query import dialect, parser
 from warehouse.query.databases import Databases
-from warehouse.query.inference import Field
+from warehouse.query.inference import Field, Inference
 from warehouse.query.sql_types import Family, SqlType, family_named
 from warehouse.replica.catalog import read_published
+from warehouse.replica.names import fold
+
+_STORED_AS: Final = {Family.CHAR: Family.TEXT, Family.QUOTIENT: Family.DOUBLE}
+"""The families that DuckDB's types do not tell."""
 
 
 class TableFields:
@@ -27,16 +32,38 @@ class TableFields:
         name = dialect.generate(exp.table_(table.name, table.db, table.catalog))
         if name not in self._known:
             described = self._cursor.execute(f"DESCRIBE FROM {name}").fetchall()
-            padded = self._padded(table) if any(x[1] == "VARCHAR" for x in described) else {}
-            self._known[name] = [
-                Field(column, padded.get(column) or SqlType(family_named(type_name)))
-                for column, type_name, *_ in described
-            ]
+            fields = [Field(column, SqlType(family_named(kind))) for column, kind, *_ in described]
+            if any(each.type.family in _STORED_AS.values() for each in fields):
+                is_replicated = table.catalog in self._replicated
+                exact = self._padded(table) if is_replicated else self._of_view(table, fields)
+                fields = [Field(each.name, exact.get(each.name, each.type)) for each in fields]
+            self._known[name] = fields
         return self._known[name]
 
-    def _padded(self, table: exp.Table) -> dict[str, SqlType]:
-        if table.catalog not in self._replicated:
+    def _of_view(self, table: exp.Table, fields: Sequence[Field]) -> dict[str, SqlType]:
+        """Inferred for each statement, because a view follows changes of its tables."""
+        views = self._cursor.execute(
+            "SELECT schema_name, view_name, sql FROM duckdb_views() "
+            "WHERE database_name = ? AND lower(view_name) = lower(?)",
+            [table.catalog, table.name],
+        ).fetchall()
+        definitions = {(fold(schema), fold(name)): sql for schema, name, sql in views}
+        definition = definitions.get((fold(table.db), fold(table.name)))
+        if not definition or not (query := parser.parse_view(definition)):
             return {}
+        for each in query.find_all(exp.Table):
+            if each.db and not each.catalog:  # DuckDB leaves out the view's own database
+                each.set("catalog", exp.to_identifier(table.catalog))
+        inferred = Inference(query, self).outputs(query)
+        if len(inferred) != len(fields):
+            return {}
+        return {
+            field.name: found.type
+            for field, found in zip(fields, inferred, strict=True)
+            if _STORED_AS.get(found.type.family) is field.type.family
+        }
+
+    def _padded(self, table: exp.Table) -> dict[str, SqlType]:
         source = read_published(self._cursor, table.catalog, table.db, table.name)
         return {
             column.name: SqlType(Family.CHAR, column.padded_length)

@@ -53,6 +53,11 @@ class Pair:
             transaction.publish(table)
             transaction.commit({})
 
+    async def create_view(self, name, query):
+        """In the database dev. `{t}` stands for the table."""
+        self._session.execute(f"create view {name} as {query.format(t='t')}")
+        await self._warehouse.run(f"create view {name} as {query.format(t='shop.public.t')}")
+
     async def compare(self, ours, theirs):
         """The outcome, and its details."""
         try:
@@ -138,14 +143,30 @@ SAME = """
     select t.*, g from t, generate_series(1, 1) u(x) order by id;
     select round(n / 3, 1), count(*) from t group by round(n / 3, 1) order by round(n / 3, 1);
     with recursive w(x, n) as (select c, id from t union all select x, n + 10 from w where n < 10
-        and x = 'a ') select * from w order by n
+        and x = 'a ') select * from w order by n;
+    date_part('year', d) || '-' || lpad(date_part('month', d)::text, 2, '0'); floor(i / 2)::text;
+    round(n / 4, 2) || '%'; floor(n / 10) * 10 || '-'; round(n, 3)::text; 0.5::numeric(2, 2)::text;
+    round((20.1 / 20 - 1) * 100); regexp_substr('https://a', '(http|https):');
+    coalesce(c, 'none') as c; case when b then c else e end; coalesce(c, e) like '%n';
+    select x, y from t, lateral (select c x) u, lateral (select x = 'a ' y) w order by id;
+    select percentile_cont(0.3) within group (order by n), corr(i, 1) from t;
+    select percentile_disc(0.5) within group (order by c) from t;
+    select x / y from (values (0.3, 0.1), (3, 1), (0.1, 0.3), (1, 3)) v(x, y) group by x / y
+        order by 1;
+    select (x / 2.0)::int from generate_series(1, 3) x; regexp_substr('ab', '(a|ab)$');
+    with recursive w(x) as (select 9.00 union all select round(x / 7, 2) from w where x > 1)
+        select * from w
 """
 REFUSED = """
     0x10; 1_000; interval '1.5' day; interval '1:00:00 2 days'; '2024-01-02 03:04:05 BC'::timestamp;
     '2024-07-02 03:04:05 PST'::timestamptz; substring(s from '1'); regexp_substr(s, 'a|ab');
     s ~ 'a' || 'b'; select generate_series(1, 2); select count(u) from t left join t u on false;
     select b from t order by b fetch first 1 rows with ties;
-    select x > '1/2/24' from unnest(array[date '2020-01-01']) u(x)
+    select x > '1/2/24' from unnest(array[date '2020-01-01']) u(x);
+    regexp_substr('1.5', '[0-9]+|[0-9]+[.][0-9]+'); regexp_substr('a12', '.*?[0-9]+');
+    s ~ '(?m)a.b'; octet_length(greatest(c, e));
+    with recursive w(x) as (select 1.0 union all select x * 1.5 from w where x < 2) select x from w;
+    with recursive w(x) as (select 9.0 union all select x / 7 from w where x > 1) select x from w
 """
 
 
@@ -158,3 +179,10 @@ async def test_queries_that_duckdb_alone_answers_differently(pair, cases, expect
         sql = case if case.startswith(("select", "with")) else f"select {case} from t order by id"
         outcomes[case] = await pair.compare(sql, sql)
     assert not {case: found for case, found in outcomes.items() if found[0] != expected}
+
+
+async def test_views_keep_the_types_that_duckdb_lacks(pair):
+    await pair.create_view("plain", "with w as (select * from {t}) select * from w")
+    await pair.create_view("nested (id, x, y)", "select id, max(c), avg(n) from plain group by id")
+    query = "select x, x = 'open ', x like '%n', y::int from {}nested order by id"
+    assert await pair.compare(query.format("dev.public."), query.format("")) == ("same", "")

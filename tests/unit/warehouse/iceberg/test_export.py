@@ -11,6 +11,7 @@ import json
 import os
 import random
 import shutil
+import time
 from dataclasses import replace
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -297,6 +298,21 @@ def test_snapshots_stay_readable_until_they_expire(streams):
     stream.restart()
     assert rows_of(stream.exported(ITEMS)) == [(1, "third")]
     assert len(list(stream.root.rglob("*.parquet"))) == 1
+
+
+@pytest.mark.parametrize("days", [30, -30])
+def test_a_jump_of_the_clock_keeps_the_current_rows(streams, monkeypatch, days):
+    stream = streams(retention_s=3600)
+    stream.copy(ITEMS, items(FILE_ROWS + 1500))  # one file stays that of the first snapshot
+    expected = rows_of(stream.exported(ITEMS))
+    for step, offset_s in enumerate((0, days * 86400, 0)):
+        now_ms = int(time.time() + offset_s) * 1000
+        for module in ("export", "rewrite"):
+            monkeypatch.setattr(f"warehouse.iceberg.{module}.now_ms", lambda now_ms=now_ms: now_ms)
+        assert rows_of(stream.exported(ITEMS)) == expected
+        stream.apply(ITEMS, (("0",), ("0", str(step))))
+        expected[0] = (0, str(step))
+        assert rows_of(stream.exported(ITEMS)) == expected
 
 
 @pytest.mark.parametrize("restarts", [True, pytest.param(False, marks=pytest.mark.long)])

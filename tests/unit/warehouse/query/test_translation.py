@@ -11,7 +11,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.unit.warehouse.query.warehouse import Warehouse, load, table
+from tests.unit.warehouse.query.warehouse import NAMESPACE, Warehouse, load, table
 from warehouse.model import Kind
 from warehouse.query.errors import StatementError
 from warehouse.replica.catalog import read_tables
@@ -95,6 +95,7 @@ QUERIES = [
     ("select listagg(x, '|') within group (order by x desc) from {}", ["2|1"]),
     ("select percentile_cont(0.5) within group (order by x) from {}", ["1.5"]),
     ("select distinct percentile_cont(0.25) within group (order by x) over () from {}", ["1.25"]),
+    ("select median(x * 0.01) from {}", ["0.015"]),
     ("select approximate count(distinct x) from {}", ["2"]),
     ("select lag(x) ignore nulls over (order by x desc) from {} order by x", ["2", None, None]),
     (
@@ -247,7 +248,7 @@ async def test_a_column_reads_text_month_first(shared):
         await shared.run("select '1 2 3'::date")
 
 
-async def test_a_database_of_format_1_ignores_padding_without_its_stream(tmp_path):
+async def test_a_database_of_format_1_ignores_padding_without_its_stream(tmp_path, monkeypatch):
     plain = table("t")
     padded = replace(plain.columns[1], kind=Kind.TEXT, source_type="character(4)")
     old = Warehouse(tmp_path)
@@ -262,4 +263,9 @@ async def test_a_database_of_format_1_ignores_padding_without_its_stream(tmp_pat
             )
     new = Warehouse(tmp_path)
     with closing(new.namespaces):
+        with monkeypatch.context() as patch:  # the migration fails after it has dropped the views
+            patch.setattr("warehouse.replica.catalog._shown", lambda _: "missing")
+            with pytest.raises(StatementError):
+                await new.rows("select * from shop.public.t where amount = 'a'")
+        new.namespaces.get(NAMESPACE).repair()
         assert await new.rows("select * from shop.public.t where amount = 'a'") == [("1", "a   ")]

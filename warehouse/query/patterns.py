@@ -1,0 +1,84 @@
+"""Refuses the common regular expressions that DuckDB's RE2 reads unlike PostgreSQL. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import Final
+
+from warehouse.query.errors import StatementError
+
+_QUANTIFIER: Final = re.compile(r"(?:[*+?]|\{\d+,\d*\})(\??)")
+_PIECE: Final = re.compile(
+    r"\\x[0-9a-fA-F]+|\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]])*+\]?|\(\?[a-z]+\)|\(\?:"
+    rf"|{_QUANTIFIER.pattern}|.",
+    re.DOTALL,
+)
+_MAX_DEPTH: Final = 100
+
+
+def check(pattern: str, *, uses_extent: bool) -> None:
+    """`uses_extent`: whether it matters where a match ends. Raises StatementError."""
+    pieces = [each[0] for each in _PIECE.finditer(pattern)]
+    if any(each.startswith(r"\x") and len(each) > 4 for each in pieces):
+        raise StatementError(r"in the pattern, \x takes two digits; write the character itself")
+    if re.match(r"\(\?[a-z]*m", pattern) and any(
+        each == "." or (each.startswith("[^") and r"\n" not in each) for each in pieces
+    ):
+        raise StatementError(r"in a pattern with (?m), write . as [^\n] and [^a] as [^a\n]")
+    if uses_extent:
+        _check_quantifiers(pieces)
+        for alternatives in _open_groups(pieces):
+            _check_alternatives(alternatives)
+
+
+def _check_quantifiers(pieces: Sequence[str]) -> None:
+    """If the first quantifier is lazy, PostgreSQL takes the shortest match of the whole pattern."""
+    found = [_QUANTIFIER.fullmatch(each) for each in pieces if each != ")"]
+    first = next(filter(None, found), None)
+    if first and first[1] and (last := found[-1]) and not last[1] and "|" not in pieces:
+        raise StatementError(
+            "the pattern mixes lazy and greedy quantifiers; replace .*? with a class like [^0-9]*"
+        )
+
+
+def _open_groups(pieces: Sequence[str]) -> Iterator[list[str]]:
+    """The alternatives of the pattern, and of each group that is not delimited."""
+    stack = [[0]]  # where each alternative starts
+    for place, piece in enumerate([*pieces, ")"]):
+        if not stack:  # DuckDB names the error
+            return
+        if piece in ("(", "(?:"):
+            stack.append([place + 1])
+            if len(stack) > _MAX_DEPTH:
+                raise StatementError("the pattern is nested too deeply")
+        elif piece == "|":
+            stack[-1].append(place + 1)
+        elif piece.startswith("(?"):  # options
+            stack[-1][-1] = place + 1
+        elif piece == ")":
+            starts = [*stack.pop(), place + 1]
+            if not _is_delimited(pieces[starts[0] : place], pieces[place + 1 : place + 3]):
+                yield ["".join(pieces[start : end - 1]) for start, end in pairwise(starts)]
+
+
+def _is_delimited(group: Sequence[str], after: Sequence[str]) -> bool:
+    """Whether an anchor follows a group, or a separator that the group cannot match."""
+    if not after or _QUANTIFIER.fullmatch(after[-1]):
+        return False
+    is_words = all(re.fullmatch(r"\w|\\[dw]|[|*+?]", each) for each in group)
+    is_separator = bool(re.fullmatch(r"[-:/,;@= ]|\\[.s]", after[0]))
+    return after[0] in ("$", r"\b") or (is_words and is_separator)
+
+
+def _check_alternatives(alternatives: Sequence[str]) -> None:
+    """POSIX takes the longest alternative that matches, and RE2 the first."""
+    prefixes: list[str] = []
+    places = {text: place for place, text in reversed(list(enumerate(alternatives)))}
+    for text in sorted(filter(None, places)):
+        while prefixes and not text.startswith(prefixes[-1]):
+            prefixes.pop()
+        if prefixes and places[prefixes[-1]] < places[text]:
+            raise StatementError(f"in the pattern, put {text[:40]} before {prefixes[-1][:40]}")
+        prefixes.append(text)

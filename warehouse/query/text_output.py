@@ -1,0 +1,28 @@
+"""PostgreSQL's spelling of the values that a statement converts to text. Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from warehouse.query.sql_types import Family, SqlType
+
+_FLOAT: Final = (
+    r"replace(replace(regexp_replace(CAST({0} AS VARCHAR), '\.0$', ''), "
+    "'inf', 'Infinity'), 'nan', 'NaN')"
+)
+_TEMPLATES: Final = {
+    Family.DECIMAL: r"regexp_replace(CAST({0} AS VARCHAR), '^(-?)\.', '\10.')",
+    Family.QUOTIENT: "printf('%.15g', CAST({0} AS DOUBLE) + 0)",  # the sum is never -0
+    Family.REAL: _FLOAT,
+    Family.DOUBLE: _FLOAT,
+    Family.INTERVAL: "replace(CAST({0} AS VARCHAR), 'month', 'mon')",
+}
+
+
+def template(kind: SqlType) -> str | None:
+    """SQL for the text of the value `{0}`; None where DuckDB's cast is left to make it."""
+    if kind.places is None:
+        return _TEMPLATES.get(kind.family)
+    if kind.family is Family.QUOTIENT:
+        return f"printf('%.{kind.places}f', CAST({{0}} AS DOUBLE) + 0)"
+    return f"CAST(({{0}}) + {0:.{kind.places}f} AS VARCHAR)"
