@@ -50,6 +50,7 @@ def rotate(data_dir: Path, new_file: Path, reporter: Reporter) -> str:
     return (
         f"the master key is {master_key.keys_of(fleet).name}, in {fleet.master_key_file}. Keep a "
         f"copy on another machine.\nThis fleet and its backups no longer need the former key{where}"
+        "\nKeep it if you may restore from an archive that this fleet no longer writes to"
     )
 
 
