@@ -139,7 +139,7 @@ class Simulation:
             began_s = time.process_time()
             store.add(SOURCE, decoder.decode(message))
             if self.samples % FLUSH_S == 0:
-                await store.maintain({})
+                await store.maintain({}, self.now_s)
             self.cpu_s += time.process_time() - began_s
 
 

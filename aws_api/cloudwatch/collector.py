@@ -24,6 +24,7 @@ from boreal.observability import logs
 from boreal.rpc.generated import metrics_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterState
 from boreal.rpc.generated.metrics_pb2 import MetricsReading, ReadMetricsRequest
+from boreal.wall_clock import SettledClock
 
 PERIOD_S: Final = 10
 _ANSWER_S: Final = 10.0
@@ -87,6 +88,7 @@ class Collector:
 
     async def _write(self) -> NoReturn:
         clock, expired_s, last_failure = self._context.clock, 0.0, ""
+        settled = SettledClock(clock)
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(PERIOD_S - (clock() - _LATE_S) % PERIOD_S):
@@ -98,7 +100,7 @@ class Collector:
             try:
                 await self._store_round(readings, clock())
                 if abs(clock() - expired_s) > _EXPIRE_S:
-                    await self._store.expire()
+                    await self._store.expire(settled())
                     expired_s = clock()
             except (NotNow, AwsError) as error:
                 if (failure := error.message) != last_failure:

@@ -110,10 +110,10 @@ class MetricStore:
             window = replace(window, end_s=window.end_s + beyond_s)
         return await file.run(lambda db: tables.read(db, metric, window, budget))
 
-    async def expire(self) -> None:
-        """Delete what is past CloudWatch's retention."""
+    async def expire(self, settled_s: float) -> None:
+        """Delete what is past CloudWatch's retention at that time of a `SettledClock`."""
         for file in self._files.values():
-            await file.run(partial(tables.expire, now_s=self.clock()))
+            await file.run(partial(tables.expire, now_s=settled_s))
 
     def close(self) -> None:
         """Close the files."""

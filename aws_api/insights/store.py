@@ -13,6 +13,7 @@ from aws_api.insights.samples import Sample, Source
 from aws_api.sqlite_file import SqliteFile
 from boreal.errors import NotNow
 from boreal.observability import logs
+from boreal.wall_clock import SettledClock
 
 BOUND_BYTES: Final = 192 << 20
 FLUSH_S: Final = 15
@@ -75,14 +76,17 @@ class InsightsStore:
         if batch:
             await self._write(write)
 
-    async def maintain(self, retention_days: Mapping[str, int]) -> None:
-        """Flush, and now and then delete what is past its retention, given by resource id."""
+    async def maintain(self, retention_days: Mapping[str, int], settled_s: float) -> None:
+        """Flush, and now and then delete what is past its retention, given by resource id.
+
+        The retention counts back from `settled_s`, the time of a `SettledClock`.
+        """
         await self.flush()
         now_s = self._clock()
 
         def expire(db: Connection) -> None:
             writing.roll_up(db, now_s)
-            retention.expire(db, now_s, retention_days)
+            retention.expire(db, settled_s, retention_days)
 
         if abs(now_s - self._expired_s) >= _EXPIRE_S:
             self._expired_s = now_s
@@ -90,13 +94,14 @@ class InsightsStore:
 
     async def keep(self, retention_days: Callable[[], Mapping[str, int]]) -> NoReturn:
         """Call `maintain` periodically."""
+        settled = SettledClock(self._clock)
         while True:
             timer = asyncio.get_running_loop().call_later(FLUSH_S, self._batch_full.set)
             try:
                 await self._batch_full.wait()
             finally:
                 timer.cancel()
-            await self.maintain(retention_days())
+            await self.maintain(retention_days(), settled())
 
     async def close(self) -> None:
         """Flush, and close the file."""

@@ -11,6 +11,7 @@ from typing import Final, NoReturn, TypeVar
 
 from aws_api.logs.tables import FORMAT, SCHEMA, Event, Tables
 from aws_api.sqlite_file import SqliteFile
+from boreal.wall_clock import SettledClock
 
 _T = TypeVar("_T")
 
@@ -43,15 +44,16 @@ class LogStore:
         now_ms = int(self._clock() * 1000)
         return await self._file.run(lambda file: work(Tables(file, now_ms, self._limit_bytes)))
 
-    async def expire(self) -> None:
-        """Delete expired events, in short transactions. Reads leave them out anyway."""
-        while await self.run(Tables.expire):
+    async def expire(self, settled_s: float) -> None:
+        """Delete the events that had expired by then, in short transactions. Reads omit them."""
+        while await self.run(lambda tables: tables.expire(int(settled_s * 1000))):
             await asyncio.sleep(0)
 
     async def keep_expiring(self) -> NoReturn:
         """Call `expire` periodically."""
+        settled = SettledClock(self._clock)
         while True:
-            await self.expire()
+            await self.expire(settled())
             await asyncio.sleep(_EXPIRE_EVERY_S)
 
     def close(self) -> None:

@@ -220,14 +220,14 @@ class Tables:
             if largest is None or not self._delete_oldest(largest):
                 return
 
-    def expire(self) -> bool:
+    def expire(self, settled_ms: int) -> bool:
         """Delete some events that are past their retention; return whether there were any."""
         expired = self.connection.execute(
             "select streams.id, ?1 - retention_days * ?2 as oldest_ms"
             " from groups join streams on group_id = groups.id where retention_days is not null"
             " and exists (select 1 from events where stream_id = streams.id and at_ms < oldest_ms)"
             " limit 16",
-            (self.now_ms, DAY_MS),
+            (settled_ms, DAY_MS),
         ).fetchall()
         for stream_id, oldest_ms in expired:
             self._delete_oldest(stream_id, oldest_ms)

@@ -49,7 +49,7 @@ class Insights:
 
     async def pass_to(self, offset_s, retention_days=None):
         self.now_s = offset_s
-        await self.store.maintain(retention_days or {})
+        await self.store.maintain(retention_days or {}, T0 + offset_s)
 
     async def call(self, operation, **parameters):
         return await self.handler(

@@ -148,6 +148,14 @@ async def test_a_late_sample_joins_its_minute(pi):
     assert await pi.series(0, 60, 60, GroupBy={"Group": "db"}) == [{60: 2}, {60: 2}]
 
 
+async def test_a_clock_that_is_briefly_ahead_expires_nothing(pi):
+    pi.add(0, sessions(2))
+    pi.now_s = 30 * DAY_S
+    await pi.store.maintain({}, settled_s=0)
+    await pi.pass_to(120)
+    assert await pi.loads(0, 60, "db.sql.statement") == {"select a": 2}
+
+
 async def test_seconds_expire_first_and_nothing_outlasts_the_retention(pi):
     pi.add(0, sessions(2), days=31)
     pi.add(0, sessions(2), source="db-SHORT", days=31)

@@ -124,10 +124,13 @@ async def test_events_expire(logs):
     await logs.write([(NOW_MS - 2 * DAY_MS, "old"), (NOW_MS, "new")])
     await logs("PutRetentionPolicy", **GROUP, retentionInDays=1)
     assert await logs.messages() == ["new"]
-    await logs.store.expire()
+    await logs.store.expire(logs.now_ms / 1000)
+    logs.now_ms += 30 * DAY_MS  # a clock that is briefly ahead
+    await logs.store.expire(NOW_MS / 1000)
+    logs.now_ms = NOW_MS
     await logs("DeleteRetentionPolicy", **GROUP)
     logs.now_ms += 9 * DAY_MS
-    await logs.store.expire()
+    await logs.store.expire(logs.now_ms / 1000)
     assert await logs.messages() == ["new"]
 
 

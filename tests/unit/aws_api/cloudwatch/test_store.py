@@ -170,11 +170,20 @@ async def test_a_full_file_gives_up_detail_and_keeps_the_sums(watch):
     assert [each["Sum"] for each in days.values()] == [2 * 12 * 24] * 14
 
 
+async def test_a_clock_that_is_briefly_ahead_expires_nothing(watch):
+    await watch.put("Orders", {70: 1})
+    true_s, watch.now = watch.now, START + 30 * DAY_S
+    for settled_s in (0, true_s):
+        await watch.store.expire(settled_s)
+    watch.now = true_s
+    assert await watch.statistics("Orders", 60, end=3600)
+
+
 async def test_retention_is_that_of_cloudwatch(watch):
     await watch.put("Orders", {70: 1})
     for days, periods in ((1, [60, 300, 3600]), (16, [300, 3600]), (64, [3600]), (456, [])):
         watch.now = START + days * DAY_S
-        await watch.store.expire()
+        await watch.store.expire(watch.now)
         kept = [x for x in (10, 60, 300, 3600) if await watch.statistics("Orders", x, end=3600)]
         assert kept == periods
 
