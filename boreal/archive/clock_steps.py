@@ -8,20 +8,88 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import pairwise, zip_longest
-from typing import Final
+from typing import Final, NamedTuple
 
 from boreal.engines.interface import TimePoint
-from boreal.rpc.generated.archive_pb2 import ClockStep, VolumeRecord
+from boreal.rpc.generated.archive_pb2 import ArchivedRange, ClockStep, VolumeRecord
 from boreal.wall_clock import SET_BACK_US
 
 _FORWARD_US: Final = 600_000_000
 """Longer than the usual pause between two readings."""
 _MAX_STEPS: Final = 32
+_MAX_BEHIND_US: Final = 3_600_000_000
+"""A step forward that follows a step back later than this may be a sleep or a stop."""
+
+
+class Position(NamedTuple):
+    """A place in a cluster's history, across its backtracks."""
+
+    volume: int
+    """The volume's index in the backup's record."""
+    lsn: int
+
+
+class WrongClock(NamedTuple):
+    """A step of the clock, and the opposite step that corrected it."""
+
+    start: Position
+    wrong: ClockStep
+    end: Position
+    corrected: ClockStep
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the clock showed too early a time between the two steps."""
+        return _is_back(self.wrong)
+
+    @property
+    def duration_us(self) -> int:
+        """For how long the clock was wrong."""
+        return self.corrected.before_unix_us - self.wrong.after_unix_us
+
+
+class ClockHistory:
+    """The steps of all volumes of a backup.
+
+    Within contiguous WAL the commits show what a time means. Across a gap or a backtrack, only
+    these steps do.
+    """
+
+    def __init__(self, volumes: Sequence[VolumeRecord]) -> None:
+        steps = [
+            (Position(number, step.lsn), step)
+            for number, volume in enumerate(volumes)
+            for step in volume.clock_steps
+        ]
+        pairs = [WrongClock(*first, *second) for first, second in pairwise(steps)]
+        self._wrong: dict[int, WrongClock] = {}
+        """By the index of the first step. A step that fits two pairs is in the shorter one."""
+        for number, pair in sorted(enumerate(pairs), key=lambda each: each[1].duration_us):
+            if _is_brief(pair) and not self._wrong.keys() & {number - 1, number + 1}:
+                self._wrong[number] = pair
+        self._set_back = [
+            (position, step)
+            for number, (position, step) in enumerate(steps)
+            if _is_back(step) and number - 1 not in self._wrong
+        ]
+
+    def wrong_at(self, position: Position) -> WrongClock | None:
+        """The pair of steps around a position, if the clock was wrong there."""
+        return next((w for w in self._wrong.values() if w.start <= position < w.end), None)
+
+    def was_set_back_over(self, unix_us: int, until: Position) -> bool:
+        """Whether the clock had shown a time, and was then set to before it, up to a position."""
+        return any(
+            position <= until and step.after_unix_us <= unix_us <= step.before_unix_us
+            for position, step in self._set_back
+        )
 
 
 def note_reading(volume: VolumeRecord, end: int, unix_us: int) -> None:
     """Follow a step of the clock, before `unix_us` is noted for the WAL up to `end`."""
     last = next((each for each in reversed(volume.ranges) if each.until_unix_us), None)
+    if last is None and volume.parent_id and abs(unix_us - volume.from_unix_us) > _FORWARD_US:
+        last = ArchivedRange(until_unix_us=volume.from_unix_us)  # the control plane's reading
     if last is None or not unix_us or end < last.end_lsn:
         return
     if -SET_BACK_US <= unix_us - last.until_unix_us <= _FORWARD_US:
@@ -30,10 +98,10 @@ def note_reading(volume: VolumeRecord, end: int, unix_us: int) -> None:
     step = ClockStep(lsn=end, before_unix_us=last.until_unix_us, after_unix_us=unix_us)
     if _is_back(step):
         volume.times_set_back += 1
-        if last.end_lsn == volume.ranges[-1].end_lsn:
+        if volume.ranges and last.end_lsn == volume.ranges[-1].end_lsn:
             last.until_unix_us = 0
-    elif steps and not any(map(_is_back, steps[-2:])):
-        del steps[-1]
+    elif len(steps) > bool(volume.parent_id) and not any(map(_is_back, steps[-2:])):
+        del steps[-1]  # but not a branch's first, which may correct a step of the former volume
     steps.append(step)
     del steps[:-_MAX_STEPS]
 
@@ -70,6 +138,14 @@ def resolved(point: TimePoint, steps: Sequence[ClockStep], unix_us: int) -> Time
 
 def _is_back(step: ClockStep) -> bool:
     return step.after_unix_us < step.before_unix_us
+
+
+def _is_brief(pair: WrongClock) -> bool:
+    """Whether the second step undoes the first, before the clock has run for as long as that."""
+    limit_us = abs(pair.wrong.after_unix_us - pair.wrong.before_unix_us)
+    if pair.is_behind:
+        limit_us = min(limit_us, _MAX_BEHIND_US)
+    return _undoes(pair.corrected, pair.wrong) and pair.duration_us < limit_us
 
 
 def _undoes(second: ClockStep, first: ClockStep) -> bool:

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from boreal.archive import clock_steps, layout
+from boreal.archive.clock_steps import ClockHistory, Position
 from boreal.archive.index import Index, Span, joined
 from boreal.archive.layout import Image
 from boreal.rpc.generated.archive_pb2 import ArchivedRange, BackupRecord, VolumeRecord
@@ -59,6 +60,11 @@ class History:
         self.record = record
         self.index = index
         self._volumes = {volume.volume_id: volume for volume in record.volumes}
+        self.clock = ClockHistory(record.volumes)
+
+    def position(self, volume: str, lsn: int) -> Position:
+        """The place of a volume's LSN in the cluster's history."""
+        return Position([*self._volumes].index(volume), lsn)
 
     def ancestry(self, volume: str) -> list[Ancestor]:
         """The volume, then its parent and so on, as far as they belong to this backup."""
@@ -138,9 +144,15 @@ class History:
         volumes = self.record.volumes
         nexts = [*(volume.from_unix_us for volume in volumes[1:]), NO_LIMIT]
         ends = [min(v.left_unix_us or NO_LIMIT, n) for v, n in zip(volumes, nexts, strict=False)]
+        starts = [volume.from_unix_us for volume in volumes]
+        for number in range(1, len(volumes)):
+            # Or the times that a backtrack undid would be the new volume's, or would expire.
+            if (clock := self.clock.wrong_at(Position(number, 0))) and clock.is_behind:
+                ends[number - 1] = clock.wrong.before_unix_us + 1
+                starts[number] = clock.corrected.after_unix_us
         return [
-            Period(volume, max(volume.from_unix_us, since_unix_us), end)
-            for volume, end in zip(volumes, ends, strict=False)
+            Period(volume, max(start, since_unix_us), end)
+            for volume, start, end in zip(volumes, starts, ends, strict=True)
             if end > since_unix_us
         ]
 
@@ -157,6 +169,11 @@ class History:
                     )
                     for unix_us in clock_steps.set_back_to(volume.clock_steps, start, end):
                         first = min(first, max(unix_us, expired if expired <= present else 0))
+                    if clock := self.clock.wrong_at(self.position(volume.volume_id, end)):
+                        reached = clock.wrong.before_unix_us
+                    clock = self.clock.wrong_at(self.position(volume.volume_id, start))
+                    if clock and clock.is_behind:
+                        first = max(first, clock.corrected.after_unix_us)
                     last = min(reached, until - 1, present)
                     if first <= last:
                         found.append(Window(first, last, stretch))

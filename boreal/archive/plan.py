@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple
 
-from boreal.archive.history import History
+from boreal.archive.history import History, Stretch, Window
 from boreal.archive.layout import Bundle, Image, Wal
 from boreal.errors import BadUsage, Internal, MissingObject
 from boreal.rpc.generated.archive_pb2 import ClockStep
@@ -91,15 +91,9 @@ def _snapshot_plan(history: History, lsn: int, unix_us: int) -> Plan:
 
 
 def _time_plan(history: History, unix_us: int) -> Plan:
-    for first, last, stretch in reversed(history.windows()):
-        if first <= unix_us <= last:
-            image = history.image_before(stretch.images, unix_us) or stretch.images[0]
-            plan = _plan(history, stretch.volume, image, stretch.span.end)
-            volumes = {ancestor.volume for ancestor in history.ancestry(stretch.volume)}
-            steps = (
-                s for v in history.record.volumes if v.volume_id in volumes for s in v.clock_steps
-            )
-            return replace(plan, end_unix_us=stretch.span.unix_us, clock_steps=tuple(steps))
+    if windows := [w for w in history.windows() if w.from_unix_us <= unix_us <= w.to_unix_us]:
+        _check_shown_once(history, windows, unix_us)
+        return _stretch_plan(history, windows[-1].stretch, unix_us)
     missing = [
         problem
         for period in history.periods(history.record.expired_unix_us)
@@ -109,6 +103,40 @@ def _time_plan(history: History, unix_us: int) -> Plan:
         for problem in history.missing_in(period, each)
     ]
     raise _refusal(history, format_time(unix_us), missing)
+
+
+def _check_shown_once(history: History, windows: list[Window], unix_us: int) -> None:
+    """Raise BadUsage if the clock also showed a time before the last of the windows with it."""
+    volume, span, _ = windows[-1].stretch
+    # A step within a gap is noted with the first WAL after it.
+    until = history.position(volume, span.end if len(windows) > 1 else span.start)
+    had_begun = history.record.volumes[0].from_unix_us <= unix_us
+    if had_begun and history.clock.was_set_back_over(unix_us, until):
+        raise BadUsage(
+            f"the clock was set back, and showed {format_time(unix_us)} both before and after a "
+            "backtrack or a gap in the backup. Choose another time, or an LSN"
+        )
+
+
+def _stretch_plan(history: History, stretch: Stretch, unix_us: int) -> Plan:
+    volume, (_, end, end_unix_us), images = stretch
+    plan = _plan(history, volume, history.image_before(images, unix_us) or images[0], end)
+    limits = dict(history.ancestry(volume))
+    steps = [
+        _moved(step, min(step.lsn, limits[ancestor.volume_id]))
+        for ancestor in history.record.volumes
+        if ancestor.volume_id in limits
+        for step in ancestor.clock_steps
+    ]
+    position = history.position(volume, end)
+    if (clock := history.clock.wrong_at(position)) and clock.end.volume > position.volume:
+        steps.append(_moved(clock.corrected, end + 1))
+    return replace(plan, end_unix_us=end_unix_us, clock_steps=tuple(steps))
+
+
+def _moved(step: ClockStep, lsn: int) -> ClockStep:
+    """A step of another volume, at its place in the plan's WAL."""
+    return ClockStep(lsn=lsn, before_unix_us=step.before_unix_us, after_unix_us=step.after_unix_us)
 
 
 def _lsn_plan(history: History, lsn: int) -> Plan:

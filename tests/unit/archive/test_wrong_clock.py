@@ -7,6 +7,7 @@ gives the database and the replicator a clock with an offset each.
 from __future__ import annotations
 
 import struct
+from copy import deepcopy
 
 import pytest
 
@@ -18,7 +19,7 @@ from boreal.archive.writer import BackupWriter
 from boreal.engines.postgres.wal.rmgr import Rmgr, XactInfo
 from boreal.engines.postgres.wal.times import POSTGRES_EPOCH_US
 from boreal.errors import BadUsage
-from boreal.types import format_lsn
+from boreal.types import WAL_SEGMENT_BYTES, format_lsn
 from boreal.wall_clock import SETTLE_S, SettledClock
 from tests.support.archive_kit import (
     BEGIN_US,
@@ -37,7 +38,8 @@ SECOND_US, HOUR_US, MONTH_US = 1_000_000, DAY_US // 24, 30 * DAY_US
 class Fleet:
     def __init__(self):
         self.store, self.wal, self.task = MemoryStore(), WalBuilder(), task_of(days=7)
-        self.archive = Archive(self.store)
+        self.archive, self.volume = Archive(self.store), "vol-1"
+        self.wal_start = START
         self.true_us, self.database_offset_us, self.offset_us = BEGIN_US, 0, 0
 
     @property
@@ -61,7 +63,7 @@ class Fleet:
     async def idle(self, for_us=SECOND_US):
         """Pass some time and apply retention; return that time and its state."""
         self.true_us += for_us
-        await self.writer.advance("vol-1", self.wal.end, self.now_us)
+        await self.writer.advance(self.volume, self.wal.end, self.now_us)
         await maintenance.apply_retention(self.archive, FLEET, self.now_us, for_us / 1e6)
         return self.true_us + self.database_offset_us, self.wal.end
 
@@ -71,14 +73,34 @@ class Fleet:
         self.wal.add(
             Rmgr.XACT, XactInfo.COMMIT, body(struct.pack("<q", unix_us - POSTGRES_EPOCH_US))
         )
-        data = bytes(self.wal.data[start - START :])
-        await self.writer.put_wal("vol-1", start, data, LINEAGE, self.now_us + 1)
+        data = bytes(self.wal.data[start - self.wal_start :])
+        await self.writer.put_wal(self.volume, start, data, LINEAGE, self.now_us + 1)
         return await self.idle()
 
     async def image(self):
         await self.commit()
-        await put_image(self.writer, "vol-1", self.wal.end - 8, self.wal.end, self.now_us)
+        await put_image(self.writer, self.volume, self.wal.end - 8, self.wal.end, self.now_us)
         return await self.idle()
+
+    async def backtrack(self, wal):
+        await self.idle()
+        self.task.left_unix_ms[self.volume] = unix_ms = self.now_us // 1000
+        self.task.volumes.add(
+            volume_id="vol-2", from_unix_ms=unix_ms, parent_id=self.volume, branch_lsn=wal.end
+        )
+        self.volume, self.wal = "vol-2", wal
+        await self.writer.update(self.task)
+
+    def lose_wal(self):
+        """Pass a minute whose WAL is never archived; return a time within it."""
+        self.wal_start += 2 * WAL_SEGMENT_BYTES
+        self.wal = WalBuilder(self.wal_start)
+        self.true_us += 60 * SECOND_US
+        return self.true_us - 30 * SECOND_US
+
+    async def check_refused(self, unix_us, why="cannot be restored"):
+        with pytest.raises(BadUsage, match=why):
+            await BackupReader.open(self.archive, "shop", unix_us=unix_us)
 
     async def windows(self):
         history = History(await self.archive.record("shop"), await self.archive.index())
@@ -117,6 +139,61 @@ async def test_a_clock_that_was_wrong_for_seconds_costs_no_time_before_or_after(
     assert BEGIN_US <= since <= first + 200 * SECOND_US
     assert until == fleet.now_us
     assert objects <= set(fleet.store.objects)
+
+
+@pytest.mark.parametrize("offset_us", [MONTH_US, HOUR_US, -HOUR_US, -MONTH_US])
+@pytest.mark.parametrize("ends_wrong", [False, True])
+async def test_a_gap_that_begins_under_a_wrong_clock_stays_a_gap(offset_us, ends_wrong):
+    fleet = await Fleet().start()
+    before = [await fleet.commit(), await fleet.commit()]
+    fleet.set_clocks(offset_us)
+    await fleet.commit()
+    lost_us = fleet.lose_wal()
+    fleet.set_clocks(offset_us * ends_wrong)
+    await fleet.image()
+    fleet.set_clocks(0)
+    await fleet.check(*before, await fleet.commit(), await fleet.commit())
+    await fleet.check_refused(lost_us)
+    assert len(await fleet.windows()) == 2
+
+
+@pytest.mark.parametrize("offset_us", [MONTH_US, HOUR_US, -HOUR_US, -MONTH_US])
+@pytest.mark.parametrize("commits", [0, 2])
+async def test_a_backtrack_under_a_wrong_clock_keeps_the_times_that_it_undid(offset_us, commits):
+    fleet = await Fleet().start()
+    moments, target = [await fleet.commit()], deepcopy(fleet.wal)
+    moments += [await fleet.commit() for _ in range(8)]
+    fleet.set_clocks(offset_us)
+    for _ in range(commits):
+        await fleet.commit()
+    await fleet.backtrack(target)
+    meanwhile_us = fleet.true_us
+    for _ in range(commits):
+        await fleet.commit()
+    fleet.set_clocks(0)
+    await fleet.check(*moments, await fleet.commit(), await fleet.commit())
+    await fleet.check_refused(meanwhile_us)
+    await fleet.check(*moments, await fleet.idle(DAY_US))
+    await fleet.check(await fleet.image(), await fleet.idle(6 * DAY_US))
+    await fleet.check(await fleet.idle(MONTH_US))
+    assert await fleet.windows() == [(fleet.now_us - 7 * DAY_US, fleet.now_us)]
+
+
+@pytest.mark.parametrize("backtracks", [False, True])
+async def test_a_time_shown_on_both_sides_of_a_backtrack_or_a_gap_is_refused(backtracks):
+    fleet = await Fleet().start()
+    before, target = await fleet.commit(), deepcopy(fleet.wal)
+    await fleet.commit()
+    await fleet.idle(300 * SECOND_US)
+    twice_us, _ = await fleet.commit()
+    fleet.set_clocks(-100 * SECOND_US)
+    if backtracks:
+        await fleet.backtrack(target)
+    else:
+        fleet.lose_wal()
+    await fleet.image()
+    await fleet.check(before, await fleet.idle(200 * SECOND_US))
+    await fleet.check_refused(twice_us - SECOND_US, "both before and after")
 
 
 async def test_a_backup_that_began_in_the_future_works_and_expires_once_the_clock_is_right():
