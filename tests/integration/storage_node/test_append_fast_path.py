@@ -51,6 +51,8 @@ def log_at(start: int, end: int) -> bytes:
 class OneVolume:
     """Stands for a node's volumes."""
 
+    disk_full = False
+
     def __init__(self, segment: Segment) -> None:
         self.segment = segment
 

@@ -26,7 +26,7 @@ def access(tmp_path):
 
 def uses(access, name, key, *, needs_grant=True):
     spec = ClusterSpec(name=name, origin={"archive": {"needs_grant": needs_grant}})
-    return access.for_restore(spec).envelope._keys.name == Keys(key=key).name
+    return access.for_restore(spec).envelope.keys.name == Keys(key=key).name
 
 
 def test_a_grant_serves_only_its_restore(access):
