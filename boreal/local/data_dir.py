@@ -14,6 +14,8 @@ from boreal.local.aws import NAME as AWS
 from boreal.local.fleet import ENGINE, KEY_FINGERPRINT, KEY_HISTORY, MASTER_KEY
 from boreal.names import CONTROL, INSTANCE_NAMES, REPLICATOR, WAREHOUSE, is_storage_node
 
+IMPORT_SOURCE = "import-source"
+"""The URL of an unfinished import's source, with its password."""
 _CLUSTER_FILE = "cluster.json"
 _CUSTOM_ENDPOINTS = "custom-endpoints.json"
 """Of releases without a catalog."""
@@ -40,6 +42,7 @@ _DATA = frozenset(
         WAREHOUSE,
         KEY_FINGERPRINT,
         KEY_HISTORY,
+        IMPORT_SOURCE,
         _CUSTOM_ENDPOINTS,
         cluster.CLUSTERS,
         *INSTANCE_NAMES,

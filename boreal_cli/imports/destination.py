@@ -13,13 +13,12 @@ from boreal.errors import BadUsage
 from boreal.files import write_atomic
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
+from boreal.local.data_dir import IMPORT_SOURCE
 from boreal.names import FIRST, connection_string
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec
 from boreal_cli.imports.record import ATTRIBUTE, Record, Stage, record_of
 from boreal_cli.imports.source import Job, Target
 from boreal_cli.reporter import Reporter
-
-_SOURCE_FILE = "import-source"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -115,19 +114,21 @@ class Destination:
         self.forget_source()
 
     def forget_source(self) -> None:
-        """Delete what `keep_source` has kept. A dropped cluster's directory may remain."""
+        """Delete what `keep_source` has kept."""
         if home := self._home():
-            (home / _SOURCE_FILE).unlink(missing_ok=True)
+            (home / IMPORT_SOURCE).unlink(missing_ok=True)
 
     def keep_source(self, given: str) -> None:
         """Keep the source's URL with its password for later commands, if the cluster is local."""
         if home := self._home():
-            write_atomic(home / _SOURCE_FILE, given)
+            write_atomic(home / IMPORT_SOURCE, given)
 
     def kept_source(self) -> str:
         """What `keep_source` has kept; empty if nothing."""
         home = self._home()
-        return (home / _SOURCE_FILE).read_text() if home and (home / _SOURCE_FILE).exists() else ""
+        return (
+            (home / IMPORT_SOURCE).read_text() if home and (home / IMPORT_SOURCE).exists() else ""
+        )
 
     def _home(self) -> Path | None:
         if not isinstance(self.place, ClusterConfig):

@@ -94,3 +94,9 @@ def test_further_nodes_are_deleted_with_the_fleet(tmp_path: Path) -> None:
     for name in ("sn-1", "sn-31", "sn-notes"):
         (tmp_path / name).mkdir()
     assert data_dir.delete_files(tmp_path) == ["sn-notes"]
+
+
+def test_the_password_of_an_imports_source_is_deleted_with_the_cluster(tmp_path: Path) -> None:
+    fleet(tmp_path)
+    (tmp_path / "import-source").write_text("mysql://mover:secret@127.0.0.1")
+    assert data_dir.delete_files(tmp_path) == []
