@@ -25,6 +25,7 @@ from boreal_cli.reader_rows.run import ReaderComparison, Totals
 
 _BETWEEN_NODES = "compared between nodes only"
 _UNKNOWN = "Of what was not compared nothing is known: it need not be wrong."
+_INCOMPLETE = "INCOMPLETE: not all of the readers' rows were compared; the reasons are above."
 _NODE_REMEDY = (
     "`boreal status` shows which storage nodes are away or behind; once they are back, run "
     "`boreal verify` again."
@@ -72,6 +73,8 @@ async def verify(
     console.print(table)
     if summary.not_compared:
         console.print(_UNKNOWN, *sorted(remedies), style="yellow")
+    if rows.skipped or rows.errors:
+        console.print(_INCOMPLETE, style="bold yellow", soft_wrap=True)
     return summary.differences + summary.not_compared + rows.different + rows.errors
 
 

@@ -53,6 +53,15 @@ async def test_verify_reports_totals(config: cluster.ClusterConfig, agent: Agent
     assert (agent.asked[0].volume.volume_id, agent.asked[0].volume.epoch) == ("vol-1", 4)
 
 
+async def test_the_last_line_says_that_rows_were_left_out(
+    config: cluster.ClusterConfig, agent: Agent
+) -> None:
+    agent.events = [summary(0)]
+    result = await verify(config)  # the reader does not serve
+    assert result.exit_code == 0
+    assert result.output.splitlines()[-1].startswith("INCOMPLETE")
+
+
 async def test_verify_names_what_differs_and_fails(
     config: cluster.ClusterConfig, agent: Agent
 ) -> None:
