@@ -116,8 +116,10 @@ def _create_table(tokens: Sequence[Token]) -> Iterator[Hazard]:
     if "SELECT" in keywords or keywords.count("TABLE") > 1 or ("ROW", "(") in pairwise(keywords):
         yield Hazard("fills a table from a query")
     # The server logs its own text for these, without the comment that states the settings.
-    is_rewritten = keywords[-2:] == ["START", "TRANSACTION"] or Token("`", _INVISIBLE_KEY) in tokens
-    if is_rewritten and "FULLTEXT" in keywords:
+    has_rows = keywords[-2:] == ["START", "TRANSACTION"]
+    if has_rows and {"/", "AES_ENCRYPT", "AES_DECRYPT", "WEEK"}.intersection(keywords):
+        yield Hazard("fills a table whose expressions depend on unknown settings")
+    if (has_rows or Token("`", _INVISIBLE_KEY) in tokens) and "FULLTEXT" in keywords:
         yield Hazard("creates a full-text index with unknown stopwords")
 
 

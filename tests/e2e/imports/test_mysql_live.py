@@ -259,6 +259,7 @@ def test_only_the_writer_follows_and_a_failover_loses_nothing(fleet, name, setti
         expected = contents(source.connect(), "shop")
     assert contents(cluster.connect(), "shop") == expected
     cluster.await_replay()
+    cluster.query("select 1", cluster.reader_dsn, across_restarts=True)  # they have started over
     on_reader = contents(cluster.connect(cluster.reader_dsn), "shop")
     assert on_reader == expected
     assert_no_account(cluster, cluster.reader_dsn)

@@ -112,7 +112,7 @@ notify(Session *session, int event_class, const void *event)
 	if (event_class == EVENT_CONNECTION)
 		return refuse_connection(session, event);
 	if (event_class == EVENT_TABLE)
-		return !log_time_zone(session, event);
+		return !prepare_change(session, event);
 	if (event_class == EVENT_QUERY)
 	{
 		if (((const QueryEvent *) event)->kind == QUERY_START)

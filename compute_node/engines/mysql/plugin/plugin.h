@@ -30,7 +30,7 @@ extern AuthenticationDescriptor agent_authentication, iam_authentication;
 void *innodb_variable(const char *name); /* NULL if there is none */
 bool init_replay(void);
 bool prepare_replay(Session *, const QueryEvent *); /* false if the statement must fail */
-bool log_time_zone(Session *, const TableEvent *);	/* likewise */
+bool prepare_change(Session *, const TableEvent *); /* likewise */
 bool register_functions(void);
 void unregister_functions(void);
 void rewrite_query(Session *, const ParseEvent *);

@@ -13,7 +13,7 @@
 #include "agent.h"
 #include "tokens.h"
 
-enum { AGENT_TIMEOUT_S = 60, LINE_BYTES = 200 };
+enum { AGENT_TIMEOUT_S = 60, LINE_BYTES = 200, NAME_BYTES = 192 };
 
 #define ROW_CHANGES                                                                                \
 	"insert update delete insert_select update_multi delete_multi replace replace_select load"
@@ -25,22 +25,27 @@ enum { AGENT_TIMEOUT_S = 60, LINE_BYTES = 200 };
 #define COMMENT_START "/* boreal: "
 #define COMMENT                                                                                    \
 	COMMENT_START "div_precision_increment=%u old_alter_table=%u innodb_ft_enable_stopword=%u "    \
-				  "stopword_table=%u */ "
+				  "stopword_table=%u block_encryption_mode=%u default_week_format=%u */ "
+
+/* A variable's name follows, then a schema and a table in hexadecimal. */
+#define OWN_VALUE "SAVEPOINT `boreal_setting` /* "
 
 typedef struct Settings
 {
-	unsigned division, old_alter, stopwords, stopword_table;
+	unsigned division, old_alter, stopwords, stopword_table, cipher, week;
 } Settings;
 
 static const Settings defaults = {.division = 4, .stopwords = 1};
 
-static void *division, *old_alter, *standard_foreign_keys;
+static void *division, *cipher, *week, *locale, *old_alter, *standard_foreign_keys;
 static InnodbFlag *stopwords, *strict_mode;
 static InnodbString *stopword_table;
 
 /* Of the open transaction. A session keeps its thread. */
 static __thread const char *first_time_zone;
-static __thread bool has_several_time_zones;
+static __thread const void *first_locale;
+static __thread uint64_t first_sql_mode;
+static __thread bool has_changed_settings;
 
 static void *
 server_variable(const char *name)
@@ -52,6 +57,9 @@ bool
 init_replay(void)
 {
 	return (division = server_variable("div_precision_increment")) &&
+		   (cipher = server_variable("block_encryption_mode")) &&
+		   (week = server_variable("default_week_format")) &&
+		   (locale = server_variable("lc_time_names")) &&
 		   (old_alter = server_variable("old_alter_table")) &&
 		   (standard_foreign_keys = server_variable("restrict_fk_on_non_standard_key")) &&
 		   (stopwords = innodb_variable("innodb_ft_enable_stopword")) &&
@@ -80,28 +88,68 @@ use_time_zone(Session *session)
 	return zone.start;
 }
 
+static bool
+log_savepoint(Session *session, const char *text)
+{
+	/* In a trigger, the outer statement's row events must end first, as for any savepoint. */
+	return flush_row_events(session, true, true) == 0 &&
+		   log_statement(session, AS_STATEMENT, text, strlen(text), true, false, true, 0) == 0;
+}
+
+static char *
+append_hex(char *end, Text name)
+{
+	*end++ = ' ';
+	for (size_t i = 0; i < name.length && i < NAME_BYTES; i++)
+		end += sprintf(end, "%02x", (unsigned char) name.start[i]);
+	return end;
+}
+
 /*
- * An applier computes generated columns again, in the time zone of the last statement that it has
- * seen, usually BEGIN. If a transaction goes on in another one, a savepoint carries that. This runs
- * when a table is opened, because a SET_VAR hint is not in effect at a statement's start.
+ * Names the table if the session has its own value of a variable, which is a long or a pointer. An
+ * applier could not adopt every such value: an expression keeps some while its table is cached.
+ */
+static bool
+log_own_value(Session *session, const TableEvent *event, void *variable, const char *name)
+{
+	char text[LINE_BYTES + 4 * NAME_BYTES];
+
+	if (memcmp(session_value(variable, session), global_value(variable), sizeof(long)) == 0)
+		return true;
+
+	char *end = text + sprintf(text, OWN_VALUE "%s", name);
+
+	strcpy(append_hex(append_hex(end, event->schema), event->table), " */");
+	return log_savepoint(session, text);
+}
+
+/*
+ * An applier computes generated columns again, in the time zone, locale and SQL mode of the last
+ * statement, usually BEGIN. If a transaction goes on in others, a savepoint carries those.
+ * This runs when a table is opened, because a SET_VAR hint is not in effect at a statement's start.
  */
 bool
-log_time_zone(Session *session, const TableEvent *event)
+prepare_change(Session *session, const TableEvent *event)
 {
-	static const char savepoint[] = "SAVEPOINT `boreal_time_zone`";
 	const char *zone = use_time_zone(session);
+	const void *names = *(void **) session_value(locale, session);
 
 	if (options.reader || !is_command(event->command, ROW_CHANGES))
 		return true;
 	if (!first_time_zone)
+	{
 		first_time_zone = zone;
-	has_several_time_zones |= zone != first_time_zone;
-	if (!has_several_time_zones || !is_in_transaction(session))
-		return true;
-	/* In a trigger, the outer statement's row events must end first, as for any savepoint. */
-	return flush_row_events(session, true, true) == 0 &&
-		   log_statement(session, AS_STATEMENT, savepoint, strlen(savepoint), true, false, true,
-						 0) == 0;
+		first_locale = names;
+	}
+	has_changed_settings |= zone != first_time_zone || names != first_locale;
+	if (has_changed_settings && is_in_transaction(session) &&
+		!log_savepoint(session, "SAVEPOINT `boreal_time_zone`"))
+		return false;
+	return is_replication_applier(session) ||
+		   (log_own_value(session, event, division, "div_precision_increment") &&
+			log_own_value(session, event, cipher, "block_encryption_mode") &&
+			log_own_value(session, event, week, "default_week_format") &&
+			log_own_value(session, event, locale, "lc_time_names"));
 }
 
 static bool
@@ -112,6 +160,8 @@ log_settings(Session *session, Text query)
 		.old_alter = *(bool *) session_value(old_alter, session),
 		.stopwords = *stopwords->value(session, stopwords->offset),
 		.stopword_table = *stopword_table->value(session, stopword_table->offset) != NULL,
+		.cipher = *(unsigned long *) session_value(cipher, session),
+		.week = *(unsigned long *) session_value(week, session),
 	};
 
 	/* A client's text can have the comment of another server. Only the first one counts. */
@@ -125,7 +175,7 @@ log_settings(Session *session, Text query)
 		return false;
 
 	const size_t added = snprintf(text, LINE_BYTES, COMMENT, own.division, own.old_alter,
-								  own.stopwords, own.stopword_table);
+								  own.stopwords, own.stopword_table, own.cipher, own.week);
 
 	memcpy(text + added, query.start, query.length);
 	text[added + query.length] = '\0';
@@ -140,12 +190,18 @@ adopt_settings(Session *session, const QueryEvent *event)
 {
 	Settings logged = defaults;
 
-	if (!is_command(event->command,
-					TABLE_BUILDS)) /* an applier would keep the value of its start */
+	if (!is_command(event->command, TABLE_BUILDS))
+	{
+		/* An applier would keep the values of its start. */
 		logged.division = *(unsigned long *) global_value(division);
+		logged.cipher = *(unsigned long *) global_value(cipher);
+		logged.week = *(unsigned long *) global_value(week);
+	}
 	else if (strncmp(event->query.start, COMMENT_START, strlen(COMMENT_START)) == 0)
 		sscanf(event->query.start, COMMENT, &logged.division, &logged.old_alter, &logged.stopwords,
-			   &logged.stopword_table);
+			   &logged.stopword_table, &logged.cipher, &logged.week);
+	*(unsigned long *) session_value(week, session) = logged.week;
+	*(unsigned long *) session_value(cipher, session) = logged.cipher;
 	*(unsigned long *) session_value(division, session) = logged.division;
 	*(bool *) session_value(old_alter, session) = logged.old_alter;
 	*stopwords->value(session, stopwords->offset) = logged.stopwords;
@@ -157,7 +213,8 @@ may_replay(Session *session, const QueryEvent *event)
 {
 	const Settings logged = adopt_settings(session, event);
 
-	if (is_command(event->command, TRANSACTION_CONTROL))
+	if (is_command(event->command, TRANSACTION_CONTROL) &&
+		strncmp(event->query.start, OWN_VALUE, strlen(OWN_VALUE)) != 0)
 		return true;
 
 	const Lexer lexer = open_lexer(session, event->query);
@@ -188,7 +245,15 @@ prepare_replay(Session *session, const QueryEvent *event)
 	if (!is_in_transaction(session))
 	{
 		first_time_zone = NULL;
-		has_several_time_zones = false;
+		has_changed_settings = false;
+	}
+	if (event->kind == QUERY_START) /* a trigger's mode must not apply to the rows that fire it */
+	{
+		const uint64_t sql_mode = open_lexer(session, event->query).sql_mode;
+
+		if (!is_in_transaction(session))
+			first_sql_mode = sql_mode;
+		has_changed_settings |= sql_mode != first_sql_mode;
 	}
 	if (!is_command(event->command, TABLE_BUILDS))
 		return true;

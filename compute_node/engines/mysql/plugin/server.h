@@ -115,6 +115,9 @@ typedef struct TableEvent
 	int kind;
 	unsigned long connection_id;
 	int command;
+	Text query;
+	const void *character_set;
+	Text schema, table;
 } TableEvent;
 
 typedef struct QueryEvent

@@ -1,9 +1,9 @@
 """The channel by which the writer replicates the source of an import.
 
-MySQL records the channel and its position in the volume, and `_TABLE` names the volume in which it
-was set up. No server starts it by itself: the writer's agent does, and removes it in any other
-volume. While it runs the server has `super_read_only`, so only the source changes the data, and no
-client can change or use the applier's account.
+MySQL records the channel and its position in the volume, and `SOURCE_TABLE` names the volume in
+which it was set up. No server starts it by itself: the writer's agent does, and removes it in any
+other volume. While it runs the server has `super_read_only`, so only the source changes the data,
+and no client can change or use the applier's account.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ _ABSENT: Final = compute_pb2.ImportChannel.ABSENT
 _FOLLOWING: Final = compute_pb2.ImportChannel.FOLLOWING
 _SUSPENDED: Final = compute_pb2.ImportChannel.SUSPENDED
 
-_TABLE: Final = "boreal_import_source"
-_CREATE_TABLE: Final = f"""CREATE TABLE mysql.{_TABLE}
+SOURCE_TABLE: Final = "boreal_import_source"
+_CREATE_TABLE: Final = f"""CREATE TABLE mysql.{SOURCE_TABLE}
     (server_uuid CHAR(36) PRIMARY KEY, password BLOB NOT NULL) TABLESPACE innodb_file_per_table"""
 """Its own file goes with it, whereas a deleted row would stay in a page."""
 _CHANNEL: Final = f"""
     SELECT server_uuid, password, user_name, enabled_auto_position, privilege_checks_username
-    FROM mysql.{_TABLE}, mysql.slave_master_info
+    FROM mysql.{SOURCE_TABLE}, mysql.slave_master_info
     JOIN mysql.slave_relay_log_info USING (channel_name) WHERE server_uuid = @@server_uuid"""  # noqa: S608
 _SET_UP: Final = """CHANGE REPLICATION SOURCE TO SOURCE_HOST = %s, SOURCE_PORT = %s,
     SOURCE_USER = %s, SOURCE_SSL = %s, GET_SOURCE_PUBLIC_KEY = 1, SOURCE_CONNECT_RETRY = 1,
@@ -83,7 +83,7 @@ class ImportChannel:
     async def recover(self, mysqld: Mysqld) -> None:
         """Resume or remove the volume's channel. Call it while clients are still held back."""
         # The file spares every other start a query, which would have to read pages.
-        if (data_directory(self._config) / "mysql" / f"{_TABLE}.ibd").exists():
+        if (data_directory(self._config) / "mysql" / f"{SOURCE_TABLE}.ibd").exists():
             self._become(_SUSPENDED)
             try:
                 await self.control(mysqld, ControlImportRequest(action=ControlImportRequest.RESUME))
@@ -133,7 +133,7 @@ class ImportChannel:
             ((uuid,),) = await session.execute("SELECT @@server_uuid")
             sealed = source_password.encrypt(source.password, self._config.master_password, uuid)
             await session.execute("SET sql_log_bin = OFF")
-            insert = f"INSERT INTO mysql.{_TABLE} VALUES (%s, UNHEX(%s))"  # noqa: S608
+            insert = f"INSERT INTO mysql.{SOURCE_TABLE} VALUES (%s, UNHEX(%s))"  # noqa: S608
             await session.execute(insert, (uuid, sealed.hex()))
             await session.execute("SET sql_log_bin = ON")
             await self._resume(session)
@@ -185,7 +185,7 @@ class ImportChannel:
         await session.execute("RESET REPLICA ALL")
         await _drop_applier(session)
         await session.execute("SET GLOBAL read_only = OFF")
-        await session.execute(f"DROP TABLE IF EXISTS mysql.{_TABLE}")
+        await session.execute(f"DROP TABLE IF EXISTS mysql.{SOURCE_TABLE}")
         self._become(_ABSENT)
 
     def _become(self, state: compute_pb2.ImportChannel.State.ValueType) -> None:

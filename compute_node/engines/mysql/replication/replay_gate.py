@@ -16,6 +16,7 @@ from boreal.engines.mysql.determinism import hazards_of
 from boreal.engines.mysql.tokens import quote_name
 from boreal.errors import Moved, ProcessFailed
 from boreal.threads import in_thread
+from compute_node.engines.mysql.replication.generated_columns import GeneratedColumns
 from compute_node.engines.mysql.server.session import Session
 
 _MAX_STATEMENT_BYTES: Final = 16 * 1024 * 1024
@@ -28,12 +29,13 @@ async def serve(listener: socket.socket, session: Session) -> NoReturn:
     The applier's wait is bounded by the plugin, and ends the reader too.
     """
     listener.setblocking(False)
+    generated = GeneratedColumns(session)
     while True:
         connection, _ = await asyncio.get_running_loop().sock_accept(listener)
         request, answer = await asyncio.open_unix_connection(sock=connection)
         with closing(answer):
             try:
-                reason = await _refusal(request, session)
+                reason = await _refusal(request, session, generated)
             except asyncio.IncompleteReadError:
                 raise ProcessFailed("MySQL's applier ended within a request") from None
             if reason:
@@ -42,12 +44,18 @@ async def serve(listener: socket.socket, session: Session) -> NoReturn:
             answer.write(b"yes")
 
 
-async def _refusal(request: asyncio.StreamReader, session: Session) -> str | None:
+async def _refusal(
+    request: asyncio.StreamReader, session: Session, generated: GeneratedColumns
+) -> str | None:
     character_set, *numbers = (await request.readuntil()).decode().split()
     applier, sql_mode, has_stopword_table, size_bytes = map(int, numbers)
     if size_bytes > _MAX_STATEMENT_BYTES:
         return "is too long to be checked"
     sql = await _decode(await request.readexactly(size_bytes), character_set, session)
+    if generated.is_harmless(sql):
+        return None
+    if reason := await generated.refusal(sql):
+        return reason
     if has_stopword_table:
         return "ran with innodb_ft_user_stopword_table"
     schema = "".join(name or "" for (name,) in await session.execute(_SCHEMA, (applier,)))

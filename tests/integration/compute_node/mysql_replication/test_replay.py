@@ -25,6 +25,11 @@ ROWS = "select * from d.x order by 1"
 NAMES = "create table x (name text, n int); insert into x values ('about ann', 1), ('bob', 2)"
 DAYS = """create table x (n int key, at timestamp default '2026-03-01 20:00',
     d date as (date(at)) stored)"""
+THIRDS = "create table x (n int, third char(40) as (n / 3) stored)"
+SECRETS = "create table x (n int, secret blob as (aes_encrypt(n, 'key')) stored)"
+WEEK = "w int as (extract(week from d)) stored"
+IMPORT = """create table if not exists mysql.boreal_import_source (n int);
+    drop table if exists mysql.boreal_import_source"""
 WIDE = ", ".join(f"c{number} varchar(10)" for number in range(221))
 
 
@@ -80,6 +85,26 @@ REPLAYED = {
         alter table x add third char(40) as (n / 3) stored""",
     "a client's comment": f"""{NAMES}; /* boreal: div_precision_increment=12 */
         alter table x add third char(40) as (n / 3) stored""",
+    "a rebuild with another cipher": f"""{SECRETS}; insert x (n) values (1);
+        set block_encryption_mode = 'aes-256-ecb'; alter table x modify n bigint;
+        set block_encryption_mode = default; insert x (n) values (2)""",
+    "settings that nothing stored uses": """create table x (n int key, third char(40) as (n / 3));
+        create trigger g after insert on t for each row insert x (n) values (new.n);
+        set div_precision_increment = 12, block_encryption_mode = 'aes-256-ecb';
+        insert t values (1), (2); delete from x where n = 9; explain delete from x;
+        begin; insert t values (3); rollback; lock tables t write; insert t values (4);
+        unlock tables; xa start 'a'; insert t values (5); xa end 'a'; xa prepare 'a'; xa commit 'a';
+        create function f() returns int deterministic return 6; insert t values (f());
+        alter table x drop third""",
+    "several locales": """create table x (d date, day text as (date_format(d, '%W')) stored);
+        begin; set lc_time_names = 'de_DE'; insert x (d) values ('2026-03-01');
+        set lc_time_names = default; insert x (d) values ('2026-03-02'); commit""",
+    "several SQL modes": """create table x (at time(1), whole time as (at) stored);
+        begin; insert t values (1); set sql_mode = 'TIME_TRUNCATE_FRACTIONAL';
+        insert x (at) values (0.9); commit""",
+    "weeks": f"""create table x (d date); insert x values ('2026-01-01');
+        set default_week_format = 1; alter table x add {WEEK}""",
+    "the end of an import": f"{THIRDS}; {IMPORT}",
     "a time zone used late": f"""{DAYS}; set time_zone = '+09:00';
         begin; insert t values (1); insert x (n) values (1); commit""",
     "several time zones": f"""{DAYS}; begin; insert x (n) values (1); savepoint s;
@@ -143,3 +168,28 @@ async def test_it_stops_before_what_may_differ(script, reason, server, replica):
     await until_async(lambda: as_admin(replica, state) == [("OFF",)], "the applier to stop")
     assert as_admin(replica, "show columns from d.x like 'id'") == []
     assert as_admin(replica, "table d.t") == []
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"),
+    [
+        (f"{THIRDS}; set div_precision_increment = 12; insert x (n) values (1)", "`x` .* div_"),
+        (f"set div_precision_increment = 12; {THIRDS} select 1 as n", "unknown settings"),
+        (f"{SECRETS}; set block_encryption_mode = 'aes-256-ecb'; insert x () values ()", "block_"),
+        (
+            """set div_precision_increment = 0; insert t values (1);
+            alter table t add key ((n / 3)); insert t values (2)""",
+            "`t` .* div_",
+        ),
+        (
+            """create table `é*/` (d date, day char(20) as (dayname(d)), key (d, day));
+            set lc_time_names = 'de_DE'; insert `é*/` (d) values ('2026-03-01')""",
+            "lc_time_names",
+        ),
+        (f"create table x (d date, {WEEK}); set default_week_format = 1; delete from x", "week"),
+        (f"{DAYS}; {IMPORT}", "ends an import"),
+    ],
+)
+async def test_it_stops_if_generated_values_may_differ(script, reason, server, replica):
+    with pytest.raises(Moved, match=reason):
+        await replay(script, server, replica)
