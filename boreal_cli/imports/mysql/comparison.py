@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Collection
 from dataclasses import astuple, dataclass
 
-from boreal_cli.imports.cutover_budget import BUDGET_BYTES, not_compared_again, split_by_budget
+from boreal_cli.imports.cutover_budget import BUDGET_BYTES, split_by_budget
 from boreal_cli.imports.mysql import inventory, rows
 from boreal_cli.imports.mysql.dump import identifier
 from boreal_cli.imports.mysql.inventory import USERS_SCHEMAS, Name
@@ -33,7 +33,7 @@ _CASCADING = """SELECT constraint_schema, table_name FROM information_schema.ref
 _RECOMPUTED = f"""SELECT table_schema, table_name FROM information_schema.columns
     WHERE table_schema {USERS_SCHEMAS} GROUP BY 1, 2
     HAVING max(extra LIKE '%STORED GENERATED%') AND max(data_type = 'timestamp'
-        OR generation_expression RLIKE 'unixtime|week|dayname|monthname|_format| / ')"""  # noqa: S608
+        OR generation_expression RLIKE 'unixtime|week|dayname|monthname|_format|aes_| / ')"""  # noqa: S608
 """A replica computes stored columns again, and not always with the writing session's settings."""
 _COLUMNS = f"""SELECT table_schema, table_name, column_name, data_type
     FROM information_schema.columns JOIN information_schema.tables USING (table_schema, table_name)
@@ -54,7 +54,7 @@ class Comparison:
     ) -> set[Name]:
         """Make these tables equal, or raise Failed. Returns those that were copied again."""
         began = time.monotonic()
-        differing = [name for name in names if not self._is_equal(name)]
+        differing = [name for name in names if not self.is_equal(name)]
         if interrupted := self.job.notes.get(_COPYING):
             name = Name(*json.loads(interrupted))
             if name in inventory.table_names(self.source):
@@ -69,8 +69,8 @@ class Comparison:
             self.job.reporter.phase(text, time.monotonic() - began)
         return set(differing)
 
-    def equalize_for_cutover(self) -> None:
-        """`equalize` the tables that may differ, and as many others as the budget covers."""
+    def equalize_for_cutover(self) -> list[Name]:
+        """`equalize` the tables that may differ, and those within the budget; return the rest."""
         tables = inventory.tables(self.source)
         replayed = _altered(self.job, tables) | set(recomputed_tables(self.source))
         suspect = replayed | _written_only_on_source(self.source, self.target)
@@ -82,11 +82,11 @@ class Comparison:
         if more and differed <= replayed:  # else the cause is unknown
             more &= {Name(*row) for row in self.source.rows(_CASCADING)}
         self.equalize(sorted(more))
-        if rest := [str(name) for name in large if name not in more]:
-            self.job.reporter.notice(str(not_compared_again(rest)))
+        return [name for name in large if name not in more]
 
-    def _is_equal(self, name: Name) -> bool:
-        with self.source.savepoint():
+    def is_equal(self, name: Name) -> bool:
+        """Whether the table is equal. It stays locked in neither session's transaction."""
+        with self.source.savepoint(), self.target.savepoint():
             return rows.is_equal(self.source, self.target, name)
 
     def _copy_again(self, name: Name) -> None:

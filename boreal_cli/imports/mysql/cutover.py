@@ -5,8 +5,10 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 
 from boreal.errors import BorealError, Failed, NotNow
+from boreal_cli.imports.cutover_budget import UNCONFIRMED, compare_deferred, report_earlier_cutover
 from boreal_cli.imports.mysql import inventory
 from boreal_cli.imports.mysql.accounts import read_accounts
 from boreal_cli.imports.mysql.channel import Channel
@@ -15,7 +17,7 @@ from boreal_cli.imports.mysql.dump import identifier
 from boreal_cli.imports.mysql.inventory import USERS_SCHEMAS, Name, Position
 from boreal_cli.imports.mysql.rights import check_rights
 from boreal_cli.imports.mysql.schema import Schema
-from boreal_cli.imports.mysql.session import Session
+from boreal_cli.imports.mysql.session import Session, target_session
 from boreal_cli.imports.mysql.snapshot import Snapshot
 from boreal_cli.imports.source import Job
 
@@ -121,26 +123,34 @@ class Cutover:
             final = self._await_last_change(wait_s)
             self._check_binlog()  # it may have been reset during the wait
             self._check_prepared_transactions()
-            with self._suspended():
-                self._complete(final)
-            self._channel.remove()
+            with self._address.connect() as source, target_session(self._job.target) as target:
+                later = replace(self._comparison, source=source, target=target)
+                with self._suspended():
+                    deferred = self._complete(final, later)
+                self._channel.remove()
+                self._enable_events()
+                compare_deferred(self._job, {name.sql: name for name in deferred}, later.is_equal)
         elif FINAL in self._job.notes:
-            self._job.reporter.notice("an earlier --finish has cut over; later writes are not here")
+            report_earlier_cutover(self._job)
+            self._enable_events()
         else:
             raise Failed(NOT_FOLLOWING)
-        self._enable_events()
 
-    def _complete(self, final: Position) -> None:
-        """Copy what the binlog does not bring."""
+    def _complete(self, final: Position, later: Comparison) -> list[Name]:
+        """Copy what the binlog does not bring. Returns the tables that are left for `later`."""
         self._check_columns()
         self._copy_accounts()
-        self._comparison.equalize_for_cutover()
+        deferred = self._comparison.equalize_for_cutover()
         self._copy_counters()
         for finding in check_rights(self._target):
             self._job.reporter.notice(f"{finding.severity}: {finding}")
+        for session in (later.source, later.target):
+            session.rows("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+            session.rows("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY")
         if self._writers() or inventory.position(self._source) != final:
             raise NotNow("the source was written to during the cut-over; stop that and repeat")
-        self._job.remember({FINAL: str(final)})
+        self._job.remember({FINAL: str(final), UNCONFIRMED: "yes" if deferred else ""})
+        return deferred
 
     def _await_last_change(self, wait_s: float) -> Position:
         self._check_binlog()

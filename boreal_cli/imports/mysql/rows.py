@@ -19,7 +19,12 @@ from boreal_cli.imports.mysql.inventory import Name
 from boreal_cli.imports.mysql.session import Row, Session, SqlFailed
 from boreal_cli.printable import printable
 
-EXPRESSION_SETTINGS = ("div_precision_increment", "default_week_format", "lc_time_names")
+EXPRESSION_SETTINGS = (
+    "div_precision_increment",
+    "default_week_format",
+    "lc_time_names",
+    "block_encryption_mode",
+)
 """Besides the time zone, the value of a generated column may depend on these."""
 _BATCH_BYTES = 2**20
 _TOO_LARGE = 1301

@@ -15,6 +15,9 @@ from boreal_cli.printable import printable
 _ONE_BYTE_COLUMNS = """select quote_ident(attname) from pg_attribute
 where attrelid = {}::regclass and atttypid = '"char"'::regtype"""
 """PostgreSQL 15 changed how their values outside ASCII are printed."""
+_IS_REWRITTEN = """select relfilenode <> pg_relation_filenode(oid) from pg_class
+where oid = {}::regclass"""
+"""The function ignores the transaction's snapshot."""
 
 
 class Comparison:
@@ -28,6 +31,25 @@ class Comparison:
     def is_equal(self, table: Table) -> bool:
         """Whether both have the same rows, with the same values of generated columns."""
         return self._agree(table, (*table.columns, *table.generated))
+
+    def begin_snapshots(self) -> None:
+        """Keep both sessions at the present point, for `was_equal`."""
+        for session in (self._source, self._target):
+            run(session, "begin isolation level repeatable read, read only; select")
+
+    def was_equal(self, table: Table) -> bool:
+        """`is_equal` in the snapshots. Failed if DDL has removed the rows from one of them."""
+        with (
+            explained(f"cannot compare {table.name}"),
+            self._source.transaction(force_rollback=True),  # it releases the table's lock
+            self._target.transaction(force_rollback=True),
+        ):
+            if self.is_equal(table):
+                return True
+            question = _IS_REWRITTEN.format(literal(table.name))
+            if any(column(each, question) != [False] for each in (self._source, self._target)):
+                raise Failed(printable(f"{table.name} was truncated or rewritten meanwhile"))
+        return False
 
     def check_copy(self, table: Table) -> None:
         """Failed unless a table that has just been copied is equal."""

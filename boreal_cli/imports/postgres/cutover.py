@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from psycopg import errors
 
 from boreal.errors import NotNow
-from boreal_cli.imports.cutover_budget import not_compared_again, split_by_budget
+from boreal_cli.imports.cutover_budget import split_by_budget
 from boreal_cli.imports.postgres import tables
 from boreal_cli.imports.postgres.checks import THIS_DATABASE
 from boreal_cli.imports.postgres.comparison import Comparison
@@ -48,6 +48,8 @@ and relation in (
 and (pid is null or pid in (select pid from pg_stat_activity where usesysid is not null))
 """
 """Sessions that hold or wait for a lock that writing takes. Autovacuum has no user."""
+_FORCED_ROW_SECURITY = f"select name from ({tables.RELATIONS}) r where relforcerowsecurity"
+"""After the cut-over, the master user cannot read all rows of these tables."""
 
 
 class _StillWritten(NotNow):
@@ -75,6 +77,8 @@ class Cutover:
         self._source, self._observer, self._target = source, observer, target
         self._deadline = time.monotonic() + wait_s
         self._tables = tables.read_tables(source)
+        self.deferred: list[tables.Table] = []
+        """Those that have not been compared when `commit` is called."""
 
     def run(self, check_schema: Callable[[], None], commit: Callable[[], None]) -> None:
         """Call `commit` while the source is locked and both have the same rows and sequences.
@@ -159,11 +163,12 @@ class Cutover:
             if self._compare(table):
                 self._reporter.phase(printable(f"{table.name} is equal"), time.monotonic() - began)
         small, large = split_by_budget(replicated)
-        self._compare_replicated(small)
+        hidden = set(column(self._observer, _FORCED_ROW_SECURITY))
+        self._compare_replicated(small + [table for table in large if table.name in hidden])
+        large = [table for table in large if table.name not in hidden]
+        self.deferred = large if self._was_equal else []
         if not self._was_equal:
             self._compare_replicated(large)
-        elif large:
-            self._reporter.notice(str(not_compared_again([table.name for table in large])))
 
     def _compare_replicated(self, replicated: Sequence[tables.Table]) -> None:
         if replicated:

@@ -8,7 +8,9 @@ from collections.abc import Sequence
 from boreal.client.control import Place
 from boreal.errors import BadUsage, BorealError, Failed, NotNow, ProcessFailed, Unreachable
 from boreal.waiting import wait_until
+from boreal_cli.imports.cutover_budget import UNCONFIRMED, compare_deferred, report_earlier_cutover
 from boreal_cli.imports.postgres import live_checks
+from boreal_cli.imports.postgres.comparison import Comparison
 from boreal_cli.imports.postgres.contents import BEGIN_SNAPSHOT, copy_database, major_version, phase
 from boreal_cli.imports.postgres.cutover import Cutover
 from boreal_cli.imports.postgres.databases import read_database, reset_read_only, set_read_only
@@ -179,11 +181,17 @@ class LivePostgres(OneShot):
     def finish(self, job: Job, wait_s: float) -> None:
         """Cut over. Dropping the subscription is the commit; the rest can be repeated."""
         replication = Replication(job.token)
-        with self._server.session() as source, self._target(job).session() as target:
+        with (
+            self._server.session() as source,
+            self._target(job).session() as target,
+            self._server.session() as source_snapshot,
+            self._target(job).session() as target_snapshot,
+        ):
+            later, deferred = Comparison(source_snapshot, target_snapshot), []
             if replication.is_enabled(target) is not None:
-                self._cut_over(source, target, job, wait_s)
+                deferred = self._cut_over(source, target, later, job, wait_s)
             elif _VERIFIED in job.notes:
-                job.reporter.notice("an earlier --finish has cut over; later writes are not here")
+                report_earlier_cutover(job)
             else:
                 raise BadUsage(_NOT_SUBSCRIBED.format(replication.name))
             with phase(job.reporter, "slot and publications are removed"):
@@ -203,8 +211,12 @@ class LivePostgres(OneShot):
                     f"sessions still connected to the source: {sessions}. It accepts writes, and "
                     f"they no longer reach {job.name}"
                 )
+            compare_deferred(job, {table.name: table for table in deferred}, later.was_equal)
 
-    def _cut_over(self, source: Session, target: Session, job: Job, wait_s: float) -> None:
+    def _cut_over(
+        self, source: Session, target: Session, later: Comparison, job: Job, wait_s: float
+    ) -> list[Table]:
+        """Returns the tables that are left for `later`."""
         replication = Replication(job.token)
         replication.lag_bytes(source)  # raises if the slot is lost
         _upgrade(source, target, job)
@@ -214,7 +226,9 @@ class LivePostgres(OneShot):
                 raise BadUsage(_SCHEMA_CHANGED)
 
         def commit() -> None:
-            job.remember({_VERIFIED: "yes"})
+            if cutover.deferred:
+                later.begin_snapshots()
+            job.remember({_VERIFIED: "yes", UNCONFIRMED: "yes" if cutover.deferred else ""})
             with target.transaction():
                 replication.unsubscribe(target)
                 reset_read_only(target, read_database(source))
@@ -222,7 +236,7 @@ class LivePostgres(OneShot):
                     run(target, statement)
 
         with self._server.session() as observer:
-            Cutover(
+            cutover = Cutover(
                 replication,
                 source=source,
                 observer=observer,
@@ -230,7 +244,9 @@ class LivePostgres(OneShot):
                 reporter=job.reporter,
                 wait_s=wait_s,
                 was_equal=job.notes[_COMPARISON] == _EQUAL,
-            ).run(check_schema, commit)
+            )
+            cutover.run(check_schema, commit)
+        return cutover.deferred
 
     def abort(self, job: Job) -> None:
         """Drop the slot and the publications."""

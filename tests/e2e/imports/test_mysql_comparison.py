@@ -156,7 +156,7 @@ def test_the_cutover_recovers_from_a_killed_verify_and_a_row_conflict(fleet, nam
         said = finish(source, url)
 
         assert copied_again(said) == {"shop.late", "shop.orders"}
-        assert "too large to compare again" in said
+        assert "checksums of the other" in said
         assert contents(cluster.connect(), "shop") == contents(source.connect(), "shop")
         for question in (QUESTIONS[-1], "select @@system_time_zone"):
             assert cluster.run(question) == source.run(question)

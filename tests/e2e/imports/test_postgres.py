@@ -16,7 +16,11 @@ import psycopg
 import pytest
 
 from boreal.engines.postgres.installation import client_program
+from boreal.errors import Failed
 from boreal.local.cluster import directory_of
+from boreal_cli.imports import cutover_budget, run
+from boreal_cli.imports.destination import Destination
+from boreal_cli.reporter import Silent
 from tests.e2e.imports.json_output import checked_json
 from tests.e2e.imports.postgres_source import (
     PASSWORD,
@@ -212,6 +216,32 @@ def test_a_copy_that_differs_is_not_reported_as_a_success(fleet, source, name, s
     assert "public.t differs from the source in stale" in said
     assert source.leftovers(name) == []
     assert name not in fleet.boreal("clusters")
+
+
+def test_large_tables_are_compared_while_the_cluster_takes_writes(
+    fleet, source, name, small, monkeypatch
+):
+    monkeypatch.setattr(cutover_budget, "BUDGET_BYTES", 0)
+    with source.connect(name, "manager") as session:
+        for table in ("emptied", "hidden", "wrong"):
+            session.execute(f"create table {table} (n int primary key)")
+            session.execute(f"insert into {table} values (1)")
+        session.execute("alter table hidden enable row level security, force row level security")
+    fleet.boreal("import", name, "--from", source.url(name), "--yes")
+    with imported(fleet, name, name) as new:
+        new.execute("begin read write; update wrong set n = 2; commit")
+
+    class Client(Silent):
+        def notice(self, text):
+            if "takes writes now" in text:
+                source.server.run("delete from t", database=name)
+                with imported(fleet, name, name) as new:
+                    new.execute("insert into t default values; truncate emptied")
+
+    with pytest.raises(Failed, match=r"source's: public.wrong\. .*not compared: public.emptied\. "):
+        run.finish(Destination(place=fleet.config, name=name), "", TIMEOUT_S, Client())
+    assert source.leftovers(name) == []
+    assert "WARNING: it found tables that differ" in fleet.boreal("import", name, "--finish")
 
 
 def test_after_a_schema_change_or_a_backtrack_only_abort_works(fleet, source, name, small):

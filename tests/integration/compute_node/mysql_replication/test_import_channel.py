@@ -14,7 +14,8 @@ import pytest
 from boreal.errors import Failed
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportSource
-from boreal_cli.imports.mysql import cutover, inventory
+from boreal_cli.imports import cutover_budget
+from boreal_cli.imports.mysql import comparison, cutover, inventory
 from boreal_cli.imports.mysql.accounts import read_accounts
 from boreal_cli.imports.mysql.address import parse
 from boreal_cli.imports.mysql.channel import Channel
@@ -56,15 +57,23 @@ class Import:
             self._notes = {
                 cutover.ACCOUNTS: read_accounts(source).digest(),
                 cutover.SOURCE_UUID: source.value("select @@server_uuid"),
+                comparison.COMPARED: str(source.value("select unix_timestamp()")),
                 cutover.FIRST: str(position),
             }
             Channel(target, self).start(self._address, source, position)
 
-    def finish(self):
+    def finish(self, reporter=None):
         self._source.run("set global super_read_only = on")
-        job = SimpleNamespace(notes=self._notes, remember=self._notes.update, reporter=Silent())
+        job = SimpleNamespace(
+            name="new",
+            target=self._target,
+            notes=self._notes,
+            remember=self._notes.update,
+            reporter=reporter or Silent(),
+        )
+        schema = SimpleNamespace(address=self._address)
         with self._address.connect() as source, target_session(self._target) as target:
-            cutover.Cutover(job, source, target, Channel(target, self)).run(TIMEOUT_S)
+            cutover.Cutover(job, source, target, Channel(target, self), schema).run(TIMEOUT_S)
 
 
 @pytest.fixture
@@ -138,3 +147,23 @@ def test_a_failed_start_leaves_nothing(server, source):
     with pytest.raises(Failed, match="GTID"):
         Import(server, source).call(ControlImportRequest.START, invalid)
     assert_no_channel(server)
+
+
+def test_large_tables_are_compared_while_the_cluster_takes_writes(server, source, monkeypatch):
+    monkeypatch.setattr(cutover_budget, "BUDGET_BYTES", 0)
+    source.run("create table d.wrong (n int key)")
+    as_admin(server, "create table d.wrong (n int key)", "insert d.wrong values (1)")
+    made, notices = Import(server, source), []
+    made.start()
+
+    class Client(Silent):
+        def notice(self, text):
+            notices.append(text)
+            if "takes writes now" in text:
+                as_admin(server, "insert d.t values (2)")
+
+    with pytest.raises(Failed, match=r"the source's: `d`\.`wrong`\. "):
+        made.finish(Client())
+    assert as_admin(server, "table d.t") == [(2,)]
+    made.finish(Client())
+    assert "WARNING" in notices[-1]
