@@ -74,12 +74,7 @@ def parent_of(durable: DurableState, wanted: RecoveryTarget, now_ms: int) -> Vol
     parent, branches = durable.volume, durable.branches
     if wanted.unix_us:
         volume_history = durable.volume_history
-        # A switch that is dated in the future was made before the clock was set back.
-        earlier = [
-            each
-            for each, from_ms in volume_history
-            if from_ms * 1000 <= wanted.unix_us or from_ms > now_ms
-        ]
+        earlier = [each for each, from_ms in volume_history if from_ms * 1000 <= wanted.unix_us]
         parent = earlier[-1] if earlier else volume_history[0][0]
         if any(
             left == parent and left_ms > now_ms
@@ -87,7 +82,7 @@ def parent_of(durable: DurableState, wanted: RecoveryTarget, now_ms: int) -> Vol
         ):
             raise BadUsage(
                 "the cluster was backtracked while the clock was ahead, so that time may be before "
-                "or after the backtrack; name an LSN instead"
+                "or after the backtrack; name an LSN, or use `boreal restore --archive`"
             )
     while wanted.lsn and parent in branches and _begins_after(branches[parent], wanted.lsn):
         parent = branches[parent].parent

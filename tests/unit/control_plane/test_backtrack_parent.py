@@ -1,21 +1,20 @@
-"""Goal: a time never leads to a volume that the cluster had left, even if the clock was set back.
-
-Method: `parent_of` on the history of a cluster that was backtracked once.
-"""
+"""Which volume a backtrack's target time refers to. Pure."""
 
 from types import SimpleNamespace
 
 import pytest
 
-from control_plane.cluster.volume_switch import RecoveryTarget, parent_of
+from boreal.errors import BadUsage
+from control_plane.cluster.view import RecoveryTarget
+from control_plane.cluster.volume_switch import parent_of
 
 
-@pytest.mark.parametrize(("switched_ms", "parent"), [(40, "new"), (60, "left"), (10**9, "new")])
-def test_a_switch_that_is_dated_in_the_future_has_happened(switched_ms, parent):
-    durable = SimpleNamespace(
-        volume="new",
-        branches={},
-        volume_history=(("left", 0), ("new", switched_ms)),
-        complete_volumes={"left", "new"},
+def test_a_time_is_refused_if_a_backtrack_under_a_fast_clock_may_precede_it():
+    history = (("a", 0), ("b", 100), ("c", 900))
+    state = SimpleNamespace(
+        volume="c", volume_history=history, branches={}, complete_volumes=set("abc")
     )
-    assert parent_of(durable, RecoveryTarget(lsn=0, unix_us=50_000), now_ms=100) == parent
+    assert parent_of(state, RecoveryTarget(lsn=0, unix_us=50_000), now_ms=300) == "a"
+    assert parent_of(state, RecoveryTarget(lsn=0, unix_us=200_000), now_ms=1000) == "b"
+    with pytest.raises(BadUsage, match="name an LSN"):
+        parent_of(state, RecoveryTarget(lsn=0, unix_us=200_000), now_ms=300)
