@@ -10,8 +10,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
-from boreal.quorum import SIX_WAY
-
 RESERVE_FILE: Final = "reserve"
 """In a storage node's directory: space that is given back when the disk has no other."""
 REMEDY: Final = "Free space on the disk, enlarge it, or drop a snapshot, a clone or a table"
@@ -69,7 +67,11 @@ class Space:
 
 def refuses_writes(*, full: int, others: int) -> bool:
     """Whether a write quorum would need a member with a full disk. `others` count if reachable."""
-    return full > 0 and others < SIX_WAY.write
+    if not full:
+        return False
+    from boreal.quorum import SIX_WAY  # `boreal status` would be slower to start
+
+    return others < SIX_WAY.write
 
 
 def release_reserves(fleet: Path) -> None:
