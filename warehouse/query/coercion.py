@@ -17,6 +17,7 @@ from warehouse.query.dialect import Converted, Unrounded
 from warehouse.query.errors import ROUNDED_BY_RECURSION, StatementError
 from warehouse.query.inference import TYPE, Inference, is_star
 from warehouse.query.operators import COMPARISONS
+from warehouse.query.padding import TRIMMED, pad
 from warehouse.query.sql_types import (
     ARITHMETIC,
     DATES,
@@ -25,7 +26,6 @@ from warehouse.query.sql_types import (
     STRINGS,
     TEMPORAL,
     Family,
-    SqlType,
     alternatives,
     common,
     family_named,
@@ -44,7 +44,7 @@ _TIME_ARGUMENTS: Final = {
 }
 """The arguments that a function casts, and to what."""
 _NO_LENGTH: Final = "the padding of a CHAR of no single length is unknown; cast it to VARCHAR"
-_TRIMMED: Final = "rtrim({0}, ' ')"
+_STORED_CHAR: Final = TRIMMED.format("CAST({0} AS VARCHAR)")
 _DOUBLE: Final = "CAST({0} AS DOUBLE)"
 _DIGITS: Final = "printf('%.15g', CAST({0} AS DOUBLE))"
 """Those that a double has for certain. Without the rest, 0.3 / 0.1 is 3 and not just below it."""
@@ -62,8 +62,6 @@ _QUOTIENT: Final = (
     "THEN round(({0}) * 1e4) / round(({1}) * 1e4) ELSE ({0}) / ({1}) END"
 )
 """A double holds whole numbers exactly, so equal ratios such as 0.3 / 0.1 and 3 / 1 stay equal."""
-_CHOICES: Final = ("case", "coalesce", "nvl", "isnull", "nvl2", "decode")
-"""They return one of their `alternatives` without comparing those."""
 
 
 def apply(tree: exp.Expr, types: Inference, values: Mapping[str, str]) -> None:
@@ -77,8 +75,6 @@ def apply(tree: exp.Expr, types: Inference, values: Mapping[str, str]) -> None:
         coercion.unify(node)
         coercion.spell(node)
         coercion.visit(node)
-    if isinstance(tree, exp.Select):
-        coercion.pad_result(tree)
 
 
 class _Coercion:
@@ -94,11 +90,14 @@ class _Coercion:
             patterns.check(self._constant(node.expression) or "", uses_extent=False)
         elif operation(node).startswith("regexp_") and len(node.expressions) > 1:
             patterns.check(self._constant(node.expressions[1]) or "", uses_extent=True)
+            for replacement in node.expressions[2:3]:
+                patterns.check_replacement(self._constant(replacement) or "")
 
     def unify(self, node: exp.Expr) -> None:
         """Convert the operands that must have one type."""
         if isinstance(node, exp.EQ) and isinstance(node.parent, exp.Update):  # an assignment
-            self._assign(node.expression, self._family(node.this))
+            column = self._target(node).get(fold(node.this.name), Family.OTHER)
+            self._assign(node.expression, column)
             return
         if isinstance(node, exp.ColumnDef) and node.kind:
             for default in list(node.find_all(exp.DefaultColumnConstraint)):
@@ -115,22 +114,10 @@ class _Coercion:
         is_cast = isinstance(node, exp.Cast) and self._family(node) in STRINGS
         if is_cast or operation(node) in ("dpipe", "concat", "concat_ws"):
             for operand in list(node.iter_expressions()):
+                if isinstance(operand.unnest(), exp.Tuple) or is_star(operand.unnest()):
+                    raise StatementError("a row cannot become text; join its columns with ||")
                 if template := text_output.template(self._types.type_of(operand)):
                     _convert(operand, template.format)
-
-    def pad_result(self, query: exp.Select) -> None:
-        """Pad the columns that mix lengths of CHAR, unless the query may compare their values."""
-        if query.args.get("distinct") or query.args.get("group"):
-            return
-        order = query.args.get("order") or exp.Order()
-        used = {fold(each.name) for each in query.find_all(exp.Column)}
-        used -= {fold(each.name) for each in self._types.inputs(query)}  # those hide an alias
-        used |= {fold(each.name) for each in order.find_all(exp.Column)}
-        is_by_number = any(each.this.is_int for each in order.expressions)
-        for item in () if is_by_number else query.expressions:
-            is_mixed = self._types.type_of(item) == SqlType(Family.CHAR)
-            if is_mixed and isinstance(item, exp.Alias) and fold(item.alias) not in used:
-                self._pad(item.this)
 
     def visit(self, node: exp.Expr) -> None:
         """Convert what one kind of node needs."""
@@ -170,7 +157,7 @@ class _Coercion:
             _convert(node, partial(datetime_input.from_text, type_name=family.name))
         elif family is Family.CHAR:
             if self._family(node) is not Family.CHAR and (text is None or text.endswith(" ")):
-                _convert(node, _TRIMMED.format)
+                _convert(node, TRIMMED.format)
         elif family in EXACT and text and (name := parameters.number_type(text.strip())):
             _convert(node, f"CAST({{0}} AS {name})".format)
 
@@ -179,6 +166,12 @@ class _Coercion:
         text = self._constant(value) or ""
         if column in TEMPORAL and not datetime_input.is_plain(text, column.name):
             self._read(value, column)
+        elif column is Family.CHAR and value.is_string:
+            value.set("this", text.rstrip(" "))
+        elif column is Family.CHAR and self._family(value) in (*STRINGS, Family.OTHER):
+            is_default = isinstance(value, exp.Var | exp.Column) and fold(value.name) == "default"
+            if not is_default:
+                _convert(value, _STORED_CHAR.format)
 
     def _compare(self, operands: Sequence[exp.Expr]) -> None:
         families = set(map(self._family, operands))
@@ -218,7 +211,7 @@ class _Coercion:
         elif node.to.this is exp.DType.ARRAY and node.to.expressions:
             self._cast_elements(node.this, family_named(node.to.expressions[0].this.name))
         elif target is Family.CHAR:
-            _convert(node, _TRIMMED.format)
+            _convert(node, TRIMMED.format)
         elif target is Family.DECIMAL and source in FLOATS:  # as in float8_numeric, numeric.c
             digits = 6 if source is Family.REAL else 15
             _convert(node.this, f"printf('%.{digits}g', {_DOUBLE})".format)
@@ -254,7 +247,7 @@ class _Coercion:
                 self._read_time(argument, target)
         elif name in ("octet_length", "concat", "concat_ws"):
             for argument in node.expressions[name == "concat_ws" :]:
-                if not self._pad(argument) and name == "octet_length":
+                if not pad(argument, self._types) and name == "octet_length":
                     raise StatementError(_NO_LENGTH)
         elif name in ("floor", "ceil", "ceiling") and family is Family.QUOTIENT:
             _convert(first, _NEAREST.format)
@@ -298,30 +291,27 @@ class _Coercion:
         is_like = isinstance(node, exp.Like | exp.ILike)
         if subject.family is not Family.CHAR or (is_like and re.fullmatch(r"[^ _\\]*%", pattern)):
             return
-        if not self._pad(node.this):
+        if not pad(node.this, self._types):
             raise StatementError(_NO_LENGTH)
 
-    def _pad(self, node: exp.Expr) -> bool:
-        """Give a CHAR its padding. False if that is unknown for some of its values."""
-        kind = self._types.type_of(node)
-        if kind.length:
-            _convert(node, f"rpad({{0}}, {kind.length}, ' ')".format)
-        elif kind.family is Family.CHAR:
-            choice = node.unnest()
-            results = alternatives(choice) if operation(choice) in _CHOICES else []
-            is_known = [self._pad(each) and not isinstance(each, Converted) for each in results]
-            return bool(results) and all(is_known)
-        return True
-
     def _insert(self, node: exp.Insert) -> None:
-        table = node.this.this if isinstance(node.this, exp.Schema) else node.this
-        if not isinstance(table, exp.Table) or not node.expression:
+        if not node.expression:
             return
-        families = {fold(each.name): each.type.family for each in self._types.fields_of(table)}
-        names = [fold(each.name) for each in node.this.expressions] or list(families)
+        families = self._target(node)
+        listed = node.this.expressions if node.this else ()
+        columns = [families.get(fold(x.name), Family.OTHER) for x in listed] or [*families.values()]
+        is_query = isinstance(node.expression, exp.Query)
         for row in _rows(node.expression):
-            for name, value in zip(names, row, strict=False):
-                self._assign(value, families.get(name, Family.OTHER))
+            for column, value in zip(columns, row, strict=False):
+                if not is_query or column is not Family.CHAR:
+                    self._assign(value, column)
+        if is_query and Family.CHAR in columns:
+            _convert(node.expression, partial(_trim_columns, columns))
+
+    def _target(self, node: exp.Expr) -> dict[str, Family]:
+        """The columns of the table that the node's statement writes to."""
+        fields = self._types.fields_of(node.root().this.find(exp.Table))
+        return {fold(each.name): each.type.family for each in fields}
 
     def _expand_star(self, node: exp.Select) -> None:
         """DuckDB does not put the columns of USING first."""
@@ -332,6 +322,12 @@ class _Coercion:
         stars = [each for each in node.expressions if each == exp.Star()]
         if len(stars) == 1 and all(name for name, _ in names) and len(set(names)) == len(names):
             stars[0].replace([exp.column(*each) for each in names])
+
+
+def _trim_columns(columns: Sequence[Family], query: str) -> str:
+    names = {f"c{place}": family for place, family in enumerate(columns)}
+    trimmed = (f"{_STORED_CHAR.format(x)} AS {x}" for x in names if names[x] is Family.CHAR)
+    return f"SELECT * REPLACE ({', '.join(trimmed)}) FROM ({query}) q({', '.join(names)})"  # noqa: S608
 
 
 def _round_quotient(name: str, value: str, *places: str) -> str:

@@ -104,6 +104,8 @@ def _check(node: exp.Expr) -> None:
         is_known = not (node.args.get("with_ties") or node.args.get("percent"))
     elif isinstance(node, exp.Anonymous) and node.name.lower() == "generate_series":
         is_known = isinstance(node.parent, exp.Table | exp.Unnest | exp.Anonymous)  # else a list
+    elif node == exp.column("current_role", quoted=False):  # DuckDB would answer with its own
+        raise StatementError("there are no database roles; ask STS's GetCallerIdentity who you are")
     if not is_known:
         shown = node.sql("redshift", unsupported_level=ErrorLevel.IGNORE)[:80]
         raise StatementError(f"not supported: {shown} ({type(node).__name__})")

@@ -16,6 +16,7 @@ from boreal.errors import NotNow, UnknownOutcome
 from boreal.rpc.generated import warehouse_query_pb2 as pb
 from warehouse.query import (
     administration,
+    char_columns,
     commands,
     implicit_casts,
     missing_tables,
@@ -189,7 +190,8 @@ class Execution:
                 lines = scope.databases.with_user_names(plan).splitlines()
                 column = result_types.describe("QUERY PLAN", "VARCHAR")
                 return self._send([column], (json.dumps([line]) for line in lines))
-            answer = cursor.execute(sql, values).fetchall()
+            with char_columns.recording(cursor, statement.tree, fields):
+                answer = cursor.execute(sql, values).fetchall()
         except duckdb.CatalogException as error:
             if why := missing_tables.explain(str(error), statement.uses, scope, stream_of):
                 raise StatementError(scope.databases.with_user_names(why)) from None

@@ -39,6 +39,17 @@ _JSON_TYPES: Final = (
     "CASE json_type({0}) WHEN 'VARCHAR' THEN 'string' WHEN 'BIGINT' THEN 'number' "
     "WHEN 'UBIGINT' THEN 'number' WHEN 'DOUBLE' THEN 'number' ELSE lower(json_type({0})) END"
 )
+_MARKED_NUMBERS: Final = (  # with the last 0, each match starts where the one before it has ended
+    "regexp_replace('[' || CAST({0} AS VARCHAR) || ',0]', "
+    r"""'((?:"(?:[^"\\]|\\.)*"|[^"0-9-])*)([-0-9][-+.\w]*)', '\1"' || chr(64976) || '\2"', 'g')"""
+)
+"""JSON in an array, with each number as a string that starts with a Unicode noncharacter."""
+_JSON_TEXT: Final = (
+    "CASE WHEN json_type({0}, {1}) IN ('DOUBLE', 'OBJECT', 'ARRAY') "
+    f"THEN regexp_replace(json_extract_string({_MARKED_NUMBERS}, '/0' || {{1}}), "
+    r"""'"?' || chr(64976) || '([-+.\w]+)"?', '\1', 'g') ELSE json_extract_string({0}, {1}) END"""
+)
+"""The text at a JSON pointer. DuckDB alone would print a fraction as a double: 1.5 for 1.50."""
 _START: Final = "CASE WHEN {1} < 1 THEN 1 ELSE {1} END"  # DuckDB would count from the end
 _SUBSTRING: Final = (  # it fails by a cast: DuckDB refuses error() in a window's ORDER BY
     "CASE WHEN {2} < 0 THEN chr(CAST('negative substring length not allowed' AS INTEGER)) "
@@ -69,7 +80,9 @@ _TEMPLATES: Final[Mapping[tuple[str, int], str]] = {
     ("isnull", 2): "coalesce({0}, {1})",
     ("json_array_length", 1): "json_array_length({0})",
     ("json_extract_array_element_text", 2): (
-        "CASE WHEN {1} >= 0 THEN json_extract_string({0}, CAST({1} AS BIGINT)) END"
+        "CASE WHEN {1} >= 0 AND json_type({0}) = 'ARRAY' THEN "
+        + _JSON_TEXT.format("{0}", "'/' || CAST({1} AS BIGINT)")
+        + " END"
     ),
     ("json_parse", 1): "json({0})",
     ("json_serialize", 1): "CAST(json(to_json({0})) AS VARCHAR)",
@@ -122,7 +135,7 @@ def _json_path_text(arguments: Sequence[str]) -> str:
     if len(arguments) < 2 or arguments[-1] in ("TRUE", "FALSE"):
         raise StatementError("JSON_EXTRACT_PATH_TEXT takes JSON and keys, and no null_if_invalid")
     steps = (f"'/' || replace(replace({key}, '~', '~0'), '/', '~1')" for key in arguments[1:])
-    return f"json_extract_string({arguments[0]}, {' || '.join(steps)})"
+    return _JSON_TEXT.format(arguments[0], " || ".join(steps))
 
 
 def _lag(name: str, arguments: Sequence[str]) -> str:

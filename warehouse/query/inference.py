@@ -6,7 +6,7 @@ both would change what a statement means. DuckDB has no type for CHAR.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import zip_longest
 from typing import Final
@@ -14,7 +14,7 @@ from typing import Final
 from sqlglot import exp
 
 from warehouse.query.errors import StatementError
-from warehouse.query.sql_types import Family, SqlType, common, derive
+from warehouse.query.sql_types import Family, SqlType, common, declared, derive, operation
 from warehouse.replica.names import fold
 
 _MAX_FIELDS: Final = 10_000
@@ -67,6 +67,12 @@ class Inference:
         """The columns of a query, or of a table in FROM."""
         return self._remembered(node, self._outputs)
 
+    def defined(self, node: exp.Create | exp.Alter) -> Sequence[Field]:
+        """The columns that a statement gives a table."""
+        if node.expression:
+            return self.outputs(node.expression)
+        return [Field(x.name, declared(x.kind)) for x in node.find_all(exp.ColumnDef) if x.kind]
+
     def inputs(self, node: exp.Expr) -> Sequence[Field]:
         """The columns of a statement's tables, in PostgreSQL's order for `*`."""
         return self._remembered(node, self._inputs)
@@ -82,20 +88,20 @@ class Inference:
 
     def _column(self, column: exp.Column) -> SqlType:
         name, table = fold(column.name), fold(column.table)
-        scope = column.find_ancestor(*_WITH_TABLES)
-        while scope:
+        is_row = False
+        for scope, clause in _scopes(column):
             fields = _visible(self.inputs(scope), table)
             if found := [each for each in fields if fold(each.name) == name]:
                 return common(each.type for each in found)
             if not all(each.name for each in fields):
-                break
+                return SqlType()
             for each in () if table else scope.expressions:
-                if isinstance(each, exp.Alias) and fold(each.alias) == name:
+                if isinstance(each, exp.Alias) and each is not clause and fold(each.alias) == name:
                     return common([self.type_of(each.this)])
-            is_tested = isinstance(column.parent, exp.Count | exp.Is)
-            if is_tested and not table and _visible(fields, name):  # never NULL in DuckDB
-                raise StatementError(f"{column.name} is a table; name one of its columns")
-            scope = scope.find_ancestor(*_WITH_TABLES)
+            is_row |= not table and bool(_visible(fields, name))
+        if is_row and not (column.parent and operation(column.parent) == "to_json"):
+            # DuckDB's row is never NULL, and has another text
+            raise StatementError(f"{column.name} is a table; name one of its columns")
         return SqlType()
 
     def _outputs(self, node: exp.Expr) -> Sequence[Field]:
@@ -110,7 +116,7 @@ class Inference:
             return fields
         if isinstance(node, exp.SetOperation):
             pairs = zip(self.outputs(node.this), self.outputs(node.expression), strict=False)
-            return [Field(left.name, common((left.type, right.type))) for left, right in pairs]
+            return [Field(x.name, _combined(node, x.type, y.type)) for x, y in pairs]
         if isinstance(node, exp.Values):
             columns = zip(*(row.expressions for row in node.expressions), strict=False)
             return [Field("", common(map(self.type_of, each))) for each in columns]
@@ -148,7 +154,7 @@ class Inference:
         before: list[Field] = []
         for join in node.args.get("joins") or ():
             if isinstance(join.this, exp.Lateral):
-                self._fields[id(node), self._inputs.__name__] = [*before, *left, Field()]
+                self._fields[id(node), self._inputs.__name__] = [*before, *left]
             right = self._joined(join.this)
             if not any(map(join.args.get, ("on", "using", "kind", "method"))):  # a comma
                 before, left = [*before, *left], []
@@ -159,6 +165,27 @@ class Inference:
 def is_star(node: exp.Expr) -> bool:
     """Whether an item of a select list is `*` or `table.*`."""
     return isinstance(node, exp.Star | exp.Column) and node.is_star
+
+
+def _scopes(node: exp.Expr) -> Iterator[tuple[exp.Expr, exp.Expr]]:
+    """The statements whose tables a node sees, from the inside, each with its part that has it."""
+    is_hidden = False
+    while parent := node.parent:
+        is_table = isinstance(parent, exp.From | exp.Join) and node.arg_key == "this"
+        is_derived = is_table and isinstance(node.unnest(), exp.Query | exp.Values)
+        is_hidden |= is_derived or isinstance(node, exp.CTE)
+        if isinstance(parent, (*_WITH_TABLES, exp.SetOperation)):
+            if not is_hidden and isinstance(parent, _WITH_TABLES):
+                yield parent, node
+            is_hidden = False
+        node = parent
+
+
+def _combined(node: exp.SetOperation, left: SqlType, right: SqlType) -> SqlType:
+    """EXCEPT and INTERSECT return values of their left side, with its padding."""
+    both = common((left, right))
+    is_left = not isinstance(node, exp.Union) and both.family is left.family is Family.CHAR
+    return left if is_left else both
 
 
 def _bounded(fields: Sequence[Field]) -> Sequence[Field]:

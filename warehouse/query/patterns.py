@@ -7,12 +7,13 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final
 
+from warehouse.query import longest_match
 from warehouse.query.errors import StatementError
 
 _QUANTIFIER: Final = re.compile(r"(?:[*+?]|\{\d+,\d*\})(\??)")
 _PIECE: Final = re.compile(
     r"\\x[0-9a-fA-F]+|\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]])*+\]?|\(\?[a-z]+\)|\(\?:"
-    rf"|{_QUANTIFIER.pattern}|.",
+    rf"|{_QUANTIFIER.pattern}|\{{\d+\}}|.",
     re.DOTALL,
 )
 _MAX_DEPTH: Final = 100
@@ -31,6 +32,20 @@ def check(pattern: str, *, uses_extent: bool) -> None:
         _check_quantifiers(pieces)
         for alternatives in _open_groups(pieces):
             _check_alternatives(alternatives)
+        is_lazy = any(found and found[1] for found in map(_QUANTIFIER.fullmatch, pieces))
+        if not is_lazy and (text := longest_match.counterexample(tuple(pieces))):
+            raise StatementError(
+                f"the pattern would not find its longest match in {text[:40]!r}; "
+                "write it as alternatives with the longest first, or end it with $"
+            )
+
+
+def check_replacement(text: str) -> None:
+    r"""RE2 reads \0 as the whole match, and PostgreSQL reads \& so. Raises StatementError."""
+    if {r"\0", r"\&"} & set(re.findall(r"\\.", text)):
+        raise StatementError(
+            r"a replacement cannot have \0 or \&; put the pattern in parentheses and write \1"
+        )
 
 
 def _check_quantifiers(pieces: Sequence[str]) -> None:

@@ -50,6 +50,8 @@ class SqlType:
     """What a CHAR is padded to; 0 if its values differ in that."""
     places: int | None = None
     """The decimal places that ROUND or TRUNC has given a decimal."""
+    is_mixed: bool = False
+    """Whether a CHAR combines several declared lengths, and not just one with other strings."""
 
 
 def _by_word(words: dict[Family, str]) -> dict[str, Family]:
@@ -139,7 +141,9 @@ def common(types: Iterable[SqlType]) -> SqlType:
     fractions = {each for each in given if each.family is not Family.INTEGER}
     if len(fractions) == 1 and (only := fractions.pop()).places is not None:
         return only
-    return SqlType(families[0] if STRINGS.issuperset(families) else max(families))
+    family = families[0] if STRINGS.issuperset(families) else max(families)
+    is_mixed = len({each.length for each in given} - {0}) > 1 or any(x.is_mixed for x in given)
+    return SqlType(family, is_mixed=is_mixed and family is Family.CHAR)
 
 
 def derive(node: exp.Expr, type_of: Callable[[exp.Expr], SqlType]) -> SqlType:
@@ -147,7 +151,7 @@ def derive(node: exp.Expr, type_of: Callable[[exp.Expr], SqlType]) -> SqlType:
     if isinstance(node, _TRANSPARENT):
         return _ordered_set(node, type_of) or type_of(node.this)
     if isinstance(node, exp.Cast):
-        return _declared(node.to)
+        return declared(node.to)
     if results := alternatives(node):
         return common(map(type_of, results))
     if operation(node) in _LIKE_FIRST_ARGUMENT and node.expressions:
@@ -183,7 +187,8 @@ def _fractional(family: Family) -> Family:
     return Family.DOUBLE if family in FLOATS else Family.OTHER
 
 
-def _declared(node: exp.DataType) -> SqlType:
+def declared(node: exp.DataType) -> SqlType:
+    """The type that a cast or a column's definition names."""
     family = family_named(node.this.name)
     default = "0" if node.this is exp.DType.BPCHAR else "1"
     length = node.expressions[0].name if node.expressions else default

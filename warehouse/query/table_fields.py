@@ -8,7 +8,7 @@ from typing import Final
 from duckdb import DuckDBPyConnection
 from sqlglot import exp
 
-from warehouse.query import dialect, parser
+from warehouse.query import char_columns, dialect, parser
 from warehouse.query.databases import Databases
 from warehouse.query.inference import Field, Inference
 from warehouse.query.sql_types import Family, SqlType, family_named
@@ -35,13 +35,13 @@ class TableFields:
             fields = [Field(column, SqlType(family_named(kind))) for column, kind, *_ in described]
             if any(each.type.family in _STORED_AS.values() for each in fields):
                 is_replicated = table.catalog in self._replicated
-                exact = self._padded(table) if is_replicated else self._of_view(table, fields)
+                exact = self._padded(table) if is_replicated else self._own(table, fields)
                 fields = [Field(each.name, exact.get(each.name, each.type)) for each in fields]
             self._known[name] = fields
         return self._known[name]
 
-    def _of_view(self, table: exp.Table, fields: Sequence[Field]) -> dict[str, SqlType]:
-        """Inferred for each statement, because a view follows changes of its tables."""
+    def _own(self, table: exp.Table, fields: Sequence[Field]) -> dict[str, SqlType]:
+        """A view's are inferred for each statement, because it follows changes of its tables."""
         views = self._cursor.execute(
             "SELECT schema_name, view_name, sql FROM duckdb_views() "
             "WHERE database_name = ? AND lower(view_name) = lower(?)",
@@ -49,7 +49,9 @@ class TableFields:
         ).fetchall()
         definitions = {(fold(schema), fold(name)): sql for schema, name, sql in views}
         definition = definitions.get((fold(table.db), fold(table.name)))
-        if not definition or not (query := parser.parse_view(definition)):
+        if not definition:
+            return char_columns.read(self._cursor, table)
+        if not (query := parser.parse_view(definition)):
             return {}
         for each in query.find_all(exp.Table):
             if each.db and not each.catalog:  # DuckDB leaves out the view's own database

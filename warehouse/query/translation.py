@@ -10,7 +10,7 @@ from typing import Final
 from sqlglot import exp
 from sqlglot.tokenizer_core import TokenType
 
-from warehouse.query import coercion, dialect, parameters, parser
+from warehouse.query import coercion, dialect, padding, parameters, parser
 from warehouse.query.databases import DEFAULT_SCHEMA
 from warehouse.query.errors import StatementError
 from warehouse.query.inference import Field, FieldsOf, Inference
@@ -57,12 +57,15 @@ class Translated:
         return isinstance(self.tree, exp.Drop | exp.TruncateTable)
 
     def to_sql(self, fields_of: FieldsOf, values: Mapping[str, str]) -> tuple[str, Sequence[Field]]:
-        """DuckDB's SQL, and a query's columns. It uses up the tree. Raises StatementError."""
+        """DuckDB's SQL, and columns returned or defined. Call it once. Raises StatementError."""
         types = Inference(self.tree, fields_of)
         try:
             coercion.apply(self.tree, types, values)
-            fields = types.outputs(self.tree)
-            return dialect.generate(self.tree), fields
+            if isinstance(self.tree, exp.Create | exp.Alter) and self.tree.kind == "TABLE":
+                fields = types.defined(self.tree)
+            else:
+                fields = types.outputs(self.tree)
+            return dialect.generate(padding.pad_result(self.tree, types)), fields
         except RecursionError:
             raise StatementError("the statement is nested too deeply") from None
 

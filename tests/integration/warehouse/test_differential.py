@@ -53,10 +53,11 @@ class Pair:
             transaction.publish(table)
             transaction.commit({})
 
-    async def create_view(self, name, query):
+    async def change(self, *statements):
         """In the database dev. `{t}` stands for the table."""
-        self._session.execute(f"create view {name} as {query.format(t='t')}")
-        await self._warehouse.run(f"create view {name} as {query.format(t='shop.public.t')}")
+        for each in statements:
+            self._session.execute(each.format(t="t"))
+        await self._warehouse.run(*(each.format(t="shop.public.t") for each in statements))
 
     async def compare(self, ours, theirs):
         """The outcome, and its details."""
@@ -155,7 +156,23 @@ SAME = """
         order by 1;
     select (x / 2.0)::int from generate_series(1, 3) x; regexp_substr('ab', '(a|ab)$');
     with recursive w(x) as (select 9.00 union all select round(x / 7, 2) from w where x > 1)
-        select * from w
+        select * from w;
+    select coalesce(c, 'none'), count(*) from t group by 1 order by 1;
+    select coalesce(t.c, e) x from t group by rollup (coalesce(c, e)) order by x;
+    select coalesce(c, 'all') as c, count(*) from t group by rollup (c) order by c, 2;
+    select coalesce(coalesce(c, e), 'x') from t group by coalesce(c, e) order by 1;
+    select distinct coalesce(c, 'none') x, b from t order by x, b;
+    select c, id from t union all select e, - id - 1 from t order by c, 2 limit 15;
+    with w as (select * from t) select c from w union select e from w where e = 'b' union select 'z'
+        order by 1;
+    select c, count(*) from t group by c union all select 'all', null order by 1;
+    select c from t except select e from t order by 1; (select x from (select c x) u);
+    (select x from (values (c)) v(x)); (with w as (select c x) select x = 'a ' from w);
+    (select count(*) from (select 1 from t u where t.c = 'open ') w);
+    (select x from (select 1) u, lateral (select c x) w);
+    regexp_substr('a1.50', '[0-9]+([.][0-9]{1,2})?'); regexp_substr(' a ', '^ +| +$');
+    json_extract_path_text('{"1": "2", "a": 1.50, "b": "3"}', 'a');
+    json_extract_path_text('{"a":[-1e3,"4",true,0.10]}', 'a')
 """
 REFUSED = """
     0x10; 1_000; interval '1.5' day; interval '1:00:00 2 days'; '2024-01-02 03:04:05 BC'::timestamp;
@@ -164,6 +181,9 @@ REFUSED = """
     select b from t order by b fetch first 1 rows with ties;
     select x > '1/2/24' from unnest(array[date '2020-01-01']) u(x);
     regexp_substr('1.5', '[0-9]+|[0-9]+[.][0-9]+'); regexp_substr('a12', '.*?[0-9]+');
+    regexp_substr(s, 'a?(ab)?'); regexp_substr(s, '[[:digit:]]{2}|[0-9a-f]+'); current_role;
+    select x from (select c x from t union all select e from t) u group by x; greatest(c, e);
+    t::text; (i, s)::text; (t.*)::text; regexp_replace(s, 'a', '\\\\0');
     s ~ '(?m)a.b'; octet_length(greatest(c, e));
     with recursive w(x) as (select 1.0 union all select x * 1.5 from w where x < 2) select x from w;
     with recursive w(x) as (select 9.0 union all select x / 7 from w where x > 1) select x from w
@@ -182,7 +202,35 @@ async def test_queries_that_duckdb_alone_answers_differently(pair, cases, expect
 
 
 async def test_views_keep_the_types_that_duckdb_lacks(pair):
-    await pair.create_view("plain", "with w as (select * from {t}) select * from w")
-    await pair.create_view("nested (id, x, y)", "select id, max(c), avg(n) from plain group by id")
+    await pair.change("create view plain as with w as (select * from {t}) select * from w")
+    await pair.change(
+        "create view nested (id, x, y) as select id, max(c), avg(n) from plain group by id"
+    )
     query = "select x, x = 'open ', x like '%n', y::int from {}nested order by id"
+    assert await pair.compare(query.format("dev.public."), query.format("")) == ("same", "")
+
+
+@pytest.mark.parametrize(
+    "definition",
+    [
+        "create table own as select id, c from {t}",
+        "create table own (id int, c char(9) default 'a '); insert into own select id, c from {t}",
+        "create table own as select id from {t}; alter table own add column c char(8) default 'a '",
+    ],
+)
+async def test_char_columns_of_users_tables(pair, definition):
+    await pair.change("drop table if exists own", *choices(definition))
+    await pair.change(
+        "create table if not exists own (id int, c char(2))",
+        "insert into own values (20, 'open '), (21, default), (22, 'a' || ' '), (23, null)",
+        "insert into own (c, id) select * from (select 'open  ', 24) u",
+        "update own set c = c || ' ' where id < 3",
+        "merge into own using (select 4 id, 'a ' c union select 25, 'ab ') u on own.id = u.id "
+        "when matched then update set c = u.c when not matched then insert values (u.id, u.c)",
+    )
+    await pair.change("alter table own rename column c to x")
+    query = (
+        "select x, x = 'open', x = 'a ', x like '%n', length(x), t.id "
+        "from {}own left join t on x = e order by own.id, t.id"
+    )
     assert await pair.compare(query.format("dev.public."), query.format("")) == ("same", "")
