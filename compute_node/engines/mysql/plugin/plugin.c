@@ -6,6 +6,7 @@
  *	rewrite.c			edits a query before it is parsed
  *	guard.c				refuses what the volume cannot store, and what no privilege prevents
  *	replay.c			a reader replays only what is deterministic, under the writer's settings
+ *	table_cache.c		caches no table that was opened under a session's own settings
  *	agent.c				asks the agent
  *	disk_full.c			refuses writes while the storage nodes' disks are full
  *	authentication.c	IAM tokens, and the agent's own login
@@ -113,24 +114,40 @@ notify(Session *session, int event_class, const void *event)
 		return refuse_connection(session, event);
 	if (event_class == EVENT_TABLE)
 		return !prepare_change(session, event);
+	if (event_class == EVENT_COMMAND)
+	{
+		if (((const CommandEvent *) event)->kind == COMMAND_START)
+			watch_settings(session);
+		else
+			end_command(session);
+		return 0;
+	}
 	if (event_class == EVENT_QUERY)
 	{
+		if (((const QueryEvent *) event)->kind & QUERY_END)
+		{
+			end_statement(session);
+			return 0;
+		}
 		if (((const QueryEvent *) event)->kind == QUERY_START)
 			throttle(session);
 		return refuse_statement(session, event) || refuse_on_full_disk(session, event) ||
 			   !prepare_replay(session, event);
 	}
+	suspend_table_cache_for_hint(session, ((const ParseEvent *) event)->query);
 	rewrite_query(session, event);
 	return 0;
 }
 
 static AuditDescriptor audit = {
 	.interface_version = AUDIT_INTERFACE,
+	.release = end_session,
 	.notify = notify,
 	.wanted = {[EVENT_CONNECTION] = CONNECTED,
 			   [EVENT_PARSE] = BEFORE_PARSE,
 			   [EVENT_TABLE] = TABLE_CHANGED,
-			   [EVENT_QUERY] = QUERY_START | NESTED_QUERY_START},
+			   [EVENT_COMMAND] = COMMAND_START | COMMAND_END,
+			   [EVENT_QUERY] = QUERY_START | NESTED_QUERY_START | QUERY_END},
 };
 
 EXPORTED int _mysql_plugin_interface_version_ = PLUGIN_INTERFACE;

@@ -31,6 +31,13 @@ void *innodb_variable(const char *name); /* NULL if there is none */
 bool init_replay(void);
 bool prepare_replay(Session *, const QueryEvent *); /* false if the statement must fail */
 bool prepare_change(Session *, const TableEvent *); /* likewise */
+void watch_settings(Session *);
+void end_statement(Session *);
+void end_command(Session *);
+void end_session(Session *);
+void suspend_table_cache(Session *);
+void suspend_table_cache_for_hint(Session *, Text query);
+bool resume_table_cache(Session *); /* false if this session has not suspended it */
 bool register_functions(void);
 void unregister_functions(void);
 void rewrite_query(Session *, const ParseEvent *);

@@ -30,6 +30,11 @@ enum { AGENT_TIMEOUT_S = 60, LINE_BYTES = 200, NAME_BYTES = 192 };
 /* A variable's name follows, then a schema and a table in hexadecimal. */
 #define OWN_VALUE "SAVEPOINT `boreal_setting` /* "
 
+/* The SQL modes that change what an expression makes of valid values. */
+#define VALUE_MODES                                                                                \
+	(MODE_NO_UNSIGNED_SUBTRACTION | MODE_NO_BACKSLASH_ESCAPES | MODE_PAD_CHAR_TO_FULL_LENGTH |     \
+	 MODE_TIME_TRUNCATE_FRACTIONAL)
+
 typedef struct Settings
 {
 	unsigned division, old_alter, stopwords, stopword_table, cipher, week;
@@ -37,7 +42,7 @@ typedef struct Settings
 
 static const Settings defaults = {.division = 4, .stopwords = 1};
 
-static void *division, *cipher, *week, *locale, *old_alter, *standard_foreign_keys;
+static void *division, *cipher, *week, *locale, *mode, *old_alter, *standard_foreign_keys;
 static InnodbFlag *stopwords, *strict_mode;
 static InnodbString *stopword_table;
 
@@ -46,6 +51,14 @@ static __thread const char *first_time_zone;
 static __thread const void *first_locale;
 static __thread uint64_t first_sql_mode;
 static __thread bool has_changed_settings;
+
+/* Of the outermost statement that changes rows. Its triggers' rows are applied in its mode too. */
+static __thread bool is_changing_rows;
+static __thread uint64_t rows_sql_mode;
+
+/* Of the session's open tables: whether they may have its own values, and outlast the command. */
+static __thread bool has_own_division, has_own_locale, keeps_tables;
+static __thread Session *idle_with_tables;
 
 static void *
 server_variable(const char *name)
@@ -59,7 +72,7 @@ init_replay(void)
 	return (division = server_variable("div_precision_increment")) &&
 		   (cipher = server_variable("block_encryption_mode")) &&
 		   (week = server_variable("default_week_format")) &&
-		   (locale = server_variable("lc_time_names")) &&
+		   (locale = server_variable("lc_time_names")) && (mode = server_variable("sql_mode")) &&
 		   (old_alter = server_variable("old_alter_table")) &&
 		   (standard_foreign_keys = server_variable("restrict_fk_on_non_standard_key")) &&
 		   (stopwords = innodb_variable("innodb_ft_enable_stopword")) &&
@@ -74,6 +87,64 @@ is_command(int command, const char *commands)
 
 	return name.start &&
 		   is_keyword((Token){TOKEN_WORD, name.start, name.start + name.length, false}, commands);
+}
+
+/* The variable is a long or a pointer. */
+static bool
+has_own_value(Session *session, void *variable)
+{
+	return memcmp(session_value(variable, session), global_value(variable), sizeof(long)) != 0;
+}
+
+/* --- settings that an open table keeps (table_cache.c) --------------------------------------- */
+
+void
+watch_settings(Session *session)
+{
+	idle_with_tables = NULL;
+	has_own_division |= has_own_value(session, division);
+	has_own_locale |= has_own_value(session, locale);
+	if (has_own_division || has_own_locale)
+		suspend_table_cache(session);
+}
+
+static void
+watch_statement(Session *session, const QueryEvent *event)
+{
+	watch_settings(session);
+	suspend_table_cache_for_hint(session, event->query);
+	if ((has_own_division || has_own_locale) && !is_replication_applier(session))
+		keeps_tables |= is_command(event->command, "lock_tables ha_open flush");
+}
+
+void
+end_statement(Session *session)
+{
+	is_changing_rows = false;
+	if (!is_replication_applier(session))
+		watch_settings(session); /* after SET, a procedure's IF opens tables without an event */
+}
+
+void
+end_command(Session *session)
+{
+	if (keeps_tables)
+		idle_with_tables = session;
+	else
+		end_session(session);
+}
+
+void
+end_session(Session *session)
+{
+	/* The server would release them just after this call. It skips a cleanup that is done. */
+	if (session == idle_with_tables)
+	{
+		idle_with_tables = NULL;
+		clean_up_session(session);
+	}
+	if (resume_table_cache(session))
+		has_own_division = has_own_locale = keeps_tables = false;
 }
 
 /* --- the writer ------------------------------------------------------------------------------ */
@@ -91,9 +162,18 @@ use_time_zone(Session *session)
 static bool
 log_savepoint(Session *session, const char *text)
 {
+	uint64_t *sql_mode = session_value(mode, session);
+	const uint64_t own_mode = *sql_mode;
+
+	*sql_mode = rows_sql_mode; /* a trigger's mode must not apply to the rows that fire it */
+
 	/* In a trigger, the outer statement's row events must end first, as for any savepoint. */
-	return flush_row_events(session, true, true) == 0 &&
-		   log_statement(session, AS_STATEMENT, text, strlen(text), true, false, true, 0) == 0;
+	const bool is_logged =
+		flush_row_events(session, true, true) == 0 &&
+		log_statement(session, AS_STATEMENT, text, strlen(text), true, false, true, 0) == 0;
+
+	*sql_mode = own_mode;
+	return is_logged;
 }
 
 static char *
@@ -106,15 +186,15 @@ append_hex(char *end, Text name)
 }
 
 /*
- * Names the table if the session has its own value of a variable, which is a long or a pointer. An
- * applier could not adopt every such value: an expression keeps some while its table is cached.
+ * Names the table if the session has its own value of a variable. An applier could not adopt every
+ * such value: an expression keeps some while its table is cached.
  */
 static bool
-log_own_value(Session *session, const TableEvent *event, void *variable, const char *name)
+log_own_value(Session *session, const TableEvent *event, bool is_own, const char *name)
 {
 	char text[LINE_BYTES + 4 * NAME_BYTES];
 
-	if (memcmp(session_value(variable, session), global_value(variable), sizeof(long)) == 0)
+	if (!is_own)
 		return true;
 
 	char *end = text + sprintf(text, OWN_VALUE "%s", name);
@@ -133,23 +213,31 @@ prepare_change(Session *session, const TableEvent *event)
 {
 	const char *zone = use_time_zone(session);
 	const void *names = *(void **) session_value(locale, session);
+	const uint64_t sql_mode = *(uint64_t *) session_value(mode, session);
 
 	if (options.reader || !is_command(event->command, ROW_CHANGES))
 		return true;
+	watch_settings(session);
+	if (!is_changing_rows)
+		rows_sql_mode = sql_mode;
+	is_changing_rows = true;
 	if (!first_time_zone)
 	{
 		first_time_zone = zone;
 		first_locale = names;
 	}
-	has_changed_settings |= zone != first_time_zone || names != first_locale;
+	has_changed_settings |=
+		zone != first_time_zone || names != first_locale || rows_sql_mode != first_sql_mode;
 	if (has_changed_settings && is_in_transaction(session) &&
 		!log_savepoint(session, "SAVEPOINT `boreal_time_zone`"))
 		return false;
 	return is_replication_applier(session) ||
-		   (log_own_value(session, event, division, "div_precision_increment") &&
-			log_own_value(session, event, cipher, "block_encryption_mode") &&
-			log_own_value(session, event, week, "default_week_format") &&
-			log_own_value(session, event, locale, "lc_time_names"));
+		   (log_own_value(session, event, has_own_division, "div_precision_increment") &&
+			log_own_value(session, event, has_own_value(session, cipher),
+						  "block_encryption_mode") &&
+			log_own_value(session, event, has_own_value(session, week), "default_week_format") &&
+			log_own_value(session, event, has_own_locale, "lc_time_names") &&
+			log_own_value(session, event, (sql_mode ^ rows_sql_mode) & VALUE_MODES, "sql_mode"));
 }
 
 static bool
@@ -213,8 +301,9 @@ may_replay(Session *session, const QueryEvent *event)
 {
 	const Settings logged = adopt_settings(session, event);
 
-	if (is_command(event->command, TRANSACTION_CONTROL) &&
-		strncmp(event->query.start, OWN_VALUE, strlen(OWN_VALUE)) != 0)
+	if (!is_command(event->command, TRANSACTION_CONTROL))
+		watch_statement(session, event);
+	else if (strncmp(event->query.start, OWN_VALUE, strlen(OWN_VALUE)) != 0)
 		return true;
 
 	const Lexer lexer = open_lexer(session, event->query);
@@ -240,16 +329,23 @@ prepare_replay(Session *session, const QueryEvent *event)
 		*strict_mode->value(session, strict_mode->offset) = false;
 		*(bool *) session_value(standard_foreign_keys, session) = false;
 	}
+	if (is_applier && event->kind == QUERY_START) /* it has no command events */
+		end_command(session);
+	if (is_applier && options.reader)
+		return may_replay(session, event);
+	watch_statement(session, event);
 	if (options.reader)
-		return !is_applier || may_replay(session, event);
+		return true;
 	if (!is_in_transaction(session))
 	{
 		first_time_zone = NULL;
 		has_changed_settings = false;
 	}
-	if (event->kind == QUERY_START) /* a trigger's mode must not apply to the rows that fire it */
+	if (event->kind == QUERY_START)
+		is_changing_rows = false;
+	if (!is_changing_rows)
 	{
-		const uint64_t sql_mode = open_lexer(session, event->query).sql_mode;
+		const uint64_t sql_mode = *(uint64_t *) session_value(mode, session);
 
 		if (!is_in_transaction(session))
 			first_sql_mode = sql_mode;

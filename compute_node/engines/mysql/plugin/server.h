@@ -77,6 +77,7 @@ enum {
 	EVENT_CONNECTION = 1,
 	EVENT_PARSE = 2,
 	EVENT_TABLE = 4,
+	EVENT_COMMAND = 8,
 	EVENT_QUERY = 9,
 	EVENT_CLASSES = 13
 };
@@ -84,8 +85,11 @@ enum {
 	CONNECTED = 1,
 	BEFORE_PARSE = 1,
 	TABLE_CHANGED = 2 | 4 | 8, /* opened to insert, update or delete */
+	COMMAND_START = 1,
+	COMMAND_END = 2,
 	QUERY_START = 1,
 	NESTED_QUERY_START = 2,
+	QUERY_END = 4 | 8, /* also in a procedure, but not in a trigger or function */
 	QUERY_REWRITTEN = 1
 };
 
@@ -101,6 +105,11 @@ typedef struct ConnectionEvent
 {
 	int kind, status; /* not 0: the login has failed */
 } ConnectionEvent;
+
+typedef struct CommandEvent
+{
+	int kind;
+} CommandEvent;
 
 typedef struct ParseEvent
 {
@@ -197,6 +206,9 @@ bool set_result_attribute(Call *, const char *name, const void *value) __asm__(
 /* --- sessions -------------------------------------------------------------------------------- */
 
 enum { MODE_ANSI_QUOTES = 1 << 2, MODE_NO_BACKSLASH_ESCAPES = 1 << 20 };
+enum { MODE_NO_UNSIGNED_SUBTRACTION = 1 << 6 };
+#define MODE_PAD_CHAR_TO_FULL_LENGTH (UINT64_C(1) << 31)
+#define MODE_TIME_TRUNCATE_FRACTIONAL (UINT64_C(1) << 32)
 enum { ER_ACCESS_DENIED_ERROR = 1045, ER_NOT_SUPPORTED_YET = 1235 };
 enum {
 	ER_DISK_FULL = 1021,
@@ -212,10 +224,12 @@ typedef struct CharacterSet
 } CharacterSet;
 
 extern unsigned long max_connections;
+extern unsigned long table_cache_size, table_cache_instances, table_cache_size_per_instance;
 extern unsigned connection_count __asm__("_ZN26Connection_handler_manager16connection_countE");
 
 Session *current_session(void) __asm__("_Z19thd_get_current_thdv");
 int thd_killed(Session *);
+void clean_up_session(Session *) __asm__("_ZN3THD7cleanupEv");
 int session_socket(Session *) __asm__("_Z10thd_get_fdP3THD");
 int session_transport(Session *) __asm__("_ZNK3THD12get_vio_typeEv");
 int is_replication_applier(Session *) __asm__("_Z16thd_slave_threadPK3THD");

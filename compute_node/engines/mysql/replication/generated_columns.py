@@ -16,6 +16,7 @@ _USES: Final = {
     "block_encryption_mode": "aes_(en|de)crypt[(]",
     "default_week_format": "extract[(]week ",
     "lc_time_names": "(day|month)name[(]",
+    "sql_mode": ".",
 }
 """Patterns for the expressions that depend on each setting, as the server prints them."""
 _END_OF_IMPORT: Final = f"DROP TABLE IF EXISTS `mysql`.`{SOURCE_TABLE}`"

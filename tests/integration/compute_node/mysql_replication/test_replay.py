@@ -27,6 +27,8 @@ DAYS = """create table x (n int key, at timestamp default '2026-03-01 20:00',
     d date as (date(at)) stored)"""
 THIRDS = "create table x (n int, third char(40) as (n / 3) stored)"
 SECRETS = "create table x (n int, secret blob as (aes_encrypt(n, 'key')) stored)"
+TIMES = "create table x (at time(1), whole time as (at) stored)"
+TRUNCATING = "set sql_mode = 'TIME_TRUNCATE_FRACTIONAL'; create {}; set sql_mode = default"
 WEEK = "w int as (extract(week from d)) stored"
 IMPORT = """create table if not exists mysql.boreal_import_source (n int);
     drop table if exists mysql.boreal_import_source"""
@@ -102,6 +104,13 @@ REPLAYED = {
     "several SQL modes": """create table x (at time(1), whole time as (at) stored);
         begin; insert t values (1); set sql_mode = 'TIME_TRUNCATE_FRACTIONAL';
         insert x (at) values (0.9); commit""",
+    "own_mode of a procedure": f"""{TIMES};
+        {TRUNCATING.format("procedure p() insert x (at) values (0.9)")}; call p();
+        begin; insert x (at) values (1.9); call p(); insert x (at) values (2.9); commit""",
+    "own_mode of triggers on the table": f"""{TIMES};
+        {TRUNCATING.format("trigger g before insert on x for each row insert t values (1)")};
+        {TRUNCATING.format("trigger h after insert on x for each row insert t values (2)")};
+        insert x (at) values (0.9), (1.9); begin; insert x (at) values (2.9), (3.9); commit""",
     "weeks": f"""create table x (d date); insert x values ('2026-01-01');
         set default_week_format = 1; alter table x add {WEEK}""",
     "the end of an import": f"{THIRDS}; {IMPORT}",
@@ -188,8 +197,61 @@ async def test_it_stops_before_what_may_differ(script, reason, server, replica):
         ),
         (f"create table x (d date, {WEEK}); set default_week_format = 1; delete from x", "week"),
         (f"{DAYS}; {IMPORT}", "ends an import"),
+        pytest.param(
+            f"""{TIMES};
+            {TRUNCATING.format("trigger g after insert on t for each row insert x set at = 0.9")};
+            insert t values (1)""",
+            "`x` .* sql_mode",
+            id="own_mode of a trigger",
+        ),
+        pytest.param(
+            f"""{THIRDS}; set div_precision_increment = 12; lock tables x write;
+            set div_precision_increment = default; insert x (n) values (1)""",
+            "`x` .* div_",
+            id="opened by a lock",
+        ),
     ],
 )
 async def test_it_stops_if_generated_values_may_differ(script, reason, server, replica):
     with pytest.raises(Moved, match=reason):
         await replay(script, server, replica)
+
+
+OPENERS = {
+    "select": "set div_precision_increment = 12; table d.x",
+    "locale": "set lc_time_names = 'de_DE'; show create table d.x",
+    "hint": "select /*+ SET_VAR(DIV_PRECISION_INCREMENT = 12) */ * from d.x",
+    "prepare": "set div_precision_increment = 12; prepare s from 'table d.x'",
+    "handler": """set div_precision_increment = 12; handler d.x open;
+        prepare s from 'table d.x'; begin; table d.t""",
+    "lock": "set lc_time_names = 'de_DE'; lock tables d.x read; set lc_time_names = default",
+}
+
+
+@pytest.mark.parametrize(
+    ("role", "opener"), [*(("writer", each) for each in OPENERS), ("reader", "select")]
+)
+async def test_it_does_not_matter_who_opened_a_table(role, opener, server, replica):
+    create = "create table x (n int, d date, v text as (concat(n / 3, dayname(d))) stored)"
+    await replay(create, server, replica)
+    as_admin(replica, "stop replica")
+    opened = server if role == "writer" else replica
+    ((caches,),) = as_admin(opened, "select @@table_open_cache_instances")
+    for _ in range(caches):  # a session's id selects its cache
+        as_admin(opened, *OPENERS[opener].split(";"))
+    await replay("insert x (n, d) values (1, '2026-03-01')", server, replica)
+    for each in (server, replica):
+        assert as_admin(each, "select v from d.x") == [("0.3333Sunday",)]
+    await until_async(lambda: caches_tables(opened), "tables to be cached again")
+
+
+async def test_tables_are_cached_while_a_session_with_its_own_value_is_idle(server, replica):
+    with server.admin() as session:
+        run(session, "set div_precision_increment = 12", "table d.t")
+        await until_async(lambda: caches_tables(server), "tables to be cached again")
+
+
+def caches_tables(server):
+    misses = "show session status like 'Table_open_cache_misses'"
+    with server.admin() as session:
+        return run(session, "table d.t", misses) == run(session, "table d.t", misses)
