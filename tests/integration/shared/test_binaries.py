@@ -10,6 +10,8 @@ import os
 import shutil
 import tempfile
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -125,15 +127,14 @@ def test_a_directory_closed_to_the_account_is_bad_usage(closed_directory: Path) 
         find_binaries(closed_directory / "ours", str(home))
 
 
-def test_of_two_that_make_it_at_once_the_first_wins(open_directory: Path) -> None:
+def test_several_that_make_it_at_once_leave_one_whole_tree(open_directory: Path) -> None:
     installed = locate(put_postgres(open_directory / "installed"))
-    directory = open_directory / "ours" / "postgresql"
-    (directory.parent / f"{directory.name}.{os.getpid()}" / "rest").mkdir(parents=True)
-    for text in ("first", "second"):
-        binaries._make(directory, installed, {"bin/file": text}, linked=True)
-    assert [path.name for path in directory.parent.iterdir()] == ["postgresql"]
-    assert [path.read_text() for path in directory.rglob("file")] == ["first"]
-    assert not list(directory.rglob("rest"))
+    home = open_directory / "ours"
+    files = {f"bin/{number}": str(number) * 1000 for number in range(50)}
+    with ThreadPoolExecutor(3) as threads:
+        make = partial(binaries._ensure_tree, installed=installed, files=files, linked=True)
+        list(threads.map(make, [home] * 3))
+    assert {f"bin/{path.name}": path.read_text() for path in (home / "bin").iterdir()} == files
 
 
 def test_the_bundled_installation_runs(open_directory: Path) -> None:
