@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from boreal.cached_files import mark_checked
 from boreal.engines.postgres.binaries import find_binaries
 from boreal.types import parse_lsn
 from tests.e2e.clones import clone
@@ -69,6 +70,7 @@ def _cluster() -> Iterator[LocalCluster]:
         initdb.rename(initdb.with_suffix(".stock"))
         initdb.write_text(_INITDB)
         initdb.chmod(0o755)
+        mark_checked(*directory.glob("engine/postgresql-*"))  # or the start would repair the tree
         cluster = LocalCluster(directory)
         cluster.up(
             "--postgres=bundled",
