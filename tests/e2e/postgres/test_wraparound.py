@@ -13,6 +13,7 @@ import pytest
 
 from boreal.cached_files import mark_checked
 from boreal.engines.postgres.binaries import find_binaries
+from boreal.engines.postgres.trial_start import trial_start
 from boreal.types import parse_lsn
 from tests.e2e.clones import clone
 from tests.e2e.local import LocalCluster, fleet_directory
@@ -66,7 +67,9 @@ _BALANCE = "select count(*), sum(balance) from accounts"
 @pytest.fixture(name="cluster", scope="module")
 def _cluster() -> Iterator[LocalCluster]:
     with fleet_directory() as directory:
-        initdb = find_binaries(directory / "engine").tool("initdb")
+        engine = find_binaries(directory / "engine")
+        trial_start(engine, "")  # its template is the last file that the tree gets
+        initdb = engine.tool("initdb")
         initdb.rename(initdb.with_suffix(".stock"))
         initdb.write_text(_INITDB)
         initdb.chmod(0o755)
