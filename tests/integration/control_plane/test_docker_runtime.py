@@ -1,7 +1,7 @@
 """Goal: the Docker runtime resizes, restarts and stops instances, and finishes interrupted work.
 
 Method: the runtime calls a fake of Docker's Engine API on a Unix socket. A new runtime stands for a
-restarted control plane. tests/deploy/test_compose.py runs it against Docker itself.
+restarted control plane. tests/deploy/compose runs it against Docker itself.
 """
 
 import io

@@ -1,6 +1,6 @@
 """A connection is given up by the kernel once its other end is silent, plain or encrypted.
 
-(That it then is: tests/deploy/test_compose.py, where a node is cut off and comes back.)
+(That it then is: tests/deploy/compose, where a node is cut off and comes back.)
 """
 
 from __future__ import annotations

@@ -1,0 +1,202 @@
+"""Goal: with `RUNTIME=docker`, the control plane runs further clusters and instances.
+
+Method: requests by AWS's tools and `boreal --control`, compared with the containers that Docker
+lists. The tests run in order.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import urlsplit
+
+import pytest
+from psycopg.conninfo import make_conninfo
+
+from tests.deploy.compose.stack import (
+    Running,
+    add_reader,
+    await_containers,
+    described,
+    whole,
+)
+from tests.deploy.composed import ComposedCluster
+from tests.deploy.docker_engine import docker
+from tests.e2e.mysql.cluster import query as mysql_query
+from tests.support.waiting import TIMEOUT_S, until
+
+
+@pytest.mark.long
+def test_auroras_first_commands_create_a_cluster(cluster: ComposedCluster) -> None:
+    account = cluster.account()
+    rds = account.client("rds")
+    account.aws(
+        "rds create-db-cluster --db-cluster-identifier prod-app --engine aurora-postgresql "
+        "--engine-version 16.3 --serverless-v2-scaling-configuration MinCapacity=0.5,"
+        "MaxCapacity=16 --master-username dbadmin --manage-master-user-password "
+        "--vpc-security-group-ids sg-0abc123 --db-subnet-group-name prod-private "
+        "--storage-encrypted --kms-key-id alias/aurora --backup-retention-period 14 "
+        "--deletion-protection"
+    )
+    for name in ("prod-app-writer", "prod-app-reader"):
+        account.aws(
+            f"rds create-db-instance --db-instance-identifier {name} --db-cluster-identifier "
+            "prod-app --db-instance-class db.serverless --engine aurora-postgresql"
+        )
+    for name in ("prod-app-writer", "prod-app-reader"):
+        rds.get_waiter("db_instance_available").wait(
+            DBInstanceIdentifier=name, WaiterConfig={"Delay": 1, "MaxAttempts": TIMEOUT_S}
+        )
+    assert "prod-app" in cluster.boreal("clusters")
+    found = described(rds, "prod-app")
+    assert found["StorageEncrypted"]
+    for sql in ("create role jane login", "grant rds_iam to jane"):
+        account.client("rds-data").execute_statement(
+            resourceArn=found["DBClusterArn"],
+            secretArn=found["MasterUserSecret"]["SecretArn"],
+            sql=sql,
+        )
+    for endpoint, read_only in (("Endpoint", False), ("ReaderEndpoint", True)):
+        host, port = found[endpoint], found["Port"]
+        dsn = make_conninfo(
+            cluster.dsn_at(port),
+            host=host,
+            user="jane",
+            password=rds.generate_db_auth_token(host, port, "jane"),
+            sslmode="verify-full",
+            sslrootcert=str(cluster.secrets / "tls" / "ca.crt"),
+        )
+        assert cluster.query("select pg_is_in_recovery()", dsn) == [(read_only,)]
+
+
+@pytest.mark.long
+def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedCluster) -> None:
+    rds = cluster.account().client("rds")
+    reader = {"DBInstanceIdentifier": "prod-app-reader"}
+
+    def size() -> dict[str, float]:
+        file = "/var/lib/boreal/data/size.json"
+        return json.loads(docker("exec", f"{cluster.prefix}prod-app-db-2", "cat", file))
+
+    def await_status(status: str) -> None:
+        def reached() -> bool:
+            instance = rds.describe_db_instances(**reader)["DBInstances"][0]
+            return instance["DBInstanceStatus"] == described(rds, "prod-app")["Status"] == status
+
+        until(reached, f"prod-app to be {status}")
+
+    def capacities() -> list[float | None]:
+        shown = json.loads(cluster.boreal("capacity", "--cluster=prod-app", "--json"))
+        return [each["capacity_acu"] for each in shown["instances"]]
+
+    assert size()["memory_mib"] == 32 * 1024
+    until(lambda: list(map(bool, capacities())) == [True, True], "both agents to report a capacity")
+    rds.modify_db_instance(**reader, DBInstanceClass="db.t3.medium", ApplyImmediately=True)
+    await_status("available")
+    until(lambda: size()["memory_mib"] == 4096, "the new size")
+    before = cluster.inspect("prod-app-db-2")["Id"]
+    rds.reboot_db_instance(**reader)
+    await_status("available")
+    assert cluster.inspect("prod-app-db-2")["Id"] != before
+    rds.stop_db_cluster(DBClusterIdentifier="prod-app")
+    await_status("stopped")
+    await_containers(cluster, "prod-app-endpoints")
+    rds.start_db_cluster(DBClusterIdentifier="prod-app")
+    await_status("available")
+    rds.modify_db_cluster(DBClusterIdentifier="prod-app", DeletionProtection=False)
+    cluster.note_crashes()
+    cluster.boreal("drop", "prod-app", "--yes")
+    await_containers(cluster)
+
+
+@pytest.mark.long
+def test_the_first_cluster_gets_a_reader_but_cannot_be_stopped(cluster: ComposedCluster) -> None:
+    add_reader(cluster, "main", "fourth")
+    cluster.boreal("wait", "--readers=3")
+    await_containers(cluster, "main-db-4")
+    cluster.account().client("rds").delete_db_instance(DBInstanceIdentifier="fourth")
+    await_containers(cluster)
+    with pytest.raises(AssertionError, match="Docker Compose runs its instances"):
+        cluster.account().aws("rds stop-db-cluster --db-cluster-identifier main")
+
+
+def test_a_taken_port_is_refused_and_leaves_nothing(cluster: ComposedCluster) -> None:
+    port = cluster.control.rpartition(":")[2]
+    with pytest.raises(AssertionError, match=f"port {port} is taken"):
+        cluster.boreal("clone", "refused", f"--port={port}")
+    assert "refused" not in cluster.boreal("clusters")
+    assert cluster.runtime_containers() == {}
+
+
+def interrupted(cluster: ComposedCluster, steps: set[str], request, *arguments) -> None:
+    """Make a request, and kill the control plane at each of these events.
+
+    The request may fail then, and it is not repeated: the catalog alone must finish it.
+    """
+    with cluster.runtime_events() as events, ThreadPoolExecutor(1) as client:
+        client.submit(request, *arguments)
+        while steps:
+            if (event := next(events)) in steps:
+                steps.remove(event)
+                cluster.kill("control")
+                cluster.start("control")
+
+
+@pytest.mark.long
+def test_the_control_plane_is_killed_at_each_step(cluster: ComposedCluster) -> None:
+    def steps(actions: str, *processes: str) -> set[str]:
+        return {f"{action} crash-{name}" for action in actions.split() for name in processes}
+
+    creation = steps("create start", "endpoints", "db-1")
+    interrupted(cluster, creation, cluster.boreal, "clone", "crash")
+    cluster.boreal("wait", "--cluster=crash")
+    await_containers(cluster, "crash-endpoints", "crash-db-1")
+    interrupted(cluster, steps("create start", "db-2"), add_reader, cluster, "crash", "second")
+    cluster.boreal("wait", "--cluster=crash", "--readers=1")
+    await_containers(cluster, "crash-endpoints", "crash-db-1", "crash-db-2")
+    deletion = steps("kill destroy", "db-2", "db-1", "endpoints")
+    interrupted(cluster, deletion, cluster.boreal, "drop", "crash", "--yes")
+    cluster.boreal("wait", "--readers=2")
+    until(lambda: "crash" not in cluster.boreal("clusters"), "the cluster to be deleted")
+    assert cluster.runtime_containers() == {}
+
+
+def test_the_image_runs_mysql(cluster: ComposedCluster) -> None:
+    (dsn, *_) = re.findall(r"mysql://\S+", cluster.boreal("create", "shop", "--engine=mysql"))
+    port = urlsplit(dsn).port
+    found = described(cluster.account().client("rds"), "shop")
+    assert (found["Engine"], found["Port"]) == ("aurora-mysql", port)
+    mysql_query(cluster.dsn_at(port, "mysql"), "create table items as select 7 as n")
+    assert mysql_query(cluster.dsn_at(port, "mysql"), "select n from items") == [(7,)]
+    cluster.note_crashes()
+    cluster.boreal("drop", "shop", "--yes")
+    await_containers(cluster)
+
+
+@pytest.mark.long
+def test_a_clone_is_listed_by_aws_and_outlives_compose_down(cluster: ComposedCluster) -> None:
+    port = int(re.findall(r":(\d+)/postgres", cluster.boreal("clone", "kept"))[0])
+    assert described(cluster.account().client("rds"), "kept")["Port"] == port
+    cluster.query("create table kept as select 1 as n", cluster.dsn_at(port))
+    with cluster.foreign_container():
+        cluster.make("compose-down", timeout_s=TIMEOUT_S)
+    assert cluster.runtime_containers() == {}
+    cluster.up("RUNTIME=docker")
+    assert cluster.query("select n from kept", cluster.dsn_at(port)) == [(1,)]
+
+
+@pytest.mark.long
+def test_a_storage_node_is_drained_to_a_spare(running: Running, cluster: ComposedCluster) -> None:
+    cluster.up("RUNTIME=docker", "COMPOSE_PROFILES=spares")
+
+    def alive() -> set[str]:
+        nodes = json.loads(cluster.boreal("storage", "list", "--json"))["nodes"]
+        return {each["name"] for each in nodes if each["alive"]}
+
+    until(lambda: alive() >= {"sn-7", "sn-8", "sn-9"}, "the spares to report")
+    assert "can be stopped" in cluster.boreal("storage", "drain", "sn-1")
+    cluster.kill("sn-1", "sn-3", "sn-4")
+    running.progress()  # the write quorum needs sn-7 now
+    cluster.start("sn-1", "sn-3", "sn-4")
+    whole(cluster)
