@@ -47,8 +47,8 @@ def _runtime(name: str | None, launch: Path | None) -> Runtime:
 
 
 def _first_range(text: str, runtime: Runtime) -> CapacityRange:
-    if runtime.name in {"local", "kubernetes"}:
-        raise BadUsage(f"--capacity is for Docker Compose, not for the {runtime.name} runtime")
+    if runtime.name == "local":
+        raise BadUsage("--capacity is for containers; a local fleet has `boreal up --capacity`")
     wanted = CapacityRange.parse(text)
     if not wanted.min_acu:
         raise BadUsage(
@@ -97,7 +97,7 @@ def _first_range(text: str, runtime: Runtime) -> CapacityRange:
 @click.option(
     "--capacity",
     metavar="MIN:MAX",
-    help="The first cluster's capacity range, for instances that are started from outside. It "
+    help="The first cluster's capacity range, with Docker Compose or on Kubernetes. It "
     "applies whenever it differs from the last one that was given here.",
 )
 @click.option(

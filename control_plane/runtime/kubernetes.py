@@ -1,7 +1,8 @@
 """The Kubernetes runtime: instances are pods of StatefulSets, endpoints are a Deployment.
 
 The first cluster's objects belong to the manifests. The runtime changes only the replicas of its
-StatefulSet `db`, and the catalog follows when a user changes them.
+StatefulSet `db`, and the catalog follows when a user changes them. Its serverless pods start with
+the resources of the manifests, and are resized in place.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from typing import Final
 
 from boreal import engines
 from boreal.capacity import CapacityRange
-from boreal.client.capacity import range_of, scales_to_zero, set_range
+from boreal.client.capacity import add_instance, range_of, scales_to_zero, set_range
 from boreal.errors import BadUsage, BorealError, NotNow
 from boreal.kubernetes_api import (
     ATTRIBUTE,
@@ -113,14 +114,8 @@ class KubernetesRuntime(Runtime):
         keyless = storage and "master-key" not in str(storage).lower().replace("_", "-")
         if spec.encrypted and before is None and keyless:
             raise BadUsage("encryption needs the component deploy/k8s/encryption in your overlay")
-        staying = _staying(spec)
-        numbers = sorted(ordinal(each.name) for each in staying)
-        fits = numbers == list(range(1, len(staying) + 1)) and all(map(build.is_plain, staying))
-        if spec.name == FIRST and not fits:
-            raise BadUsage(
-                f"the instances of {FIRST} are the StatefulSet db: only the last one can be "
-                "removed, and sizes and tiers are set in the manifests. Other clusters allow both"
-            )
+        if spec.name == FIRST:
+            _check_first(spec, before or spec)
         settings, parser = build.options(spec)[0], engines.lookup(spec.engine).settings
         if misread := [name for name in settings if "=" in name]:
             raise BadUsage(f"{misread[0][:80]!r} is not the name of a setting")
@@ -130,12 +125,15 @@ class KubernetesRuntime(Runtime):
         """Import an earlier release's StatefulSet, and follow the replicas of `db`."""
         listing = await self._list()
         found = first = listing.template("StatefulSet", "db")
+        for each in spec.instances:
+            if spec.name == FIRST and not each.serverless:
+                each.ClearField("size")  # left by a range: its next pod has that of the manifests
         if spec.name != FIRST:
             found = listing.of("StatefulSet", spec.name).get(build.shared_name(spec.name), {})
             if spec.generation or not found:
                 return
             spec.attributes[ATTRIBUTE] = build.imported_options(found, first)
-        elif spec.generation and not _was_scaled(first):
+        elif spec.generation and spec.instances and not _was_scaled(first):
             return
         names = build.covered(found)
         if not names and spec.power != ClusterSpec.RUNNING:
@@ -146,7 +144,7 @@ class KubernetesRuntime(Runtime):
             each.deleting = not each.external and each.name not in names
         now_ms = int(time.time() * 1000)
         for name in sorted(set(names) - {each.name for each in spec.instances}, key=ordinal):
-            spec.instances.add(name=name, tier=DEFAULT_TIER, created_unix_ms=now_ms)
+            add_instance(spec, name=name).created_unix_ms = now_ms
 
     async def apply(self, spec: ClusterSpec, run: Collection[str] | None) -> Placement:
         """The first instance in `run` is never restarted to close a gap in a StatefulSet."""
@@ -175,16 +173,20 @@ class KubernetesRuntime(Runtime):
             if each.name in started and not each.external:
                 placement.instances[each.name].started = True
                 placement.instances[each.name].restarts = _restarts(each, pods.get(each.name))
+        if spec.name == FIRST:
+            placement.error = self._resize_error(spec, pods)
         return placement
 
     async def follow_capacity(self, spec: ClusterSpec, acus: Mapping[str, float]) -> None:
-        """Resize the pods that were started as serverless ones."""
+        """Resize the serverless pods, except one that is about to be replaced by such a pod."""
         listing, bounds = await self._list(), range_of(spec)
         pods = listing.pods(spec.name)
         self._resizer.forget_others({p["metadata"]["uid"] for p in listing.objects["Pod"].values()})
         for each in _staying(spec):
             pod = pods.get(each.name)
-            if bounds and each.serverless and pod and annotation(pod, build.CAPACITY_ANNOTATION):
+            if not (bounds and each.serverless and pod):
+                continue
+            if spec.name == FIRST or annotation(pod, build.CAPACITY_ANNOTATION):
                 await self._resizer.follow(pod, bounds, acus.get(each.name, 0))
 
     async def remove(self, spec: ClusterSpec) -> None:
@@ -206,6 +208,16 @@ class KubernetesRuntime(Runtime):
                     for each in listing.objects["Deployment"].values():
                         changed(label(each, CLUSTER_LABEL) or FIRST)
             await asyncio.sleep(_POLL_S)
+
+    def _resize_error(self, spec: ClusterSpec, pods: Mapping[str, Object]) -> str:
+        """The error for pods of `db` that cannot be resized. New ones would have the same size."""
+        serverless = (each.name for each in spec.instances if each.serverless and each.name in pods)
+        refused = ", ".join(name for name in serverless if self._resizer.was_refused(pods[name]))
+        return refused and (
+            f"Kubernetes refused to resize {refused}, so the maximum capacity may exceed their "
+            "limits. The control plane's log has the reason; remove it and restart these pods, or "
+            "run `boreal capacity none`"
+        )
 
     async def _scale_db(self, spec: ClusterSpec, run: Collection[str], listing: _Listing) -> None:
         db = listing.template("StatefulSet", "db")
@@ -306,10 +318,23 @@ class KubernetesRuntime(Runtime):
 def _check_capacity(spec: ClusterSpec) -> None:
     if scales_to_zero(spec):
         raise BadUsage("auto-pause is not available on Kubernetes, so the minimum is 0.5 ACUs")
-    if spec.name == FIRST and any(each.serverless for each in spec.instances):
+
+
+def _check_first(spec: ClusterSpec, before: ClusterSpec) -> None:
+    """Raise BadUsage unless the instances can be the pods of the StatefulSet `db`."""
+    staying, sizes = _staying(spec), {each.name: each.size for each in before.instances}
+
+    def fits(instance: InstanceSpec) -> bool:
+        is_resized = instance.HasField("size") and instance.size != sizes.get(instance.name)
+        has_tier = instance.tier != DEFAULT_TIER and instance.name != spec.upgrade.temporary_reader
+        return ordinal(instance.name) <= len(staying) and not (
+            has_tier or (is_resized and not instance.serverless)
+        )
+
+    if not all(map(fits, staying)):
         raise BadUsage(
-            f"the instances of {FIRST} cannot be serverless: their sizes are set in the manifests. "
-            "Those of other clusters can, also of a clone"
+            f"the instances of {FIRST} are the StatefulSet db: only the last one can be removed, "
+            "and fixed sizes and tiers are set in the manifests. Other clusters allow both"
         )
 
 

@@ -83,8 +83,6 @@ def test_a_resource_changes_its_range_without_a_restart(k8s, before, after):
     def template():
         return k8s.api.objects(f"{APPS}/statefulsets")["flex-db-1"]["spec"]["template"]
 
-    with pytest.raises(BadUsage, match="sizes are set in the manifests"):
-        k8s.update("main", lambda spec: set_range(spec, SMALL))
     with pytest.raises(AssertionError, match="a multiple of"):
         apply(capacity={"min": 0.7, "max": 1})
     apply(capacity={"min": before - 0.5, "max": before})
@@ -111,6 +109,28 @@ def test_a_resource_changes_its_range_without_a_restart(k8s, before, after):
     until(lambda: range_of(k8s.entries()["flex"].spec) is None, "the range to be removed")
     k8s.api.request("DELETE", f"{RESOURCES}/flex")
     k8s.wait_gone("flex")
+
+
+def test_main_becomes_serverless_and_back_without_a_restart(k8s):
+    def memory_limit():
+        found = k8s.api.objects(f"{CORE}/pods")["db-1"]
+        return found["spec"]["containers"][0]["resources"]["limits"]["memory"]
+
+    pods = k8s.pods("db-")
+    try:
+        k8s.boreal("capacity", "0.5:16")
+        until(lambda: memory_limit() == "32Gi", "the limit of the maximum")
+        k8s.account().client("rds").modify_db_cluster(
+            DBClusterIdentifier="main",
+            ServerlessV2ScalingConfiguration={"MinCapacity": 1, "MaxCapacity": 2},
+        )
+        until(lambda: memory_limit() == "4Gi", "the limit of the new maximum")
+        with pytest.raises(AssertionError, match="set in the manifests"):
+            k8s.boreal("capacity", "--instance=db-1", "8")
+    finally:
+        k8s.update("main", lambda spec: set_range(spec, None))
+    until(lambda: not k8s.entries()["main"].spec.instances[0].HasField("size"), "no size")
+    assert k8s.pods("db-") == pods
 
 
 def test_a_pod_that_cannot_be_resized_is_replaced_for_a_new_maximum(k8s):

@@ -96,6 +96,7 @@ spec:
             - --port=7000
             - --metrics-port=9101
             - --runtime=kubernetes
+          # BOREAL_CAPACITY=MIN:MAX makes `main` serverless. It counts whenever it changes.
           env: []
           ports:
             - name: control
