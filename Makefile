@@ -177,8 +177,10 @@ secrets: setup     ## password, certificates and access keys for the containers,
 	@chmod 0444 $(SECRETS)/access-keys.json
 	@chmod -R a+rX $(SECRETS)/tls/*/
 
-kubernetes: image  ## on three machines of kind: clusters come and go, machines die (ARGS="-k clone")
-	@$(PYTEST) tests/kubernetes -m kubernetes -q -s $(ARGS)
+# BUILD=no uses the existing image. DRIVER, CONTEXT and OVERLAY choose another cluster than kind.
+kubernetes: $(if $(filter no,$(BUILD)),$(STAMP),image)  ## on real kubelets: clusters come and go, nodes die (ARGS="-k clone")
+	@BOREAL_TEST_DRIVER="$(DRIVER)" BOREAL_TEST_CONTEXT="$(CONTEXT)" BOREAL_TEST_OVERLAY="$(OVERLAY)" \
+		$(PYTEST) tests/kubernetes -m kubernetes -q -s $(ARGS)
 
 compose-start: image secrets
 	$(if $(filter-out docker,$(RUNTIME)),$(error RUNTIME is docker or empty))

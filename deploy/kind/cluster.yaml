@@ -4,7 +4,7 @@ apiVersion: kind.x-k8s.io/v1alpha4
 name: boreal
 nodes:
   - role: control-plane
-    # The writer's and the readers' endpoint (deploy/k8s/overlays/kind/services.yaml).
+    # The writer's and the readers' endpoint (deploy/k8s/overlays/kind/kustomization.yaml).
     extraPortMappings:
       - {containerPort: 30432, hostPort: 55432, listenAddress: 127.0.0.1, protocol: TCP}
       - {containerPort: 30433, hostPort: 55433, listenAddress: 127.0.0.1, protocol: TCP}

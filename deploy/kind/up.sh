@@ -32,19 +32,8 @@ minor=$("${kubectl[@]}" get --raw /version | sed -n 's/.*"minor": *"\([0-9]*\).*
 [ "${minor:-0}" -ge "$oldest_minor" ] || fail "this cluster runs Kubernetes 1.$minor, and Boreal needs \
 1.$oldest_minor; run $here/down.sh, and install kind v0.31 or later"
 
-kind load docker-image "$image" --name boreal
-# Where one control plane ran by itself its Service has an address, and cannot lose it.
-address=$("${kubectl[@]}" --namespace boreal get service control --ignore-not-found \
-  --output jsonpath='{.spec.clusterIP}')
-if [ "${address:-None}" != None ]; then
-  "${kubectl[@]}" --namespace boreal delete service control
-fi
-"${kubectl[@]}" apply --kustomize "$overlay"
-for workload in statefulset/etcd statefulset/control statefulset/sn statefulset/db deployment/endpoints \
-  deployment/aws statefulset/replicator statefulset/warehouse; do
-  "${kubectl[@]}" --namespace boreal rollout status "$workload" --timeout 600s || fail \
-    "$workload is not ready; see: kubectl --context kind-boreal --namespace boreal get pods,events"
-done
+"$here/driver.sh" load "$image"
+"$root/deploy/k8s/install.sh" kind-boreal "$overlay"
 
 at="sslmode=verify-full sslrootcert=$overlay/secrets/ca.crt host=localhost user=boreal dbname=postgres"
 cat <<END

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import socket
 import ssl
 from functools import cache
 from typing import Any
-from urllib.parse import unquote, urlsplit
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 import pymysql
-from pymysql.constants import CLIENT, ER
+from pymysql.constants import CLIENT, CR, ER
 
 from boreal.engines import MYSQL
 from lab.sessions.session import CONNECT_TIMEOUT_S, Session, SqlError
@@ -42,13 +43,29 @@ class _Connection(pymysql.Connection):
         """PyMySQL applies these to each following read and write."""
         self._read_timeout = self._write_timeout = min(max(seconds, _MIN_WAIT_S), _MAX_WAIT_S)
 
+    def dial(self, silence_ms: int) -> socket.socket:
+        """Open a socket with a TCP user timeout, for which PyMySQL has no option."""
+        try:
+            opened = socket.create_connection((self.host, self.port), silence_ms / 1000)
+        except OSError as error:
+            raise pymysql.OperationalError(CR.CR_CONN_HOST_ERROR, str(error)) from error
+        opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, silence_ms)
+        # The timeout runs only while something is unacknowledged, so probe each second.
+        opened.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_NODELAY):
+            opened.setsockopt(socket.IPPROTO_TCP, option, 1)
+        return opened
+
     def _create_ssl_ctx(self, _options: object) -> ssl.SSLContext:
         """PyMySQL's own loads all of the system's certificates for each connection attempt."""
         return _tls_context()
 
 
 class MysqlSession(Session):
-    """`dsn` is `mysql://USER:PASSWORD@HOST:PORT/DATABASE`."""
+    """`dsn` is `mysql://USER:PASSWORD@HOST:PORT/DATABASE`.
+
+    With `?tcp_user_timeout=MS`, the session fails once the peer's kernel is silent for that long.
+    """
 
     ENGINE = MYSQL
 
@@ -66,7 +83,10 @@ class MysqlSession(Session):
                 connect_timeout=timeout_s,
                 read_timeout=timeout_s,
                 write_timeout=timeout_s,
+                defer_connect=True,
             )
+            silence_ms = int(dict(parse_qsl(url.query)).get("tcp_user_timeout", 0))
+            self._connection.connect(self._connection.dial(silence_ms) if silence_ms else None)
         except pymysql.Error as error:
             raise _converted(error) from error
 

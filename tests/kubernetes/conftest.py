@@ -1,8 +1,9 @@
-"""One installation for all tests that run against the API server."""
+"""One installation for all tests that run against the API server, and one on real kubelets."""
 
 import pytest
 
 from boreal.engines.postgres.installation import bundled
+from tests.kubernetes import kind
 from tests.kubernetes.installation import installation
 
 
@@ -25,3 +26,20 @@ def k8s(installed):
     yield installed
     installed.node.held.clear()
     print(installed.node.logs())
+
+
+@pytest.fixture(scope="session")
+def dsn():
+    """Boreal runs on real kubelets. The connection string of the writer of `main`."""
+    with kind.kind_cluster():
+        yield kind.main_dsn()
+
+
+@pytest.fixture
+def client(dsn, request):
+    """A ledger client of a healthy `main` on real kubelets, which writes throughout the test."""
+    kind.wait_healthy()
+    with kind.ledger(dsn) as ledger:
+        yield ledger
+    stall = f"longest write stall {ledger.longest_stall_s():.1f} s"
+    print(f"\n{request.node.name}: none of {len(ledger.commits)} commits lost, {stall}")

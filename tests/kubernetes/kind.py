@@ -1,148 +1,259 @@
-"""Boreal on kind: the existing cluster, or a temporary one."""
+"""Boreal on real kubelets: kind's, or those of any cluster with a driver (docs/kubernetes.md)."""
 
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from functools import cache
+from pathlib import Path
 from typing import Any
 
-import psycopg
-
-from boreal.names import HOST
+from boreal.engines import MYSQL, POSTGRES
+from boreal.names import HOST, connection_string
+from lab.sessions import connect, retrying
+from lab.workloads.ledger_run import LedgerRun
 from tests.deploy.docker_engine import docker, run
 from tests.deploy.manifests import DEPLOY, NAMESPACE
-from tests.support import sql
 from tests.support.aws_account import Account
 from tests.support.ports import free_ports
 from tests.support.services import unavailable
-from tests.support.waiting import until
+from tests.support.waiting import TIMEOUT_S, until
 
-MACHINES = ("boreal-worker", "boreal-worker2", "boreal-worker3")
-_IMAGE = "boreal:dev"
-_KIND = "kind-boreal"
-_WRITER_PORT = 55432
+IMAGE = "boreal:dev"
+KIND_OVERLAY = DEPLOY / "k8s/overlays/kind"
+SECRETS = KIND_OVERLAY / "secrets"
+_KIND_DRIVER = str(DEPLOY / "kind/driver.sh")
+_DRIVER = os.environ.get("BOREAL_TEST_DRIVER") or _KIND_DRIVER
+CONTEXT = os.environ.get("BOREAL_TEST_CONTEXT") or "kind-boreal"
+OVERLAY = Path(os.environ.get("BOREAL_TEST_OVERLAY") or KIND_OVERLAY).resolve()
+KUBECTL = ("kubectl", "--context", CONTEXT, "--namespace", NAMESPACE)
+_CONTROL_PLANE_NODE = "node-role.kubernetes.io/control-plane"
+_ZONE = "topology.kubernetes.io/zone"
+_DEAD_PEER = {
+    POSTGRES: "tcp_user_timeout=2000&keepalives_idle=1&keepalives_interval=1",
+    MYSQL: "tcp_user_timeout=2000",
+}
+"""A connection through an endpoint pod that lost power gets no reset: the client must notice."""
 _AWS_PORT = 7300
-_SECRETS = DEPLOY / "k8s/overlays/kind/secrets"
-_UP_S = 1500.0
-_SOON_S = 180.0
+_INSTALL_S = 1500.0
 
 Object = dict[str, Any]
+_powered_off: set[str] = set()
 
 
-def kubectl(*arguments: str, check: bool = True, timeout_s: float = _SOON_S) -> str:
+def kubectl(*arguments: str, check: bool = True, timeout_s: float = TIMEOUT_S) -> str:
     """Run kubectl in Boreal's namespace, and return its output."""
-    command = ["kubectl", "--context", _KIND, "--namespace", NAMESPACE, *arguments]
-    return run(command, timeout_s=timeout_s, check=check)
+    return run([*KUBECTL, *arguments], timeout_s=timeout_s, check=check)
+
+
+def objects(kind: str, *arguments: str) -> dict[str, Object]:
+    """The objects of a kind, by name."""
+    found = json.loads(kubectl("get", kind, "--output=json", *arguments))
+    return {each["metadata"]["name"]: each for each in found["items"]}
 
 
 def names(kind: str, *arguments: str) -> set[str]:
     """The names of the objects of a kind."""
-    found = json.loads(kubectl("get", kind, "--output=json", *arguments))
-    return {each["metadata"]["name"] for each in found["items"]}
+    return set(objects(kind, *arguments))
+
+
+def is_ready(pod: Object) -> bool:
+    conditions = {each["type"]: each["status"] for each in pod["status"].get("conditions", ())}
+    gone = "deletionTimestamp" in pod["metadata"] or pod["spec"].get("nodeName") in _powered_off
+    return conditions.get("Ready") == "True" and not gone
+
+
+def placement() -> dict[str, str | None]:
+    """The node of each pod."""
+    return {name: pod["spec"].get("nodeName") for name, pod in objects("pods").items()}
+
+
+def rolled_out(*workloads: str) -> None:
+    """Wait until all pods of each KIND/NAME are up to date and ready."""
+    for workload in workloads:
+        kubectl("rollout", "status", workload, "--timeout=600s", timeout_s=620)
+
+
+@cache
+def workers() -> list[str]:
+    """The names of the driver's nodes 1 to 3."""
+    return sorted(names("nodes", f"--selector={_ZONE},!{_CONTROL_PLANE_NODE}"))
+
+
+def driver(*arguments: str) -> None:
+    run([_DRIVER, *arguments], timeout_s=_INSTALL_S)
+
+
+@contextmanager
+def powered_off(node: str) -> Iterator[None]:
+    """The node loses power, and boots with its disk after the block."""
+    number = str(workers().index(node) + 1)
+    _powered_off.add(node)
+    try:
+        driver("kill-node", number)
+        yield
+    finally:
+        driver("start-node", number)
+        _powered_off.remove(node)
 
 
 def boreal(*arguments: str) -> str:
-    """The command, run beside a control plane."""
-    return kubectl("exec", "control-0", "--", "boreal", "--control", "control:7000", *arguments)
+    """Run the command in the pod of a live control plane."""
+    pods = objects("pods", "--selector=app.kubernetes.io/component=control")
+    pod = max(pods, key=lambda name: is_ready(pods[name]))
+    return kubectl("exec", pod, "--", "boreal", "--control", "control:7000", *arguments)
+
+
+def status(cluster: str = "main") -> Object:
+    return json.loads(boreal("status", "--json", f"--cluster={cluster}"))
+
+
+def is_healthy(cluster: str = "main", instances: int = 3) -> bool:
+    """Whether six storage nodes have the cluster's WAL, and that many instances serve."""
+    try:
+        found = status(cluster)
+    except (AssertionError, ValueError):  # no control plane leads, or that pod is restarting
+        return False
+    lags = [row["lag_bytes"] for row in found["storage"] if row["alive"]]
+    near = all(lag is not None and lag < 1 << 20 for lag in lags)
+    serving = [row for row in found["compute"] if row["alive"] and row["takes_clients"]]
+    return near and len(lags) == 6 and len(serving) == instances
+
+
+def wait_healthy() -> None:
+    """Wait until every pod is ready and `main` is healthy."""
+
+    def all_ready() -> bool:
+        return all(map(is_ready, objects("pods").values()))
+
+    # Twice: just after a node has booted, its pods still have the status from before.
+    until(lambda: all_ready() and is_healthy() and all_ready(), "all pods to serve", 2 * TIMEOUT_S)
 
 
 def password() -> str:
-    return (_SECRETS / "master-password").read_text().strip()
+    return (SECRETS / "master-password").read_text().strip()
+
+
+@cache
+def _gateway() -> str:
+    """The address of a node that no test stops."""
+    node = next(node for name, node in objects("nodes").items() if name not in workers())
+    addresses = node["status"]["addresses"]
+    return next(each["address"] for each in addresses if each["type"] == "InternalIP")
+
+
+def node_port(service: str) -> tuple[str, int]:
+    """Make the Service a NodePort, once it exists, and return that host and port."""
+    until(lambda: service in names("services"), f"the Service {service}")
+    patch = '--patch={"spec": {"type": "NodePort"}}'
+    port = kubectl(
+        "patch", "service", service, patch, "--output=jsonpath={.spec.ports[0].nodePort}"
+    )
+    return _gateway(), int(port)
+
+
+def service_dsn(service: str, engine: str = POSTGRES) -> str:
+    """The master user's connection string, through kube-proxy to any pod of the Service."""
+    return f"{connection_string(engine, *node_port(service), password())}?{_DEAD_PEER[engine]}"
 
 
 def main_dsn() -> str:
-    """The first cluster's, at the port that kind publishes."""
-    return f"postgresql://boreal:{password()}@{HOST}:{_WRITER_PORT}/postgres"
+    return service_dsn("boreal-writer")
+
+
+def query(dsn: str, statement: str) -> list[tuple[Any, ...]]:
+    """The rows, once the server answers. For either engine."""
+    retrying(dsn, lambda session: session.run("select 1"), TIMEOUT_S)
+    with closing(connect(dsn, TIMEOUT_S)) as session:
+        return session.run(statement)
+
+
+@contextmanager
+def ledger(dsn: str) -> Iterator[LedgerRun]:
+    """A client that writes throughout the block. Then every acknowledged commit must be there."""
+    query(dsn, "select 1")
+    with LedgerRun(dsn, rate=20, timeout_s=30) as client:
+        client.progress(5)
+        yield client
+        client.progress(5)
+    assert client.violations() == []
+
+
+def apply_objects(*items: Object) -> None:
+    """Apply objects that name their namespace. CalledProcessError if one is refused."""
+    text = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
+    command = ["kubectl", "--context", CONTEXT, "apply", "--filename=-"]
+    subprocess.run(command, input=text, text=True, check=True, timeout=TIMEOUT_S)
 
 
 def apply(name: str, spec: Mapping[str, Any]) -> None:
     """Apply a BorealCluster. CalledProcessError if the API server refuses it."""
-    resource = {
-        "apiVersion": "boreal.dev/v1",
-        "kind": "BorealCluster",
-        "metadata": {"name": name},
-        "spec": spec,
-    }
-    command = ["kubectl", "--context", _KIND, "--namespace", NAMESPACE, "apply", "--filename=-"]
-    subprocess.run(command, input=json.dumps(resource), text=True, check=True, timeout=60)
+    resource = {"apiVersion": "boreal.dev/v1", "kind": "BorealCluster", "spec": spec}
+    apply_objects(resource | {"metadata": {"name": name, "namespace": NAMESPACE}})
 
 
 @contextmanager
 def applied(name: str, spec: Mapping[str, Any]) -> Iterator[str]:
-    """A BorealCluster for the block. Yields its connection string."""
+    """A BorealCluster for the block. Yields its writer's connection string."""
     apply(name, spec)
     try:
-        with _forwarded(f"service/{name}-writer") as port:
-            yield f"postgresql://boreal:{password()}@{HOST}:{port}/postgres"
+        yield service_dsn(f"{name}-writer", spec.get("engine", POSTGRES))
     finally:
-        kubectl("delete", "borealcluster", name, "--timeout=170s")
+        kubectl("delete", "borealcluster", name, "--timeout=230s")
 
 
 @contextmanager
 def aws_account() -> Iterator[Account]:
     """AWS's tools, set up as in docs/kubernetes.md."""
-    exports = (_SECRETS / "aws.env").read_text()
-    with _forwarded("service/boreal-aws", _AWS_PORT) as port:
+    exports = (SECRETS / "aws.env").read_text()
+    rolled_out("deployment/aws")
+    with forwarded("service/boreal-aws", _AWS_PORT) as port:
         yield Account(exports.replace(f":{_AWS_PORT}", f":{port}"))
 
 
 @contextmanager
-def _forwarded(service: str, to: int = 5432) -> Iterator[int]:
-    """A port of this machine that leads to a Service, from when it has a pod on."""
-    until(lambda: _leads_somewhere(service), f"{service} to lead to a pod")
+def forwarded(target: str, to: int) -> Iterator[int]:
+    """A loopback port that leads to one running pod of KIND/NAME."""
     (port,) = free_ports(1)
-    command = ["kubectl", "--context", _KIND, "--namespace", NAMESPACE]
-    forwarding = subprocess.Popen([*command, "port-forward", service, f"{port}:{to}"])
-    try:
-        yield port
-    finally:
-        forwarding.terminate()
-        forwarding.wait()
+    command = [*KUBECTL, "port-forward", f"--address={HOST}", target, f"{port}:{to}"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as forwarding:
+        try:
+            assert "Forwarding" in forwarding.stdout.readline()
+            yield port
+        finally:
+            forwarding.terminate()
 
 
-def _leads_somewhere(service: str) -> bool:
-    name = service.partition("/")[2]
-    selector = f"kubernetes.io/service-name={name}"
-    slices = json.loads(kubectl("get", "endpointslices", f"--selector={selector}", "--output=json"))
-    endpoints = [each for found in slices["items"] for each in found.get("endpoints") or ()]
-    return any(each["conditions"].get("ready") for each in endpoints)
-
-
-def query(dsn: str, statement: str) -> list[tuple[Any, ...]]:
-    """The rows, once the server answers."""
-    return sql.query(lambda: psycopg.connect(dsn, connect_timeout=10, autocommit=True), statement)
-
-
-def is_healthy() -> bool:
-    """Whether all storage nodes have the WAL, and all instances serve."""
-    try:
-        status = json.loads(boreal("status", "--json"))
-    except (AssertionError, ValueError):  # that control plane is among what is missing
-        return False
-    lags = [row["lag_bytes"] for row in status["storage"] if row["alive"]]
-    near = all(lag is not None and lag < 65536 for lag in lags)
-    serving = [row for row in status["compute"] if row["alive"] and row["takes_clients"]]
-    return near and len(lags) == 6 and len(serving) == 3
+def install(overlay: Path = OVERLAY) -> None:
+    run([str(DEPLOY / "k8s/secrets.sh"), str(SECRETS)], timeout_s=TIMEOUT_S)
+    run([str(DEPLOY / "k8s/install.sh"), CONTEXT, str(overlay)], timeout_s=_INSTALL_S)
 
 
 @contextmanager
 def kind_cluster() -> Iterator[None]:
-    """Boreal runs within the block. Skips the test if a prerequisite is missing."""
-    for program in ("docker", "kind", "kubectl"):
+    """Boreal runs within the block. An existing installation is used as it is."""
+    on_kind = _DRIVER == _KIND_DRIVER
+    for program in ("docker", "kubectl", "kind" if on_kind else _DRIVER):
         if shutil.which(program) is None:
             unavailable(f"{program} is not installed")
     if "Server Version" not in docker("info", check=False):
         unavailable("no Docker engine answers")
-    if _IMAGE not in docker("images", "--format={{.Repository}}:{{.Tag}}"):
-        unavailable(f"there is no image {_IMAGE}: `make image`")
-    if "boreal" in run(["kind", "get", "clusters"], timeout_s=60).split():
-        yield
-        return
+    temporary = on_kind and "boreal" not in run(["kind", "get", "clusters"], timeout_s=60).split()
     try:
-        run([str(DEPLOY / "kind" / "up.sh")], timeout_s=_UP_S)
+        if temporary:
+            run([str(DEPLOY / "kind/up.sh")], timeout_s=_INSTALL_S)
+        elif "control" not in names("statefulsets"):
+            driver("load", IMAGE)
+            install()
+        elif not SECRETS.exists():
+            raise AssertionError(
+                f"another checkout installed Boreal; copy its secrets to {SECRETS}"
+            )
         yield
     finally:
-        run([str(DEPLOY / "kind" / "down.sh")], timeout_s=_SOON_S)
+        if temporary:
+            run([str(DEPLOY / "kind/down.sh")], timeout_s=TIMEOUT_S)

@@ -1,33 +1,30 @@
-"""Goal: on Kubernetes no machine's loss stops Boreal, and clusters come and go by kubectl alone.
+"""Goal: on real kubelets, clusters come and go by kubectl alone, and AWS's tools and the lab work.
 
-Method: kind's machines are containers, which are killed and started again while clients write down
-every acknowledged commit (the lab's ledger). `make kubernetes` prints how long writes stood still.
+Method: the installation of kind.py, used from outside.
 """
 
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from lab.workloads.ledger_run import LedgerRun
-from tests.deploy.docker_engine import docker, run
+from tests.deploy.docker_engine import run
 from tests.deploy.image import REPOSITORY
 from tests.e2e.local import BOREAL
 from tests.kubernetes.kind import (
-    MACHINES,
+    CONTEXT,
     applied,
     apply,
     aws_account,
     boreal,
     is_healthy,
-    kind_cluster,
     kubectl,
-    main_dsn,
     names,
+    node_port,
     query,
 )
 from tests.support.waiting import until
@@ -35,22 +32,6 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(1800)]
 
 _EXPERIMENT_S = 300.0
-
-
-@pytest.fixture(scope="module")
-def dsn() -> Iterator[str]:
-    with kind_cluster():
-        yield main_dsn()
-
-
-@pytest.fixture
-def client(dsn: str, request: pytest.FixtureRequest) -> Iterator[LedgerRun]:
-    """Writes throughout the test. In the end every acknowledged commit must be there."""
-    with LedgerRun(dsn, rate=100, timeout_s=8) as client:
-        client.progress(10)
-        yield client
-    assert client.violations() == []
-    print(f"\n{request.node.name}: writes stalled for at most {client.longest_stall_s():.1f} s")
 
 
 def test_a_clone_comes_and_goes(dsn: str) -> None:
@@ -107,36 +88,6 @@ def test_invalid_resources_are_refused(dsn: str) -> None:
     kubectl("delete", "borealcluster", "late", "--timeout=60s")
 
 
-@pytest.mark.parametrize("machine", MACHINES)
-def test_a_machine_dies_and_comes_back(client: LedgerRun, machine: str) -> None:
-    until(is_healthy, "everything to be healthy")
-    client.progress()
-    docker("kill", machine)
-    try:
-        client.progress()
-    finally:
-        docker("start", machine)
-    until(is_healthy, "everything to be healthy again")
-
-
-def test_a_machine_never_comes_back(client: LedgerRun) -> None:
-    until(is_healthy, "everything to be healthy")
-    kubectl("set", "env", "deployment/operator", "BOREAL_REPLACE_AFTER=15s")
-    machine = MACHINES[-1]
-    docker("kill", machine)
-    try:
-        kubectl("delete", "node", machine)
-        client.progress()
-        until(is_healthy, "everything to be healthy elsewhere")
-        # Some builds of etcd have no option to join the others.
-        joins = "initial-cluster-state" in kubectl("exec", "etcd-0", "--", "etcd", "--help")
-        for workload in ("sn", "control", *(("etcd",) if joins else ())):
-            kubectl("rollout", "status", f"statefulset/{workload}", "--timeout=170s")
-    finally:
-        docker("start", machine)
-        kubectl("set", "env", "deployment/operator", "BOREAL_REPLACE_AFTER=1h")
-
-
 def test_instances_are_updated_one_by_one(client: LedgerRun) -> None:
     kubectl("rollout", "restart", "statefulset/db")
     kubectl("rollout", "status", "statefulset/db", "--timeout=600s", timeout_s=620)
@@ -146,7 +97,13 @@ def test_instances_are_updated_one_by_one(client: LedgerRun) -> None:
 def test_an_experiment_is_run_against_it(dsn: str, tmp_path: Path) -> None:
     until(is_healthy, "the cluster to be healthy")
     file = REPOSITORY / "tests/support/lab/in-containers.yaml"
-    options = ("--against=kubernetes", f"--report={tmp_path}/report.html")
+    host, port = node_port("boreal-writer")
+    options = (
+        "--against=kubernetes",
+        f"--context={CONTEXT}",
+        f"--endpoint={host}:{port}",
+        f"--report={tmp_path}/report.html",
+    )
     told = run(
         [BOREAL, "experiment", "run", str(file), *options],
         timeout_s=_EXPERIMENT_S,
