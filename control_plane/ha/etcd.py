@@ -16,6 +16,7 @@ import grpc
 
 from boreal.errors import BadUsage, BorealError, Unreachable
 from boreal.observability import logs
+from boreal.rpc.edge import DEFAULT_KEEPALIVE, connection_options
 from boreal.rpc.generated import etcd_pb2, etcd_pb2_grpc
 from boreal.rpc.identity import PEER_NAME, Identity
 
@@ -30,7 +31,11 @@ _PAUSE_S: Final = 0.05
 _MAINTENANCE_S: Final = 30.0
 _RECLAIM_AGAIN_S: Final = 60.0
 """The pause after an attempt that freed too little: defragmenting blocks a member."""
-_REPLY_BYTES: Final = 32 << 20
+_OPTIONS: Final[dict[str, int | str]] = {
+    "grpc.max_receive_message_length": 32 << 20,
+    # An unused member may lose power and return at another address, unnoticed by its connection.
+    "grpc.client_idle_timeout_ms": 5000,
+}
 _NO_SPACE: Final = "database space exceeded"
 _COMPACTED: Final = "required revision has been compacted"
 _PAGE_KEYS: Final = 8
@@ -85,7 +90,7 @@ class _Compacted(BadUsage):
 class _Member:
     def __init__(self, address: str, credentials: grpc.ChannelCredentials | None) -> None:
         self.address = address
-        options: list[tuple[str, int | str]] = [("grpc.max_receive_message_length", _REPLY_BYTES)]
+        options = [*(dict(connection_options(DEFAULT_KEEPALIVE, bulk=False)) | _OPTIONS).items()]
         if credentials is None:
             self._channel = grpc.insecure_channel(address, options)
         else:
@@ -103,7 +108,7 @@ class _Member:
 
 
 class Etcd:
-    """A client for one thread at a time.
+    """A client that threads share, so that only one of them has to find out that a member is dead.
 
     A call blocks for a few seconds at most and then raises Unreachable; the request may still take
     effect. A write that finds etcd full takes longer, because it first frees space.
@@ -117,6 +122,10 @@ class Etcd:
         self._members = [_Member(each, credentials) for each in address.members]
         self._at = 0
         self._reclaim_from = 0.0
+
+    def prefer(self, address: str) -> None:
+        """Call this member next: it is known to answer."""
+        self._at = [member.address for member in self._members].index(address)
 
     def transact(self, request: etcd_pb2.TxnRequest) -> etcd_pb2.TxnResponse:
         """Run a transaction, possibly more than once: its comparisons must make that harmless."""
@@ -231,7 +240,8 @@ class Etcd:
     def _call(self, call: Callable[[_Member], _Answer]) -> _Answer:
         deadline = time.monotonic() + _RETRY_FOR_S
         while True:
-            member = self._members[self._at % len(self._members)]
+            at = self._at
+            member = self._members[at]
             try:
                 return call(member)
             except grpc.RpcError as error:
@@ -239,7 +249,8 @@ class Etcd:
                 why = error.details() if isinstance(error, grpc.Call) else str(error)
                 if code not in _TRANSIENT:
                     raise _refusal(member.address, why or "") from error
-                self._at += 1
+                if self._at == at:
+                    self._at = (at + 1) % len(self._members)
                 if time.monotonic() >= deadline:
                     raise Unreachable(f"etcd at {member.address} does not answer: {why}") from error
                 time.sleep(_PAUSE_S)

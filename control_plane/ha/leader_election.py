@@ -33,10 +33,8 @@ def leader_key(prefix: str) -> bytes:
 class Leadership:
     """The leader's lease. It ends with `resign`, or is lost: then a thread calls `on_lost`."""
 
-    def __init__(
-        self, address: EtcdAddress, connect: Callable[[], Etcd], lease: int, revision: int
-    ) -> None:
-        self._connect = connect
+    def __init__(self, address: EtcdAddress, etcd: Etcd, lease: int, revision: int) -> None:
+        self._etcd = etcd
         self._lease = lease
         self._ended = threading.Event()
         self._thread: threading.Thread | None = None
@@ -59,32 +57,25 @@ class Leadership:
         self._ended.set()
         if self._thread is not None:
             self._thread.join()
-        etcd = self._connect()
         try:
-            etcd.revoke(self._lease)
+            self._etcd.revoke(self._lease)
         except BorealError as error:
             _log.info("the lease ends by itself", why=error.message)
-        finally:
-            etcd.close()
 
     def _renew(self, on_lost: Callable[[str], None]) -> None:
-        etcd = self._connect()
         renewed_at = time.monotonic()
-        try:
-            while not self._ended.wait(_RENEW_S):
-                try:
-                    if not etcd.renew(self._lease):
-                        on_lost("another control plane may lead")
-                        return
-                    renewed_at = time.monotonic()
-                except BorealError as error:
-                    # Without etcd no other control plane can lead, but this one cannot commit.
-                    _log.warning("etcd is unreachable", why=error.message)
-                    if time.monotonic() - renewed_at > TTL_S:
-                        on_lost(error.message)
-                        return
-        finally:
-            etcd.close()
+        while not self._ended.wait(_RENEW_S):
+            try:
+                if not self._etcd.renew(self._lease):
+                    on_lost("another control plane may lead")
+                    return
+                renewed_at = time.monotonic()
+            except BorealError as error:
+                # Without etcd no other control plane can lead, but this one cannot commit.
+                _log.warning("etcd is unreachable", why=error.message)
+                if time.monotonic() - renewed_at > TTL_S:
+                    on_lost(error.message)
+                    return
 
 
 class StandBy(NamedTuple):
@@ -95,9 +86,7 @@ class StandBy(NamedTuple):
     """The etcd revision at which another one led; 0 if there is no leader."""
 
 
-def attempt(
-    address: EtcdAddress, connect: Callable[[], Etcd], etcd: Etcd, name: str, founder: str
-) -> Leadership | StandBy:
+def attempt(address: EtcdAddress, etcd: Etcd, name: str, founder: str) -> Leadership | StandBy:
     """Become the leader if there is none; otherwise say why not.
 
     While etcd has no state, only the `founder` may lead, if one is named.
@@ -118,10 +107,10 @@ def attempt(
     )
     done = etcd.transact(etcd_pb2.TxnRequest(compare=[free], success=[put], failure=[look]))
     if done.succeeded:
-        return Leadership(address, connect, lease, done.header.revision)
+        return Leadership(address, etcd, lease, done.header.revision)
     leader = _leader(done)
     if leader.lease == lease:  # it was done at the first attempt, whose answer was lost
-        return Leadership(address, connect, lease, leader.create_revision)
+        return Leadership(address, etcd, lease, leader.create_revision)
     etcd.revoke(lease)
     return _behind(leader, done)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -13,32 +14,39 @@ from boreal.rpc.identity import PEER_NAME, Identity
 from control_plane.ha.etcd import EtcdAddress
 
 _RETRY_S: Final = 0.3
+_REWATCH_S: Final = 3.0
 _KEEPALIVE: Final[list[tuple[str, Any]]] = [
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 3_000),
+    ("grpc.http2.max_pings_without_data", 0),
 ]
 """Detects a dead connection while the watch is idle."""
 
 
 async def wait_for_change(
-    address: EtcdAddress, identity: Identity | None, key: bytes, after: int
+    address: EtcdAddress,
+    identity: Identity | None,
+    key: bytes,
+    after: int,
+    on_reported: Callable[[str], None],
 ) -> None:
-    """Return once `key` has changed since revision `after`.
+    """Return once `key` has changed since revision `after`; `on_reported` gets who reported it.
 
-    It watches at every etcd member, in case one hangs. If none answers, it returns after a moment.
+    It watches at every etcd member, in case one hangs. If one fails, it returns a little later, so
+    that the caller watches that member again before the others fail too.
     """
+
+    async def watch(member: str) -> None:
+        if await _watch_member(address, member, identity, key, after):
+            on_reported(member)
+            return
+        failed.add(member)
+        await asyncio.sleep(_REWATCH_S if failed < set(address.members) else _RETRY_S)
+
+    failed: set[str] = set()
     async with asyncio.TaskGroup() as group:
-        watching = {
-            group.create_task(_watch_member(address, member, identity, key, after))
-            for member in address.members
-        }
-        pending = watching
-        while pending:
-            done, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
-            if any(task.result() for task in done):
-                break
-        else:
-            await asyncio.sleep(_RETRY_S)
+        watching = {group.create_task(watch(member)) for member in address.members}
+        _, pending = await asyncio.wait(watching, return_when=asyncio.FIRST_COMPLETED)
         for task in pending:
             task.cancel()
 

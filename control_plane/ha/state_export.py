@@ -31,7 +31,7 @@ def export_state(address: EtcdAddress, identity: Identity | None, data_dir: Path
         return
     data_dir.mkdir(parents=True, exist_ok=True)
     etcd = Etcd(address, identity)
-    led = attempt(address, lambda: Etcd(address, identity), etcd, socket.gethostname(), "")
+    led = attempt(address, etcd, socket.gethostname(), "")
     if not isinstance(led, Leadership):
         raise BadUsage(f"{led.why}; stop all control planes that share this state first")
     lost: list[str] = []

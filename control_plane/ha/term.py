@@ -91,9 +91,7 @@ async def await_leadership(
     logged, led_at = StandBy(""), float("-inf")
     while not end.is_set():
         try:
-            found = await asyncio.to_thread(
-                attempt, address, lambda: Etcd(address, identity), etcd, name, founder
-            )
+            found = await asyncio.to_thread(attempt, address, etcd, name, founder)
         except BorealError as error:
             found = StandBy(error.message)
         if isinstance(found, Leadership):
@@ -106,7 +104,8 @@ async def await_leadership(
             _log.info("this control plane stands by", why=found.why)
         if found.led_at:
             key = leader_key(address.prefix)
-            await first_of(end.wait(), wait_for_change(address, identity, key, found.led_at))
+            changed = wait_for_change(address, identity, key, found.led_at, etcd.prefer)
+            await first_of(end.wait(), changed)
             led_at = time.monotonic()
         else:
             await first_of(end.wait(), asyncio.sleep(_RETRY_S))

@@ -250,7 +250,7 @@ async def test_a_change_that_is_asked_for_twice_is_made_once(tmp_path: Path, etc
         return _Forgetful(address, None)
 
     lost: list[str] = []
-    leader = await asyncio.to_thread(attempt, address, connect, connect(), "me", "")
+    leader = await asyncio.to_thread(attempt, address, connect(), "me", "")
     assert isinstance(leader, Leadership)
     backend = EtcdBackend(connect(), address.prefix, leader.guard, lost.append)
     backend.fill(tmp_path / "one", tmp_path / "nothing")
@@ -289,7 +289,7 @@ def client_of(etcd: Etcd) -> etcd_client.Etcd:
 @contextmanager
 def leading(etcd: Etcd, directory: Path, former: Path | None = None) -> Iterator[EtcdBackend]:
     address, client = EtcdAddress.parse(f"etcd://127.0.0.1:{etcd.client}"), client_of(etcd)
-    leader = attempt(address, lambda: client_of(etcd), client, "me", "")
+    leader = attempt(address, client, "me", "")
     assert isinstance(leader, Leadership)
     lost: list[str] = []
     leader.keep(lost.append)
