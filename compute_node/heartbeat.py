@@ -6,9 +6,11 @@ import asyncio
 from contextlib import suppress
 from typing import NoReturn, Protocol
 
+from grpc import aio
+
 from boreal.errors import BadUsage, BorealError
 from boreal.observability import logs
-from boreal.rpc.edge import calling, open_channel
+from boreal.rpc.edge import FAILOVER_KEEPALIVE, await_reconnection, calling, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.waiting import until_beat_s
 
@@ -75,10 +77,11 @@ class Heartbeats:
 
     async def run(self) -> NoReturn:
         """Send heartbeats until cancelled."""
-        async with open_channel(self._control, bulk=False) as channel:
-            await self._report_on(control_pb2_grpc.ControlStub(channel))
+        async with open_channel(self._control, keepalive=FAILOVER_KEEPALIVE, bulk=False) as channel:
+            await self._report_on(channel)
 
-    async def _report_on(self, control: control_pb2_grpc.ControlAsyncStub) -> NoReturn:
+    async def _report_on(self, channel: aio.Channel) -> NoReturn:
+        control = control_pb2_grpc.ControlStub(channel)
         async with asyncio.TaskGroup() as group:
             while True:
                 self._report_due.clear()
@@ -86,7 +89,7 @@ class Heartbeats:
                 if self._source.is_idle(request):
                     pause_s = until_beat_s(_IDLE_INTERVAL_S)
                     request.rest_ms = max(round(1000 * (pause_s - self._every_s)), 0)
-                task = group.create_task(self._report(control, request), name="heartbeat")
+                task = group.create_task(self._report(channel, control, request), name="heartbeat")
                 self._in_flight.add(task)
                 task.add_done_callback(self._in_flight.discard)
                 await self._await_turn(pause_s)
@@ -105,6 +108,7 @@ class Heartbeats:
 
     async def _report(
         self,
+        channel: aio.Channel,
         control: control_pb2_grpc.ControlAsyncStub,
         request: control_pb2.ComputeHeartbeatRequest,
     ) -> None:
@@ -121,6 +125,8 @@ class Heartbeats:
         except BorealError as error:
             # Not on the data path: the instance keeps its role.
             _log.debug("control plane not reached", reason=error.message)
+            if await await_reconnection(channel, _IDLE_INTERVAL_S):
+                self._report_due.set()  # a new leader replaces a writer that reports late
             return
         try:
             await self._source.on_response(request, response)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -47,15 +47,24 @@ class Keepalive:
     """The timeout for the ping's answer. It is long because a busy machine delays processes by
     seconds, and reconnecting would be as slow.
     """
+    unacknowledged_ms: int = 10_000
+    """TCP_USER_TIMEOUT. The peer's kernel acknowledges for a slow process too, until its receive
+    buffer is full.
+    """
 
 
 DEFAULT_KEEPALIVE = Keepalive()
+FAILOVER_KEEPALIVE = Keepalive(unacknowledged_ms=1000)
+"""For a client on which a failover depends: a machine that loses power sends no TCP reset. Its
+requests must be small and safe to repeat.
+"""
 
 _log = logs.Log()
 _ERROR_KEY = "boreal-error-bin"
 _NEVER_CONNECTED = re.compile("failed to connect|errors resolving|DNS resolution failed")
 """gRPC's texts for a request that was never sent. It has no status code for that."""
 _HANDLERS_END_S = 2.0
+_STATE_POLL_S = 0.05
 _MAX_TEXT = 4000
 _MAX_STATUS_TEXT = 200
 _OPTIONS = [
@@ -70,11 +79,6 @@ _OPTIONS = [
     # A restarted container may have a new address. gRPC's default is to resolve every 30 s.
     ("grpc.dns_min_time_between_resolutions_ms", 500),
 ]
-
-_UNANSWERED_MS = 10_000
-"""TCP_USER_TIMEOUT. The peer's kernel acknowledges even for a slow process, so this only expires
-when the network is broken.
-"""
 
 # --- errors ------------------------------------------------------------------------------------
 
@@ -226,7 +230,7 @@ def connection_options(keepalive: Keepalive, *, bulk: bool = True) -> list[tuple
         *_OPTIONS,
         ("grpc.http2.bdp_probe", int(bulk)),
         ("grpc.keepalive_time_ms", keepalive.ask_after_ms),
-        ("grpc.keepalive_timeout_ms", _UNANSWERED_MS),
+        ("grpc.keepalive_timeout_ms", keepalive.unacknowledged_ms),
         # Ends a connection to a frozen process; the default is a minute.
         ("grpc.http2.ping_timeout_ms", keepalive.give_up_after_ms),
         # By default a silent connection gets two pings, and then one a minute.
@@ -328,6 +332,23 @@ def open_channel(
         return aio.insecure_channel(address, options=options)
     options.append(("grpc.ssl_target_name_override", PEER_NAME))
     return aio.secure_channel(address, identity.channel_credentials(), options=options)
+
+
+async def await_reconnection(channel: aio.Channel, timeout_s: float) -> bool:
+    """The pause after a failed call: `timeout_s`, or until a disconnected channel has connected.
+
+    Returns whether it has. It polls, because gRPC cannot cancel a watch of a channel's state.
+    """
+    was_down = False
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            while True:
+                if channel.get_state(try_to_connect=True) is not grpc.ChannelConnectivity.READY:
+                    was_down = True
+                elif was_down:
+                    return True
+                await asyncio.sleep(_STATE_POLL_S)
+    return False
 
 
 # --- types -------------------------------------------------------------------------------------

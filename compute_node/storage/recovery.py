@@ -42,6 +42,7 @@ _log = logs.Log()
 
 _RETRY_S = 0.2
 _POLL_S = 0.05
+_POLLS = 20
 _REBUILT = (BelowLogStart, BeyondLog, LineageNotAdopted, UnknownVolume)
 """The source no longer has the copy that answered the fence."""
 _UNREADABLE = (CorruptData, Unreachable, UnknownOutcome, *_REBUILT)
@@ -138,10 +139,11 @@ async def _carry_out(storage: VolumeClient, plan: RecoveryPlan, members: Members
             continue
         if plan.carried_out(SIX_WAY, states):
             return
-        for _ in range(int(1 / _POLL_S)):
+        for poll in range(1, _POLLS + 1):
             await asyncio.sleep(_POLL_S)
             try:
-                states = _states(await storage.positions())
+                # Short at first, for nodes without power; then longer, for slow ones.
+                states = _states(await storage.positions(within_s=poll * _POLL_S))
             except BorealError as error:
                 _log.info("could not read the nodes' positions", reason=error.message)
             if plan.carried_out(SIX_WAY, states):

@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Never
 
 from grpc import aio
 
 from boreal.errors import BorealError, MalformedRequest
 from boreal.observability import logs
-from boreal.rpc.edge import Keepalive, calling, open_channel
+from boreal.rpc.edge import FAILOVER_KEEPALIVE, calling, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.types import InstanceName
 from control_plane.endpoints.load_balancing import Route, Routing
 
 _RETRY_S = 0.1
-_KEEPALIVE = Keepalive(ask_after_ms=1000, give_up_after_ms=4000)
+_KEEPALIVE = replace(FAILOVER_KEEPALIVE, ask_after_ms=1000, give_up_after_ms=4000)
 """Short, because the stream can be silent for days and the control plane may restart on another
 machine. A false alarm costs only one call."""
 

@@ -20,6 +20,7 @@ from boreal.quorum import Lineage, SegmentState
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, NodeName, VolumeId
 from storage_node.log.membership import Membership
 from storage_node.log.peers import Peers, states_of
+from storage_node.log.peers import Positions as ReportedPositions
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 
@@ -46,6 +47,7 @@ _JOINING_CHECK_SECONDS = 1.0
 _log = logs.Log()
 
 Positions = Mapping[NodeName, SegmentState]
+_Reports = dict[VolumeId, ReportedPositions]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -162,6 +164,7 @@ class CatchUp:
         self._on_advance = on_advance
         self._watches: dict[VolumeId, _Watch] = {}
         self._awake = asyncio.Event()
+        self._polled_all = True
 
     def wake(self) -> None:
         """Poll at once, because a lineage was adopted or a volume created."""
@@ -200,18 +203,39 @@ class CatchUp:
         due = {
             volume: segments[volume] for volume, each in urgencies.items() if each >= _BATCH_URGENCY
         }
-        for volume in due:
-            self._watches[volume].checked_at = now
-        positions = await self._peers.all_positions(due)
+        positions = await self._poll(due)
         async with asyncio.TaskGroup() as tasks:
-            for volume, segment in due.items():
-                found = states_of(positions[volume])
+            for volume in positions:
+                self._watches[volume].checked_at = now
+                segment, found = due[volume], states_of(positions[volume])
                 if self._needs_step(volume, segment, found):
                     tasks.create_task(self._catch_up(volume, segment, found))
                     for name, peer in found.items():
                         # A joining copy needs the peers' pins first (`joining`).
                         if peer.lineage == segment.state.lineage and not segment.joining:
                             segment.follow_gc_horizon(positions[volume][name].floor_lsn)
+
+    async def _poll(self, due: Mapping[VolumeId, Segment]) -> _Reports:
+        """The peers' positions, for the volumes whose next step can be chosen now.
+
+        After a zone has lost power, a recovery needs each remaining node, so it must not wait for
+        the silent ones. One answer is enough to pull WAL; any other conclusion needs all.
+        """
+
+        def pullable(found: _Reports) -> _Reports:
+            return {
+                volume: reported
+                for volume, reported in found.items()
+                if _can_pull(due[volume], reported, self._watches[volume].avoid)
+            }
+
+        def is_enough(found: _Reports) -> bool:
+            is_outdated = self._awake.is_set() and any(found.values())
+            return is_outdated or bool(pullable(found))
+
+        poll = await self._peers.poll(due, is_enough)
+        self._polled_all = poll.complete
+        return poll.positions if poll.complete else pullable(poll.positions)
 
     def _needs_step(self, volume: VolumeId, segment: Segment, positions: Positions) -> bool:
         """Whether there is something to fetch. Otherwise record what the positions show."""
@@ -251,7 +275,7 @@ class CatchUp:
                 watch.avoid.clear()
         except (BorealError, OSError) as error:
             watch.avoid.add(step.peer)
-            if watch.avoid.issuperset(positions):
+            if watch.avoid.issuperset(positions) and self._polled_all:
                 watch.avoid.clear()
             _log.warning("catching up failed", volume=volume, step=str(step), why=str(error))
 
@@ -285,6 +309,11 @@ class CatchUp:
             segment.fill(peer.lineage, Lsn(chunk.start_lsn), chunk.data, peer.vdl)
             self._on_advance()
             await asyncio.sleep(0)  # other volumes' appends are waiting
+
+
+def _can_pull(segment: Segment, reported: ReportedPositions, avoid: Collection[NodeName]) -> bool:
+    step = None if segment.closed else decide(segment.state, states_of(reported), avoid)
+    return isinstance(step, Pull) and step.peer not in avoid
 
 
 def _note_caught_up(segment: Segment, positions: Mapping[NodeName, SegmentState]) -> None:

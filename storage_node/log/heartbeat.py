@@ -14,7 +14,7 @@ from grpc import aio
 from boreal.errors import BadUsage, BorealError
 from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
-from boreal.rpc.edge import calling, open_channel
+from boreal.rpc.edge import FAILOVER_KEEPALIVE, await_reconnection, calling, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc, fleet_pb2
 from boreal.types import VolumeId
 from storage_node.catalog_copy import CatalogCopy
@@ -71,7 +71,8 @@ class Heartbeat:
 
     async def run(self) -> NoReturn:
         """Send heartbeats until cancelled. BadUsage if the control plane refuses this node."""
-        async with open_channel(self._config.control, bulk=False) as channel:
+        address = self._config.control
+        async with open_channel(address, keepalive=FAILOVER_KEEPALIVE, bulk=False) as channel:
             await self._beat_on(channel)
 
     async def _beat_on(self, channel: aio.Channel) -> NoReturn:
@@ -81,14 +82,14 @@ class Heartbeat:
             tasks.create_task(self._disk.run())
             while True:
                 self._news.clear()
-                beat = tasks.create_task(self._beat(control))
+                beat = tasks.create_task(self._beat(channel, control))
                 news = tasks.create_task(self._news.wait())
                 # On news, cancel the pending call: it carries an outdated report.
                 await asyncio.wait({beat, news}, return_when=asyncio.FIRST_COMPLETED)
                 beat.cancel()
                 news.cancel()
 
-    async def _beat(self, control: control_pb2_grpc.ControlAsyncStub) -> None:
+    async def _beat(self, channel: aio.Channel, control: control_pb2_grpc.ControlAsyncStub) -> None:
         """Send one heartbeat, apply the response, and pause."""
         sent_at = time.monotonic()
         about = self._volumes.names, self._volumes.changes, self._pages_served()
@@ -105,7 +106,7 @@ class Heartbeat:
             if isinstance(error, BadUsage):
                 raise BadUsage(f"the control plane refuses this node: {error.message}") from error
             self._changed(heard=False, why=error.message)
-            await asyncio.sleep(max(0.0, sent_at + INTERVAL_SECONDS - time.monotonic()))
+            await await_reconnection(channel, sent_at + INTERVAL_SECONDS - time.monotonic())
         else:
             if answer.remembers:
                 full_about = None if report.rest_as_told else about

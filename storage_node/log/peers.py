@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncGenerator, Collection, Mapping
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping
 from contextlib import suppress
+from typing import NamedTuple
 
 from grpc import aio
 
@@ -17,7 +18,7 @@ from boreal.errors import (
 )
 from boreal.load_aware_timeout import stretched_s
 from boreal.quorum import SegmentState
-from boreal.rpc.edge import calling, lineage_from_wire, open_channel, volume_ref
+from boreal.rpc.edge import FAILOVER_KEEPALIVE, calling, lineage_from_wire, open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.rpc.generated.common_pb2 import VolumeRef
 from boreal.types import Epoch, Lsn, NodeName, VolumeId
@@ -28,11 +29,20 @@ _LOG_TIMEOUT_SECONDS = 30.0
 _BUNDLE_TIMEOUT_SECONDS = 30.0
 _SILENT_SECONDS = 2.0
 """A peer that timed out is not asked for this long, or each of many volumes would wait for it."""
+_RECHECK_SECONDS = 0.1
 _UNUSED_SECONDS = 120.0
 """Longer than any call: closing a connection cancels the tasks that are in one."""
 _ANY_EPOCH = Epoch((1 << 63) - 1)
 
 Positions = dict[NodeName, storage_pb2.Position]
+
+
+class Poll(NamedTuple):
+    """The peers' answers to one round of calls."""
+
+    positions: dict[VolumeId, Positions]
+    complete: bool
+    """Whether every peer has answered, failed or timed out."""
 
 
 class Peers:
@@ -79,19 +89,36 @@ class Peers:
 
     async def all_positions(self, volumes: Collection[VolumeId]) -> dict[VolumeId, Positions]:
         """The positions of several volumes, with one call to each peer."""
+        return (await self.poll(volumes, lambda _: False)).positions
+
+    async def poll(
+        self, volumes: Collection[VolumeId], is_enough: Callable[[dict[VolumeId, Positions]], bool]
+    ) -> Poll:
+        """As `all_positions`, but it stops waiting for slow peers once the answers are enough."""
         await self.close_unused()
         asked: dict[NodeName, list[VolumeId]] = {}
         for volume in volumes:
             for peer in self._membership.peers_of(volume):
                 asked.setdefault(peer.name, []).append(volume)
-        answers = await asyncio.gather(*(self._positions(*each) for each in asked.items()))
         found: dict[VolumeId, Positions] = {volume: {} for volume in volumes}
-        for (name, its_volumes), answer in zip(asked.items(), answers, strict=True):
-            for volume in its_volumes:
+
+        async def ask(name: NodeName) -> None:
+            answer = await self._positions(name, asked[name])
+            for volume in asked[name]:
                 # Another node may have taken over the address of one that is gone.
                 if volume in answer and answer[volume].node == name:
                     found[volume][name] = answer[volume]
-        return found
+
+        async with asyncio.TaskGroup() as tasks:
+            pending = {tasks.create_task(ask(name)) for name in asked}
+            while pending:
+                _, pending = await asyncio.wait(pending, timeout=_RECHECK_SECONDS)
+                if pending and is_enough(found):
+                    break
+            for task in pending:
+                task.cancel()
+        by_name = {volume: dict(sorted(each.items())) for volume, each in found.items()}
+        return Poll(by_name, complete=not pending)
 
     async def gc_cutoff(self, volumes: Collection[VolumeId]) -> dict[VolumeId, Lsn]:
         """The GC cutoff that two page nodes have reached, for each volume that two report."""
@@ -204,7 +231,9 @@ class Peers:
         if peer is None:
             raise Unreachable(f"{name} shares no protection group with this node")
         if peer.log_address not in self._channels:
-            self._channels[peer.log_address] = open_channel(peer.log_address)
+            self._channels[peer.log_address] = open_channel(
+                peer.log_address, keepalive=FAILOVER_KEEPALIVE
+            )
         self._used_at[peer.log_address] = time.monotonic()
         return self._channels[peer.log_address]
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
@@ -12,9 +14,11 @@ import pytest_asyncio
 
 from boreal.errors import StaleEpoch
 from boreal.quorum import Lineage, SegmentState
-from boreal.rpc.generated import storage_pb2
+from boreal.rpc.generated import control_pb2, storage_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, NodeName, VolumeId
+from storage_node.log import peers as peers_module
 from storage_node.log.catch_up import MAX_PULL_BYTES, Pull, Stranded, TakeLineage, decide
+from storage_node.log.membership import Membership
 from tests.support.storage_node.node_process import LogClient, NodeProcess, fake_control, log_client
 from tests.support.waiting import TIMEOUT_S, until_async
 
@@ -187,3 +191,21 @@ async def test_after_adopt_a_node_is_filled_from_its_peer(nodes: list[NodeProces
 
         await until_async(filled)
         assert await two.append(2, START + 900_000, bytes(5)) == START + 900_005
+
+
+async def test_a_poll_with_enough_answers_leaves_out_a_frozen_peer(nodes, monkeypatch):
+    monkeypatch.setattr(peers_module, "_POSITION_TIMEOUT_SECONDS", TIMEOUT_S)
+    fleet, membership = control_pb2.StorageHeartbeatResponse(), Membership()
+    for name, node in zip((A, B), nodes, strict=True):
+        fleet.members.add(name=name).addresses.log = node.address
+        async with log_client(node.address) as client:
+            await client.create(1, START)
+    membership.learn(NodeName("sn-3"), fleet)
+    volume, peers = client.volume, peers_module.Peers(membership)
+    try:
+        assert set(await peers.positions(volume)) == {A, B}
+        os.kill(nodes[1].pid, signal.SIGSTOP)
+        poll = await peers.poll([volume], lambda found: A in found[volume])
+        assert (set(poll.positions[volume]), poll.complete) == ({A}, False)
+    finally:
+        await peers.close()
