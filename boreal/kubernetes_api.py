@@ -82,6 +82,11 @@ class Namespace:
         if not await self._call("PATCH", "Pod", f"{pod}/resize", patch, form):
             raise BadUsage("Kubernetes: the pod is gone, or this version has no in-place resize")
 
+    async def set_condition(self, pod: str, changed: Object) -> None:
+        """Change one condition in a pod's status."""
+        patch = {"status": {"conditions": [changed]}}
+        await self._call("PATCH", "Pod", f"{pod}/status", patch, "strategic-merge-patch+json")
+
     async def delete(self, kind: str, name: str, **options: object) -> None:
         """Delete an object; `options` are Kubernetes' DeleteOptions."""
         await self._call("DELETE", kind, name, options)
@@ -124,6 +129,17 @@ def label(found: Object, key: str) -> str:
 def annotation(found: Object, key: str) -> str:
     """The value of an object's annotation; empty if it has none."""
     return str(found["metadata"].get("annotations", {}).get(key, ""))
+
+
+def condition(pod: Object, kind: str) -> Object:
+    """A pod's condition of that type; empty if it has none."""
+    return next((each for each in pod["status"].get("conditions", ()) if each["type"] == kind), {})
+
+
+def is_ready(pod: Object) -> bool:
+    """Whether Services send connections to the pod."""
+    terminating = pod["metadata"].get("deletionTimestamp")
+    return not terminating and condition(pod, "Ready").get("status") == "True"
 
 
 def ordinal(name: str) -> int:

@@ -14,7 +14,15 @@ from datetime import UTC, datetime
 from typing import Final, NoReturn
 
 from boreal.errors import BorealError
-from boreal.kubernetes_api import COMPONENT_LABEL, NAME_LABEL, Namespace, Object, label
+from boreal.kubernetes_api import (
+    COMPONENT_LABEL,
+    NAME_LABEL,
+    Namespace,
+    Object,
+    condition,
+    is_ready,
+    label,
+)
 from boreal.observability import logs
 
 _POLL_S: Final = 10.0
@@ -67,7 +75,7 @@ def lost_pods(
     A pod's wait counts from its time in `exempt_at` at the earliest.
     """
     ours = {pod["metadata"]["name"]: pod for pod in pods if label(pod, NAME_LABEL) == "boreal"}
-    ready = Counter(label(pod, COMPONENT_LABEL) for pod in ours.values() if _is_ready(pod))
+    ready = Counter(label(pod, COMPONENT_LABEL) for pod in ours.values() if is_ready(pod))
     absent = Counter(label(pod, COMPONENT_LABEL) for pod in ours.values()) - ready
     return [
         name
@@ -83,28 +91,19 @@ def lost_pods(
 
 def _is_exempt(pod: Object) -> bool:
     """Whether it was drained, or may be waiting for a node that is present and has its data."""
-    scheduled = _condition(pod, "PodScheduled")
+    scheduled = condition(pod, "PodScheduled")
     if scheduled.get("status") == "False":
         return bool(_NODE_PRESENT.search(scheduled.get("message", "")))
-    return _condition(pod, "DisruptionTarget").get("reason") == "EvictionByEvictionAPI"
-
-
-def _is_ready(pod: Object) -> bool:
-    terminating = pod["metadata"].get("deletionTimestamp")
-    return not terminating and _condition(pod, "Ready").get("status") == "True"
+    return condition(pod, "DisruptionTarget").get("reason") == "EvictionByEvictionAPI"
 
 
 def _waiting_since(pod: Object) -> datetime | None:
     """Since when its node has been unreachable or removed."""
     if deadline := pod["metadata"].get("deletionTimestamp"):
         return datetime.fromisoformat(deadline)  # the node should have confirmed its end by then
-    scheduled = _condition(pod, "PodScheduled")
+    scheduled = condition(pod, "PodScheduled")
     if scheduled.get("status") == "False" and _VOLUME_ELSEWHERE.search(
         scheduled.get("message", "")
     ):
         return datetime.fromisoformat(scheduled["lastTransitionTime"])
     return None
-
-
-def _condition(pod: Object, kind: str) -> Object:
-    return next((each for each in pod["status"].get("conditions", ()) if each["type"] == kind), {})

@@ -186,6 +186,11 @@ def test_metrics_are_for_the_monitoring_namespace(manifests: Manifests, network:
             assert not network.allows(STRANGER, network.party(component), port)
 
 
+def test_the_control_plane_probes_the_endpoints(manifests, network):
+    port = manifests.one("endpoints").ports["metrics"]
+    assert network.allows(network.party("control"), network.party("endpoints"), port)
+
+
 def test_every_pod_resolves_names_and_only_two_reach_the_api_server(network: Network) -> None:
     for component in ("control", "storage", "compute", "endpoints", "etcd", "aws", "operator"):
         for resolver in (RESOLVER, STRANGER):  # many clusters have one on each node

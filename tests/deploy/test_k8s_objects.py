@@ -73,7 +73,8 @@ def test_pods_are_spread_among_those_of_their_cluster_and_component(manifests, m
         peers = [pod for pod in cluster.every_pod if pod.component == component]
         for pod in peers:
             for spread in pod.spec["topologySpreadConstraints"]:
-                same = {key: pod.labels[key] for key in spread.get("matchLabelKeys", ())}
+                keys = set(spread.get("matchLabelKeys", ())) - {"pod-template-hash"}
+                same = {key: pod.labels[key] for key in keys}
                 counted = [
                     other.name
                     for other in (*manifests.every_pod, *made.every_pod)

@@ -52,8 +52,8 @@ spec:
         app.kubernetes.io/component: endpoints
     spec:
       terminationGracePeriodSeconds: 30
-      # Only pods of the same cluster and component count. Another cluster's copy gets its own
-      # labelSelector, and keeps matchLabelKeys.
+      # Only pods of the same cluster, component and revision count. Another cluster's copy gets its
+      # own labelSelector, and keeps matchLabelKeys.
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -63,7 +63,7 @@ spec:
               app.kubernetes.io/name: boreal
             matchExpressions:
               - {key: boreal.dev/cluster, operator: DoesNotExist}
-          matchLabelKeys: [app.kubernetes.io/component]
+          matchLabelKeys: [app.kubernetes.io/component, pod-template-hash]
       containers:
         - name: endpoints
           image: boreal:dev

@@ -66,6 +66,13 @@ spec:
               app.kubernetes.io/component: compute
       ports:
         - {port: 7101, protocol: TCP}
+    # It probes the endpoints.
+    - to:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/component: endpoints
+      ports:
+        - {port: 9101, protocol: TCP}
     # It forwards the calls about backups.
     - to:
         - podSelector:
@@ -225,6 +232,12 @@ spec:
     - ports:
         - {port: 5432, protocol: TCP}
         - {port: 5433, protocol: TCP}
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/component: control
+      ports:
+        - {port: 9101, protocol: TCP}
   egress:
     - to:
         - podSelector:

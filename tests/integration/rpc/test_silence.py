@@ -69,6 +69,7 @@ class Proxy:
 
     def __init__(self, address: str) -> None:
         self.address = address
+        self.accepted = []
         self._carrying = asyncio.Event()
 
     def fall_silent(self) -> None:
@@ -78,6 +79,7 @@ class Proxy:
     async def connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         silent = self._carrying
         ends = [writer]
+        self.accepted.append(writer.get_extra_info("socket"))
 
         async def pump(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
             while data := await source.read(65536):
