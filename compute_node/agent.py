@@ -24,6 +24,7 @@ from boreal.regions import RPO_SETTING, parse_rpo
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
 from boreal.types import VolumeId
+from compute_node.build_switch import BuildSwitch
 from compute_node.cluster_view import ClusterView
 from compute_node.engines import Engine, Instance, InstanceSpec
 from compute_node.heartbeat import Heartbeats
@@ -68,6 +69,9 @@ class Agent:
 
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
+        """Replaced between two incarnations when another build is assigned. Read only."""
+        self._builds = BuildSwitch(engine)
+        self._chosen_settings: dict[str, str] = {}
         self.instance: Instance | None = None
         """None between two incarnations. Read only."""
         self.logins = LoginService(engine.config)
@@ -173,6 +177,7 @@ class Agent:
             cluster=self._config.cluster,
             engine=self.engine.name,
             follows_membership=True,
+            builds=self._builds.available,
         )
 
     def is_idle(self, request: control_pb2.ComputeHeartbeatRequest) -> bool:
@@ -204,7 +209,9 @@ class Agent:
         )
         self.scaler.update(self._view)
         self.engine.capacity = self._view.capacity
-        await self.engine.apply_settings(dict(response.settings))
+        self._builds.assign(response.build)
+        self._chosen_settings = dict(response.settings)
+        await self.engine.apply_settings(self._chosen_settings)
         if self.instance:
             await self.instance.update(self._view)
         if self._membership_epoch != membership_epoch:
@@ -258,6 +265,11 @@ class Agent:
             order = await self._orders.other_than(order)
         if order.start_over:
             return
+        if self._builds.is_due:
+            self.engine = await self._builds.load(self.engine)
+            # Starts that failed on the former build say nothing about the bundles.
+            self._bundle_choice = (order.volume, BundleChoice())
+            await self.engine.apply_settings(self._chosen_settings)
         if order.kind is OrderKind.CREATE_VOLUME:
             await self._bootstrap(order)
         else:
@@ -316,7 +328,7 @@ class Agent:
         )
         self.storage = storage
         try:
-            await instance.run()
+            await self._builds.run(instance)
         finally:
             self._ended_io = self.io_counts()
             self.instance = self.storage = None

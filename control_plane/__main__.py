@@ -22,6 +22,7 @@ from control_plane.ha.state_export import export_state
 from control_plane.ha.term import LeadershipLost
 from control_plane.regions import records
 from control_plane.runtime import Runtime
+from control_plane.runtime.image_builds import ImageBuilds
 from control_plane.server import ControlConfig, serve
 
 _log = logs.Log()
@@ -84,6 +85,12 @@ def _first_range(text: str, runtime: Runtime) -> CapacityRange:
     help="The first cluster's engine, fixed at the first start.  [default: postgres]",
 )
 @click.option(
+    "--engine-dir",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Without --launch: where builds are checked before an upgrade, as for an instance.  "
+    "[default: engine in --data-dir]",
+)
+@click.option(
     "--region",
     help=f"The name of this fleet's region, fixed at the first start.  [default: {DEFAULT_REGION}]",
 )
@@ -131,6 +138,7 @@ def main(
     launch: Path | None,
     runtime: str | None,
     engine: str | None,
+    engine_dir: Path | None,
     region: str | None,
     secondary_of: str,
     capacity: str | None,
@@ -144,6 +152,8 @@ def main(
     """Run the control plane."""
     try:
         chosen = _runtime(runtime, launch)  # first: the local runtime forks
+        if launch is None:
+            chosen.builds = ImageBuilds(engine_dir or data_dir / "engine")
         logs.configure("control")
         identity = take_identity(tls_dir, insecure=insecure)
         config = ControlConfig(

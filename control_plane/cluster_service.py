@@ -403,6 +403,10 @@ class ClusterService:
         alive = (name for name in self._compute if self.is_alive(InstanceName(name)))
         return {name: self._compute[name].status.engine.version for name in alive}
 
+    def available_builds(self) -> dict[str, Collection[str]]:
+        """The engine versions that each instance that is alive can switch between."""
+        return {name: self._compute[name].builds for name in self.engine_versions()}
+
     def maybe_alive(self) -> list[InstanceName]:
         """The instances that do not count as lost."""
         instances = self.state.current.instances

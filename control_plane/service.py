@@ -15,6 +15,7 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec, DeleteEntryRequest, Or
 from boreal.rpc.generated.region_port_pb2 import Envelope
 from control_plane.catalog.capacity import is_serverless
 from control_plane.catalog.service import CatalogService
+from control_plane.catalog.upgrades.agents import assigned_build
 from control_plane.cluster.replica import check_promoted
 from control_plane.cluster_service import ClusterService
 from control_plane.fleet.heartbeats import StorageHeartbeats
@@ -131,6 +132,8 @@ class ControlService(control_pb2_grpc.ControlServicer):
         answer = await entry.service.ComputeHeartbeat(request)
         await self._copies.check_orders(entry, request.status.volume.volume_id)
         answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid
+        if self._catalog_service.builds.in_image:
+            answer.build = assigned_build(entry, request)
         if is_serverless(entry.spec, request.status.instance):
             answer.capacity.CopyFrom(entry.spec.capacity)
         if entry.service.state.current.membership.is_member:

@@ -1,10 +1,28 @@
-"""The per-user cache of downloaded database servers."""
+"""Where downloaded database servers are: in a per-user cache, or in the container image."""
 
 from __future__ import annotations
 
 import os
 import platform
+import sys
 from pathlib import Path
+
+from boreal.engines.versions import is_version, release_of
+
+
+def image_home(engine: str, version: str) -> Path:
+    """The directory of a build that `boreal.local.install_builds` adds. It need not exist."""
+    return _image_directory() / engine / version
+
+
+def image_versions(engine: str) -> list[str]:
+    """The versions that the image has besides the bundled one, oldest first."""
+    names = (each.name for each in _image_directory().glob(f"{engine}/*"))
+    return sorted(filter(is_version, names), key=release_of)
+
+
+def _image_directory() -> Path:
+    return Path(os.environ.get("BOREAL_BUILDS_DIR") or Path(sys.prefix, "builds"))
 
 
 def cached_download(name: str) -> Path:

@@ -67,6 +67,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         self._confirmed = confirmed
         self.catalog = catalog
         self._runtime = runtime
+        self.builds = runtime.builds
         self._changed = changed
         self._regions = regions
         self._unobserved = list(catalog)
@@ -176,14 +177,14 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
     ) -> CatalogListing:
         """Add an engine build, or remove one that no cluster uses."""
         await self._first_pass()
-        builds = self._runtime.builds
+        builds = self.builds
         builds.check_changeable()
         if bool(request.add) == bool(request.remove):
             raise BadUsage("name one build, to add or to remove")
         if request.add:
             await builds.add(request.add, allow_untested=request.allow_untested)
         else:
-            build = choice.find(builds.known, request.remove)
+            build = choice.find(builds.known, request.remove, builds.how_to_add)
             if users := [each.spec.name for each in self.catalog if choice.uses(each.spec, build)]:
                 raise BadUsage(f"{request.remove} is the build of {', '.join(users)}")
             builds.remove(build)
@@ -232,7 +233,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             runtime=self._runtime.name,
             region=self._regions.region,
             linked_regions=self._regions.linked,
-            builds=self._runtime.builds.known,
+            builds=self.builds.known,
         )
 
     async def await_dropped(self, entry: Entry) -> None:
@@ -240,7 +241,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         await self._until(lambda: entry.dropped, _DELETE_S, "the cluster is still being deleted")
 
     def _describe(self, entry: Entry) -> CatalogEntry:
-        return describe(entry, self._runtime.builds.known)
+        return describe(entry, self.builds.known)
 
     def _admit_new(self, request: ClusterSpec) -> ClusterSpec:
         validation.check_new(request, [each.spec for each in self.catalog])
@@ -262,7 +263,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             if spec.snapshot and source.HasField("capacity"):  # for the clusters restored from it
                 spec.capacity.CopyFrom(source.capacity)
         if not spec.snapshot:
-            choice.follow_fleet(spec, self._runtime.builds.default(spec.engine))
+            choice.follow_fleet(spec, self.builds.default(spec.engine))
         if spec.snapshot and not spec.backup_retention_days:
             has_archive = bool(self.catalog.first.state.current.archive_url)
             inherited = source.backup_retention_days if source else 0

@@ -8,11 +8,7 @@ from dataclasses import dataclass
 from boreal.errors import BadUsage
 from boreal.rpc.generated.catalog_pb2 import EngineBuild
 
-_IN_THE_IMAGE = (
-    "the instances of this fleet run the database server of their container image, or the one that "
-    "they were started with. To upgrade, deploy an image with the newer version; see "
-    "docs/upgrades.md"
-)
+_FIXED = "the instances of this fleet run the database server that they were started with"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +23,11 @@ class Default:
 class Builds:
     """The interface, and the behaviour where the control plane has no say in the build."""
 
+    in_image = False
+    """Whether all agents have these builds, and switch to the one that they are assigned."""
+    how_to_add = "`boreal engines add` adds one"
+    """The remedy for a missing build."""
+
     @property
     def known(self) -> Sequence[EngineBuild]:
         """All of them, the default ones first."""
@@ -38,7 +39,7 @@ class Builds:
 
     def check_changeable(self) -> None:
         """Raise BadUsage, with the remedy, if clusters cannot get another build here."""
-        raise BadUsage(_IN_THE_IMAGE)
+        raise BadUsage(_FIXED)
 
     async def add(self, source: str, *, allow_untested: bool = False) -> None:  # noqa: ARG002
         """Add the build at that `EngineBuild.source`, durably. BadUsage if it cannot be used."""
@@ -50,4 +51,4 @@ class Builds:
 
     async def problem(self, target: EngineBuild, former: EngineBuild) -> str:  # noqa: ARG002
         """Why `target` cannot replace `former`; empty if it can."""
-        return _IN_THE_IMAGE
+        return _FIXED

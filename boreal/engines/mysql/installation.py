@@ -17,7 +17,7 @@ from pathlib import Path
 from boreal.accounts import Account
 from boreal.cached_files import needs_check
 from boreal.engines import MYSQL
-from boreal.engines.downloads import cached_download
+from boreal.engines.downloads import cached_download, image_home
 from boreal.engines.versions import check_major, is_version
 from boreal.errors import BadUsage
 
@@ -91,6 +91,8 @@ def obtain(mysql: str | None, account: Account | None = None) -> Installation:
     if not is_version(name):
         return locate(Path(name), account)
     check_major(MYSQL, name, exact=True)
+    if has_server(in_image := image_home(MYSQL, name)):
+        return locate(in_image, account)
     home = _bundled_home() if name == BUNDLED_VERSION else cached_download(f"mysql-{name}")
     if home != _PREINSTALLED and needs_check(home):
         download(home, name)

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from boreal.cached_files import needs_check
 from boreal.engines import POSTGRES
-from boreal.engines.downloads import cached_download
+from boreal.engines.downloads import cached_download, image_home
 from boreal.engines.postgres import extensions
 from boreal.engines.versions import check_major, is_version
 from boreal.errors import BadUsage
@@ -187,6 +187,8 @@ def bundled() -> Installation:
 
 def _of_version(version: str) -> Installation:
     check_major(POSTGRES, version, exact=True)
+    if _has_server(in_image := image_home(POSTGRES, version)):
+        return locate(in_image)
     is_bundled = version == BUNDLED_VERSION
     home = _bundled_home() if is_bundled else cached_download(f"postgresql-{version}")
     if home not in _PREINSTALLED and needs_check(home):

@@ -724,6 +724,7 @@ class ComputeHeartbeatRequest(_message.Message):
     ENGINE_FIELD_NUMBER: _builtins.int
     REST_MS_FIELD_NUMBER: _builtins.int
     FOLLOWS_MEMBERSHIP_FIELD_NUMBER: _builtins.int
+    BUILDS_FIELD_NUMBER: _builtins.int
     address: _builtins.str
     """of the agent's Compute service"""
     postgres_port: _builtins.int
@@ -743,6 +744,10 @@ class ComputeHeartbeatRequest(_message.Message):
     def known(self) -> Global___Order:
         """the order this incarnation has; unset: none yet"""
 
+    @_builtins.property
+    def builds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """the engine versions that the agent can switch between"""
+
     def __init__(
         self,
         *,
@@ -756,10 +761,11 @@ class ComputeHeartbeatRequest(_message.Message):
         engine: _builtins.str = ...,
         rest_ms: _builtins.int = ...,
         follows_membership: _builtins.bool = ...,
+        builds: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["known", b"known", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "cluster", b"cluster", "engine", b"engine", "follows_membership", b"follows_membership", "known", b"known", "pid", b"pid", "postgres_port", b"postgres_port", "rest_ms", b"rest_ms", "status", b"status", "wait_ms", b"wait_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "builds", b"builds", "cluster", b"cluster", "engine", b"engine", "follows_membership", b"follows_membership", "known", b"known", "pid", b"pid", "postgres_port", b"postgres_port", "rest_ms", b"rest_ms", "status", b"status", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -796,6 +802,9 @@ class ComputeHeartbeatResponse(_message.Message):
     IDENTITY_FIELD_NUMBER: _builtins.int
     GLOBAL_VIEW_FIELD_NUMBER: _builtins.int
     CAPACITY_FIELD_NUMBER: _builtins.int
+    BUILD_FIELD_NUMBER: _builtins.int
+    build: _builtins.str
+    """In containers: the version to run. If it is among `builds`, a server of another one restarts."""
     @_builtins.property
     def order(self) -> Global___Order: ...
     @_builtins.property
@@ -830,10 +839,11 @@ class ComputeHeartbeatResponse(_message.Message):
         identity: Global___ClusterIdentity | None = ...,
         global_view: Global___GlobalView | None = ...,
         capacity: _catalog_pb2.CapacityRange | None = ...,
+        build: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["capacity", b"capacity", "global_view", b"global_view", "identity", b"identity", "order", b"order"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capacity", b"capacity", "global_view", b"global_view", "identity", b"identity", "instances", b"instances", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "global_view", b"global_view", "identity", b"identity", "instances", b"instances", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

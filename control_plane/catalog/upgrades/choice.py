@@ -9,7 +9,7 @@ from boreal.engines.versions import check_major, release_of
 from boreal.errors import BadUsage
 from boreal.maintenance import Window
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, PendingUpgrade, Upgrade
-from control_plane.runtime.builds import Default
+from control_plane.runtime.builds import Builds, Default
 
 
 def keep_records(spec: ClusterSpec, before: ClusterSpec) -> None:
@@ -53,7 +53,7 @@ def follow_fleet(spec: ClusterSpec, default: Default | None) -> None:
 
 
 def note_replaced(spec: ClusterSpec, build: EngineBuild) -> None:
-    """Record that the cluster's directory has another version now, in place.
+    """Record that the cluster's directory or image has another version now, in place.
 
     A scheduled upgrade that this has overtaken is withdrawn, or it would be a downgrade.
     """
@@ -98,7 +98,9 @@ def pending(spec: ClusterSpec, builds: Sequence[EngineBuild], now_ms: int) -> Pe
     )
 
 
-def find(builds: Sequence[EngineBuild], name: str) -> EngineBuild:
+def find(
+    builds: Sequence[EngineBuild], name: str, how_to_add: str = Builds.how_to_add
+) -> EngineBuild:
     """The build of that source, or else the only one of that version. BadUsage."""
     found = [each for each in builds if each.source == name] or [
         each for each in builds if each.version == name
@@ -109,7 +111,7 @@ def find(builds: Sequence[EngineBuild], name: str) -> EngineBuild:
     if not found:
         raise BadUsage(
             f"this fleet has no build {name[:200]!r}; it has {', '.join(map(title, builds))}. "
-            "`boreal engines add` adds one"
+            f"{how_to_add}"
         )
     return found[0]
 
@@ -124,20 +126,25 @@ def check_possible(spec: ClusterSpec, to: str) -> None:
 
 
 def target_of(
-    spec: ClusterSpec, builds: Sequence[EngineBuild], to: str, *, allow_downgrade: bool
+    spec: ClusterSpec,
+    builds: Sequence[EngineBuild],
+    to: str,
+    *,
+    allow_downgrade: bool,
+    how_to_add: str = Builds.how_to_add,
 ) -> EngineBuild:
     """The build that a request means. BadUsage unless the cluster can get it."""
     if not spec.build.version:
         raise BadUsage(f"{spec.build.source} does not run; `boreal up --{spec.engine}` replaces it")
     builds = [each for each in builds if each.engine == spec.engine]
     scheduled = spec.upgrade.target if spec.upgrade.stage == Upgrade.SCHEDULED else None
-    target = find(builds, to) if to else scheduled or newest(spec, builds)
+    target = find(builds, to, how_to_add) if to else scheduled or newest(spec, builds)
     if target is None:
         failed = ", ".join(map(title, spec.failed_builds))
         remedy = f"Name a build that failed before to try it again: {failed}" if failed else ""
         raise BadUsage(
             f"{spec.name} runs {title(spec.build)}, and no newer build is pending. "
-            f"{remedy or '`boreal engines add` adds one'}"
+            f"{remedy or how_to_add}"
         )
     if target == spec.build:
         raise BadUsage(f"{spec.name} runs {title(target)} already")

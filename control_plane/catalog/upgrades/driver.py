@@ -17,11 +17,12 @@ from boreal.types import InstanceName
 from control_plane.catalog.plan import Observed
 from control_plane.catalog.status import observed, running_versions
 from control_plane.catalog.store import Entry, now_ms
-from control_plane.catalog.upgrades import choice, transitions
+from control_plane.catalog.upgrades import agents, choice, transitions
 from control_plane.catalog.upgrades.transitions import DEFAULT_TIMEOUT_S, Situation, Step
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.view import ReplicaStage
 from control_plane.runtime import Runtime
+from control_plane.runtime.builds import Builds
 
 _TOLERATED_INCARNATIONS: Final = 5
 """Of an instance that does not serve. A restart that succeeds shows up to three."""
@@ -37,7 +38,7 @@ class UpgradeDriver:
         self._entry = entry
         self._timed: Upgrade | None = None
         self._timeout = LoadAwareTimeout(DEFAULT_TIMEOUT_S)
-        self._incarnations: defaultdict[tuple[str, int], set[str]] = defaultdict(set)
+        self._incarnations: defaultdict[tuple[str, int, str], set[str]] = defaultdict(set)
 
     @property
     def is_busy(self) -> bool:
@@ -75,6 +76,8 @@ class UpgradeDriver:
 
     def _situation(self, problem: str | None) -> Situation:
         spec, seen = self._entry.spec, observed(self._entry)
+        if self._runtime.builds.in_image:
+            seen = agents.as_reported(self._entry, seen)
         routes = self._entry.service.coordinator.output.routes
         if not (seen.secondary or any(route.writer for route in routes)):
             # A new writer keeps its reader's route for a moment, and has not shown that it writes.
@@ -84,15 +87,16 @@ class UpgradeDriver:
             self._timeout = LoadAwareTimeout(transitions.step_timeout_s(spec.upgrade))
         taken = {each.name for each in spec.instances}
         free = (name for name in self._runtime.instance_names(spec.name) if name not in taken)
+        has_room = len(taken) < MAX_INSTANCES and not any(each.external for each in spec.instances)
         return Situation(
             seen=seen,
             now_ms=now_ms(),
             builds=self._runtime.builds.known,
-            obstacle=_obstacle(spec, seen),
+            obstacle=_obstacle(self._entry, seen, self._runtime.builds),
             problem=problem,
             failing=self._failing(spec, seen),
             overdue=self.is_busy and self._timeout.is_over(),
-            free_name=next(free, "") if len(taken) < MAX_INSTANCES else "",
+            free_name=next(free, "") if has_room else "",
         )
 
     def _failing(self, spec: ClusterSpec, seen: Observed) -> frozenset[str]:
@@ -102,7 +106,7 @@ class UpgradeDriver:
         reports = {each.status.instance: each.status for each in self._entry.service.instances()}
         failing = set()
         for each in spec.instances:
-            runs = self._incarnations[each.name, each.restarts]
+            runs = self._incarnations[each.name, each.restarts, each.build]
             if each.name in seen.serving:
                 runs.clear()
             elif each.name in reports:
@@ -112,15 +116,18 @@ class UpgradeDriver:
         return frozenset(failing)
 
     def _note_replaced_files(self) -> None:
-        """A package manager replaced the build in its directory, and all instances restarted."""
-        spec = self._entry.spec
-        for build in self._runtime.builds.known:
+        """A package manager or a new image replaced the build, and all instances restarted."""
+        spec, builds = self._entry.spec, self._runtime.builds
+        is_gone = builds.in_image and spec.build not in builds.known
+        for build in builds.known:
             if (
-                (build.engine, build.source) == (spec.engine, spec.build.source)
+                build.engine == spec.engine
+                and (is_gone or build.source == spec.build.source)
                 and build != spec.build
                 and spec.upgrade.stage not in UNDER_WAY
                 and set(running_versions(self._entry).values()) == {build.version}
             ):
+                _log.info("build replaced", cluster=spec.name, version=build.version)
                 spec = deepcopy(spec)
                 choice.note_replaced(spec, build)
                 self._entry.save(spec)
@@ -138,18 +145,26 @@ def handle(request: UpgradeRequest, entry: Entry, runtime: Runtime) -> None:
         return
     choice.check_possible(spec, request.to)
     runtime.builds.check_changeable()
-    if obstacle := _obstacle(spec, observed(entry)):
+    if obstacle := _obstacle(entry, observed(entry), runtime.builds):
         raise BadUsage(f"{spec.name} cannot be upgraded: {obstacle}")
     target = choice.target_of(
-        spec, runtime.builds.known, request.to, allow_downgrade=request.allow_downgrade
+        spec,
+        runtime.builds.known,
+        request.to,
+        allow_downgrade=request.allow_downgrade,
+        how_to_add=runtime.builds.how_to_add,
     )
     at_once = request.when == UpgradeRequest.IMMEDIATE
     step = transitions.request(spec, target, now_ms(), at_once=at_once, timeout_s=request.timeout_s)
     _store(entry, step)
 
 
-def _obstacle(spec: ClusterSpec, seen: Observed) -> str:
-    if external := [each.name for each in spec.instances if each.external]:
+def _obstacle(entry: Entry, seen: Observed, builds: Builds) -> str:
+    spec = entry.spec
+    if builds.in_image:
+        if mismatch := agents.image_mismatch(entry, builds.known):
+            return mismatch
+    elif external := [each.name for each in spec.instances if each.external]:
         return f"the control plane did not start {', '.join(external)}, and cannot restart it"
     filling = seen.replica not in {None, ReplicaStage.PROMOTED} and not seen.secondary
     without_writer = spec.instances and not (seen.writer or seen.secondary)

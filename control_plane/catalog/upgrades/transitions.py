@@ -317,7 +317,7 @@ def _exchange(
 ) -> None:
     for each in instances:
         each.build = spec.upgrade.target.source if _is_forward(spec) else ""
-        each.restarts += restart
+        each.restarts += restart and not each.external  # its agent restarts the server
 
 
 def _remove_temporary_reader(spec: ClusterSpec) -> None:
@@ -333,7 +333,7 @@ def _is_forward(spec: ClusterSpec) -> bool:
 
 
 def _staying(spec: ClusterSpec) -> list[InstanceSpec]:
-    return [each for each in spec.instances if not (each.deleting or each.external)]
+    return [each for each in spec.instances if not each.deleting]
 
 
 def _remaining(spec: ClusterSpec) -> list[InstanceSpec]:

@@ -1,0 +1,74 @@
+"""Moves an agent between the engine builds of its container image, for a minor upgrade.
+
+A container's command line is fixed, and the control plane may be unable to restart it. So the
+heartbeats' responses name the build, and the agent replaces its engine between two incarnations.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+from boreal.engines.downloads import image_versions
+from boreal.engines.versions import untested, version_of
+from boreal.errors import Moved
+from boreal.observability import logs
+from compute_node.engines import Engine, Instance
+
+_STOP_S = 60.0
+"""For a server that takes clients; the grace period of its container."""
+
+_log = logs.Log()
+
+
+class BuildSwitch:
+    """The build that an agent runs, and the one that it was assigned. Builds are versions here."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._loaded = self._assigned = version_of(engine.info.version)
+        is_bundled = engine.info.origin == "bundled"
+        self.available = (self._loaded, *image_versions(engine.name)) if is_bundled else ()
+        """Empty if the agent's options chose the server."""
+        self._running: tuple[Instance, asyncio.Timeout] | None = None
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the next instance needs another engine."""
+        return self._assigned != self._loaded
+
+    def assign(self, build: str) -> None:
+        """Stop an instance that runs another build. One that is not available changes nothing."""
+        if build in self.available:
+            self._assigned = build
+        if self.is_due and self._running:
+            (instance, deadline), self._running = self._running, None
+            # A server that hangs in its start never sees the request.
+            grace_s = _STOP_S if instance.takes_clients else 0
+            deadline.reschedule(asyncio.get_running_loop().time() + grace_s)
+            instance.request_stop()
+
+    async def load(self, former: Engine) -> Engine:
+        """An engine like `former`, on the assigned build. BadUsage if that is unusable."""
+        build = self._assigned
+        config = replace(former.config, postgres=build, mysql=build)  # each reads only its own
+        engine = await asyncio.to_thread(type(former), config)
+        engine.capacity = former.capacity
+        _log.info("engine build changed", former=self._loaded, build=build)
+        if risk := untested(engine.name, build):
+            _log.warning("the engine's version is untested", why=risk)
+        self._loaded = build
+        return engine
+
+    async def run(self, instance: Instance) -> None:
+        """`Instance.run`, until another build is assigned. Moved if that cancels it."""
+        deadline = asyncio.timeout(None)
+        try:
+            async with deadline:
+                self._running = instance, deadline
+                await instance.run()
+        except TimeoutError:
+            if not deadline.expired():
+                raise
+            raise Moved(f"the instance was assigned the build {self._assigned}") from None
+        finally:
+            self._running = None

@@ -1,0 +1,52 @@
+"""Upgrades in containers, where agents switch builds themselves (`compute_node.build_switch`)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from boreal.rpc.generated.catalog_pb2 import EngineBuild, InstanceSpec, Placement
+from boreal.rpc.generated.control_pb2 import ComputeHeartbeatRequest
+from control_plane.catalog.plan import Observed
+from control_plane.catalog.status import running_versions
+from control_plane.catalog.store import Entry
+
+
+def assigned_build(entry: Entry, request: ComputeHeartbeatRequest) -> str:
+    """The `build` for the response to a heartbeat."""
+    name = request.status.instance
+    instance = next((each for each in entry.spec.instances if each.name == name), InstanceSpec())
+    placed = (entry.placement or Placement()).instances.get(name)
+    if placed and placed.restarts != instance.restarts and request.HasField("known"):
+        return ""  # the runtime is replacing this agent, so its server need not restart twice
+    return instance.build or entry.spec.build.source
+
+
+def as_reported(entry: Entry, seen: Observed) -> Observed:
+    """`seen` for the upgrade's state machine, corrected by the heartbeats.
+
+    An instance counts as serving only on its assigned build. An external one that is down is not
+    waited for, because it gets that build when it returns.
+    """
+    spec, versions = entry.spec, running_versions(entry)
+    external = {each.name for each in spec.instances if each.external}
+    alive = external.intersection(entry.service.maybe_alive())
+    assigned = {each.name: each.build or spec.build.source for each in spec.instances}
+    return replace(
+        seen,
+        started=seen.started | alive,
+        suspended=seen.suspended | (external - alive),
+        serving=frozenset(x for x in seen.serving if versions.get(x) == assigned.get(x)),
+    )
+
+
+def image_mismatch(entry: Entry, builds: Sequence[EngineBuild]) -> str:
+    """Why an instance that is alive could not switch between `builds`; empty if all can."""
+    needed = {each.source for each in builds if each.engine == entry.spec.engine}
+    for name, available in sorted(entry.service.available_builds().items()):
+        if missing := needed.difference(available):
+            return (
+                f"{name} cannot switch to {', '.join(sorted(missing))}. Restart it with the "
+                f"control plane's container image, and without --{entry.spec.engine}"
+            )
+    return ""
