@@ -164,14 +164,14 @@ wheels: setup      ## the packages for building the image without PyPI (Linux, P
 		$(PIP) wheel --wheel-dir $(WHEELS) --constraint constraints.txt --requirement /dev/stdin cmake ninja
 
 # The files are world-readable inside a closed directory, because containers have their own account.
-# The reader endpoint is 127.0.16.128 and the global one 127.0.16.127: AWS has one port for all.
+# The server names are the endpoints' addresses (boreal/loopback.py).
 secrets: setup     ## password, certificates and access keys for the containers, made once
 	@test -d $(SECRETS) || mkdir -m 0700 $(SECRETS)
 	@test -e $(SECRETS)/master-password || $(BIN)/python -c 'import secrets; print(secrets.token_hex(16))' > $(SECRETS)/master-password
 	@test -e $(SECRETS)/master.key || $(BIN)/python -c 'import secrets; print(secrets.token_hex(32))' > $(SECRETS)/master.key
 	@chmod 0444 $(SECRETS)/master-password $(SECRETS)/master.key
 	@$(BIN)/boreal certificates $(SECRETS)/tls $(addprefix --name=,$(CONTAINERS) boreal) \
-		--server-name=127.0.16.128 --server-name=127.0.16.127
+		$$(printf -- '--server-name=127.0.16.%s ' $$(seq 16) $$(seq 127 133))
 	@$(BIN)/boreal aws-keys $(SECRETS) --url=https://localhost:$${BOREAL_AWS_PORT:-7300} --authority=$(SECRETS)/tls/ca.crt \
 		$(BOREAL_REGION:%=--region=%)
 	@chmod 0444 $(SECRETS)/access-keys.json

@@ -195,7 +195,7 @@ def instance(
     if (placed := placement.instances.get(record.spec.name)) and (address := placed.host):
         shown["Endpoint"] = {
             "Address": address,
-            "Port": placement.port,
+            "Port": placed.port or placement.port,
             "HostedZoneId": "Z0LOCALHOST",
         }
     return shown

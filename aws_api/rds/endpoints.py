@@ -23,13 +23,20 @@ _FILTERS: Final = {
     "db-cluster-endpoint-id": _NAME,
     "db-cluster-endpoint-status": "Status",
 }
+_ONE_ADDRESS: Final = (
+    "is served at one address, and a custom endpoint needs another. On Linux, use the host's "
+    "network: `docker compose --file compose.host.yaml up`, or `boreal serve --host 127.0.0.1`."
+)
+_OUTDATED: Final = (
+    "has the endpoints of an earlier release. Run `make compose-down` and start it again, or on "
+    "Kubernetes apply the current manifests."
+)
 
 
 async def create(context: RdsContext, parameters: Parameters) -> Result:
     """CreateDBClusterEndpoint."""
     async with context.naming_lock:
         inventory = await context.inventory()
-        require_runtime(inventory)
         cluster = inventory.cluster(parameters["DBClusterIdentifier"])
         context.check_status(cluster, AVAILABLE)
         name = names.new_identifier(_NAME, parameters[_NAME])
@@ -37,11 +44,7 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
             raise AwsError(
                 "DBClusterEndpointAlreadyExistsFault", f"Endpoint {name} already exists."
             )
-        if len(cluster.endpoints) >= (most := len(cluster.state.placement.custom_hosts)):
-            raise AwsError(
-                "DBClusterEndpointQuotaExceededFault" if most else "InvalidDBClusterStateFault",
-                f"A cluster has {most} custom endpoints at the most here.",
-            )
+        _require_free_address(context, inventory, cluster)
         new = CustomEndpoint(tags=given_tags(parameters))
         set_fields(new, name=name, resource_id=names.resource_id("cluster-endpoint"))
         _configure(new, inventory, cluster, parameters)
@@ -83,6 +86,18 @@ async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
     }
 
 
+def _require_free_address(context: RdsContext, inventory: Inventory, cluster: Cluster) -> None:
+    if not (most := len(cluster.state.placement.custom_hosts)):
+        require_runtime(inventory)
+        why = _ONE_ADDRESS if context.deployment.exposed else _OUTDATED
+        raise AwsError("InvalidDBClusterStateFault", f"{cluster.name} {why}")
+    if len(cluster.endpoints) >= most:
+        raise AwsError(
+            "DBClusterEndpointQuotaExceededFault",
+            f"A cluster has at most {most} custom endpoints. Modify or delete one.",
+        )
+
+
 def _configure(
     spec: CustomEndpoint, inventory: Inventory, cluster: Cluster, parameters: Parameters
 ) -> None:
@@ -113,6 +128,7 @@ def _all_of(context: RdsContext, cluster: Cluster) -> Iterator[Result]:
     placement = cluster.state.placement
     if placement.writer_host:
         yield _common(cluster, placement.writer_host, "WRITER")
+    if placement.reader_host:
         yield _common(cluster, placement.reader_host, "READER")
     for each in cluster.endpoints:
         yield _describe(context, each)
@@ -127,11 +143,19 @@ def _common(cluster: Cluster, address: str, kind: str) -> Result:
     }
 
 
+def _status(endpoint: Endpoint) -> str:
+    host, placement = endpoint.spec.host, endpoint.cluster.state.placement
+    if host not in placement.custom_hosts:
+        return "inactive"
+    return "creating" if host in placement.unready_hosts else AVAILABLE
+
+
 def _describe(context: RdsContext, endpoint: Endpoint) -> Result:
     spec = endpoint.spec
     identifiers = {each.spec.name: each.name for each in endpoint.cluster.instances}
     return {
         **_common(endpoint.cluster, spec.host, "CUSTOM"),
+        "Status": _status(endpoint),
         _NAME: endpoint.name,
         "DBClusterEndpointResourceIdentifier": endpoint.resource_id,
         "DBClusterEndpointArn": context.arn("cluster-endpoint", endpoint.name),

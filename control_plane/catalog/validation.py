@@ -196,7 +196,7 @@ def completed(
         raise BadUsage(f"a cluster's spec has at most {MAX_SPEC_BYTES} bytes; remove some tags")
     _complete_instances(spec, before, instance_names, now_ms)
     complete_capacity(spec)
-    _complete_endpoints(spec, custom_hosts)
+    _complete_endpoints(spec, before, custom_hosts)
     Window.parse(spec.maintenance_window)
     complete_fleet(spec, before)
     keep_records(spec, before)
@@ -250,10 +250,12 @@ def _check_instance_change(instance: InstanceSpec, before: InstanceSpec) -> None
         )
 
 
-def _complete_endpoints(spec: ClusterSpec, hosts: Sequence[str]) -> None:
+def _complete_endpoints(spec: ClusterSpec, before: ClusterSpec, hosts: Sequence[str]) -> None:
+    """An endpoint keeps a host that is no longer offered, or the spec could not be changed."""
     if len(spec.endpoints) > CUSTOM_ENDPOINTS:
         raise BadUsage(f"a cluster has at most {CUSTOM_ENDPOINTS} custom endpoints")
-    free = list(hosts)
+    kept = {x.host for x in before.endpoints.values()} & {x.host for x in spec.endpoints.values()}
+    free = [*hosts, *kept.difference(hosts)]
     # Those with a host first, so that no other one takes it.
     for name in sorted(spec.endpoints, key=lambda name: (not spec.endpoints[name].host, name)):
         endpoint = spec.endpoints[name]

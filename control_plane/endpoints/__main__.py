@@ -16,9 +16,10 @@ import uvloop
 
 from boreal.errors import BorealError
 from boreal.files import allow_open_files
-from boreal.names import ENDPOINTS, ENVIRONMENT_PREFIX, FIRST
+from boreal.names import CUSTOM_ENDPOINTS, ENDPOINTS, ENVIRONMENT_PREFIX, FIRST, MAX_INSTANCES
 from boreal.observability import logs
 from boreal.observability.metrics import served
+from boreal.port_range import parse_port_range
 from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
@@ -56,7 +57,7 @@ async def serve(
             about={"component": "endpoints", "name": ENDPOINTS},
             ready=lambda: router.routed,
         )
-        with open_listeners(at, cluster.custom_endpoint, instances_at_both_ports=True) as listeners:
+        with open_listeners(at, cluster, instances_at_both_ports=True) as listeners:
             async with metrics, _health(at.host, health_port, router), asyncio.TaskGroup() as tasks:
                 watching = tasks.create_task(catalog.run())
                 _log.info("endpoints serve", host=at.host, writer=at.port, reader=at.reader_port)
@@ -95,6 +96,8 @@ _PORT = click.IntRange(1, 65535)
     type=_PORT,
     help="Leads to a global cluster's writer, in whichever region.  [default: none]",
 )
+@click.option("--instance-ports", default="", metavar="FIRST-LAST", help="Lead to db-1, db-2, ...")
+@click.option("--custom-ports", default="", metavar="FIRST-LAST", help="Of the custom endpoints.")
 @click.option("--cluster", default="", help="The cluster to serve.  [default: the first]")
 @click.option(
     "--others",
@@ -127,6 +130,8 @@ def main(
     writer_port: int,
     reader_port: int,
     global_port: int | None,
+    instance_ports: str,
+    custom_ports: str,
     cluster: str,
     others: Path | None,
     health_port: int | None,
@@ -139,15 +144,17 @@ def main(
     """Run a cluster's endpoints: one port for the writer and one for the readers."""
     logs.configure("endpoints")
     allow_open_files()
-    at = Addresses(
-        host=host,
-        port=writer_port,
-        reader_port=reader_port,
-        global_port=global_port or 0,
-        external_hosts=external_host,
-    )
     limits = Limits(wait_s=patience, connections=max_waiting)
     try:
+        at = Addresses(
+            host=host,
+            port=writer_port,
+            reader_port=reader_port,
+            global_port=global_port or 0,
+            external_hosts=external_host,
+            instance_ports=parse_port_range(instance_ports, "--instance-ports", MAX_INSTANCES),
+            custom_ports=parse_port_range(custom_ports, "--custom-ports", CUSTOM_ENDPOINTS),
+        )
         identity = take_identity(tls_dir, insecure=insecure)
         serving = serve(
             control,

@@ -18,6 +18,7 @@ from prometheus_client import Metric
 
 from boreal.client.catalog import CatalogClient
 from boreal.errors import BorealError
+from boreal.names import INSTANCE_NAMES
 from boreal.observability import logs
 from boreal.observability.metrics import by_cluster
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, CustomEndpoint
@@ -45,12 +46,15 @@ class ClusterEndpoints:
         self._protocol = EngineProtocol(tls)
         self.router = Router(limits, self._protocol)
         self._entry = CatalogEntry()
+        self._custom_hosts: dict[int, str] = {}
         self._auto_pause = AutoPause(CatalogClient(channel), self.router)
 
     def update(self, entry: CatalogEntry) -> None:
         """Apply the cluster's current catalog entry."""
         if entry != self._entry:
             self._entry = entry
+            # A control plane that has just started may not know them.
+            self._custom_hosts |= enumerate(entry.state.placement.custom_hosts)
             self._protocol.set_engine(entry.spec.engine)
             self._auto_pause.update(entry)
             self.router.set_membership(entry.state.membership)
@@ -61,9 +65,14 @@ class ClusterEndpoints:
         """Whether the cluster runs, or a connection waits for it to resume."""
         return self._entry.spec.power == ClusterSpec.RUNNING or any(self.router.waiting.values())
 
-    def custom_endpoint(self, host: str) -> Selection:
-        """The members of the custom endpoint at `host`; none if there is no such endpoint."""
-        spec = self._entry.spec
+    def instance_endpoint(self, index: int) -> Selection:
+        """The instance behind an instance endpoint. On Kubernetes its name has a prefix."""
+        name = INSTANCE_NAMES[index]
+        return Selection(instances=(name, f"{self.name}-{name}"))
+
+    def custom_endpoint(self, index: int) -> Selection:
+        """The members of a custom endpoint; none if there is no such endpoint."""
+        spec, host = self._entry.spec, self._custom_hosts.get(index)
         for endpoint in spec.endpoints.values():
             if endpoint.host == host:
                 names = endpoint.members or [instance.name for instance in spec.instances]
@@ -164,7 +173,7 @@ async def _serve(cluster: ClusterEndpoints, addresses: Addresses) -> None:
     logged = ""
     while True:
         try:
-            with open_listeners(addresses, cluster.custom_endpoint) as listeners:
+            with open_listeners(addresses, cluster) as listeners:
                 return await cluster.run(listeners)
         except BorealError as error:
             if logged != error.message:

@@ -1,7 +1,8 @@
 """The listening sockets of a cluster's endpoints.
 
 AWS's API and drivers know one port per cluster, so on loopback the writer, the readers, each
-instance and each custom endpoint also get an address of their own (`boreal.loopback`).
+instance and each custom endpoint also get an address of their own (`boreal.loopback`). In a
+container each gets a port instead, to which a published address or a Service leads.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
+from typing import Protocol
 
 from boreal.errors import BadUsage
 from boreal.loopback import Hosts
@@ -46,6 +48,20 @@ class Addresses:
     """Of the global endpoint at `host`; 0: it has only its loopback address."""
     external_hosts: tuple[str, ...] = ()
     """Further addresses of the writer's and the readers' port, in loopback network 0."""
+    instance_ports: range = range(0)
+    """At `host` and `external_hosts`. The first leads to db-1, and so on."""
+    custom_ports: range = range(0)
+    """Likewise, in the order of `Placement.custom_hosts`."""
+
+
+class EndpointMembers(Protocol):
+    """Says where a cluster's numbered endpoints lead now. Both kinds count from 0."""
+
+    def instance_endpoint(self, index: int) -> Selection:
+        """The instance behind an instance endpoint."""
+
+    def custom_endpoint(self, index: int) -> Selection:
+        """The members of a custom endpoint; none if there is no such endpoint."""
 
 
 def listen(host: str, port: int) -> socket.socket:
@@ -62,11 +78,11 @@ def listen(host: str, port: int) -> socket.socket:
 
 @contextmanager
 def open_listeners(
-    at: Addresses, custom: Callable[[str], Selection], *, instances_at_both_ports: bool = False
+    at: Addresses, members: EndpointMembers, *, instances_at_both_ports: bool = False
 ) -> Iterator[list[Listener]]:
-    """Listen for one cluster. `custom` gives the members of the custom endpoint at a host.
+    """Listen for one cluster.
 
-    BadUsage if the writer's or the readers' port is taken. The other addresses are best effort.
+    BadUsage if a port at `at.host` is taken. The other addresses are best effort.
     """
     hosts = Hosts(at.loopback_network)
     with ExitStack() as opened:
@@ -79,9 +95,16 @@ def open_listeners(
                 sock = opened.enter_context(listen(host, port))
                 listeners.append(Listener(sock, endpoint, among))
 
+        def add_ports(host: str) -> None:
+            add(host, at.port, Endpoint.WRITER)
+            add(host, at.reader_port, Endpoint.READER)
+            for index, port in enumerate(at.instance_ports):
+                add(host, port, Endpoint.INSTANCE, partial(members.instance_endpoint, index))
+            for index, port in enumerate(at.custom_ports):
+                add(host, port, Endpoint.CUSTOM, partial(members.custom_endpoint, index))
+
         main_host = hosts.writer if at.host == HOST else at.host
-        add(main_host, at.port, Endpoint.WRITER)
-        add(main_host, at.reader_port, Endpoint.READER)
+        add_ports(main_host)
         add(main_host, at.global_port, Endpoint.GLOBAL)
         if at.host == HOST:
             try:
@@ -90,14 +113,13 @@ def open_listeners(
                 for name, host in hosts.instances.items():
                     for port in (at.port, at.reader_port if instances_at_both_ports else 0):
                         add(host, port, Endpoint.INSTANCE, partial(Selection, instances=(name,)))
-                for host in hosts.custom:
-                    add(host, at.port, Endpoint.CUSTOM, partial(custom, host))
+                for index, host in enumerate(hosts.custom):
+                    add(host, at.port, Endpoint.CUSTOM, partial(members.custom_endpoint, index))
             except BadUsage as error:
                 _log.warning("some loopback addresses are not served", why=error.message)
         for host in () if at.loopback_network else at.external_hosts:
             try:
-                add(host, at.port, Endpoint.WRITER)
-                add(host, at.reader_port, Endpoint.READER)
+                add_ports(host)
             except BadUsage as error:  # its interface may be gone
                 _log.warning("an external address is not served", why=error.message)
         yield listeners

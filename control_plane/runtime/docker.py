@@ -8,7 +8,6 @@ deletes the container. Their labels are the runtime's only record, apart from `C
 from __future__ import annotations
 
 import asyncio
-import os
 import shutil
 import tempfile
 from collections.abc import Collection, Mapping, Sequence
@@ -19,25 +18,17 @@ from typing import Final
 
 from boreal.errors import BadUsage
 from boreal.instance_size import Size, write_size
-from boreal.loopback import Hosts
 from boreal.names import ENDPOINTS, FIRST, INSTANCE_NAMES, MAX_QUOTA
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
-from control_plane.runtime import Runtime, docker_api
+from control_plane.runtime import docker_api
+from control_plane.runtime.compose import PUBLISHED, ComposeStack, published_placement
 from control_plane.runtime.docker_api import Json, PortTaken
 
 # As in the compose file and the image.
 _COMPOSE_INSTANCES: Final = 3
-_WRITER_PORT, _READER_PORT, _GLOBAL_PORT = 5432, 5433, 5434
 _DATA_DIR: Final = "/var/lib/boreal/data"
 _HANDOVER_DIR: Final = Path("/var/lib/boreal/handover")
 
-_HOSTS: Final = Hosts()
-_PUBLISHED: Final = {
-    _WRITER_PORT: _HOSTS.writer,
-    _READER_PORT: _HOSTS.reader,
-    _GLOBAL_PORT: _HOSTS.global_writer,
-}
-"""The address at which each port of a cluster's endpoints is published."""
 _PORT_OFFSET: Final = 10
 """Further clusters get ports from this far above the first cluster's."""
 _LAST_PORT: Final = 65_535
@@ -50,6 +41,8 @@ class _Container:
     id: str
     state: str
     labels: Mapping[str, str]
+    ports: Collection[int] = ()
+    """The ports that it publishes while it runs."""
 
     @property
     def started(self) -> bool:
@@ -65,23 +58,13 @@ class _Container:
         return self.state == "exited" and self.restarts == instance.restarts
 
 
-class DockerRuntime(Runtime):
+class DockerRuntime(ComposeStack):
     """Invariant: no two containers run one instance, because Docker's names are unique."""
 
     name = "docker"
 
     def __init__(self) -> None:
-        """BadUsage without the variables of deploy/docker-compose.runtime.yml."""
-        try:
-            self._project = os.environ["BOREAL_DOCKER_PROJECT"]
-            self._prefix = os.environ["BOREAL_DOCKER_PREFIX"]
-            self._ports = {FIRST: int(os.environ["BOREAL_DOCKER_WRITER_PORT"])}
-            self._reader_port = int(os.environ["BOREAL_DOCKER_READER_PORT"])
-        except (KeyError, ValueError) as error:
-            raise BadUsage(
-                f"--runtime docker lacks a setting of its compose project ({error}); start it "
-                "with `make compose-up RUNTIME=docker`"
-            ) from error
+        super().__init__()
         self._sizes: dict[str, Size] = {}
         """By container id: the size that it was given last."""
         self._choosing_port = asyncio.Lock()
@@ -91,9 +74,7 @@ class DockerRuntime(Runtime):
         return INSTANCE_NAMES[_COMPOSE_INSTANCES:] if cluster == FIRST else INSTANCE_NAMES
 
     def check(self, spec: ClusterSpec, before: ClusterSpec | None) -> None:
-        """Refuse custom endpoints, a taken port, and stopping what the runtime did not start."""
-        if spec.endpoints:
-            raise BadUsage("in containers a cluster has only its writer and reader endpoints")
+        """Refuse a taken port, and stopping what the runtime did not start."""
         external = spec.name == FIRST or any(each.external for each in spec.instances)
         if external and (spec.power != ClusterSpec.RUNNING or spec.pause_after_s):
             raise BadUsage(
@@ -143,7 +124,12 @@ class DockerRuntime(Runtime):
         found = {}
         labels = {"boreal.project": self._project, "boreal.cluster": spec.name}
         for each in await docker_api.containers(labels):
-            container = _Container(id=each["Id"], state=each["State"], labels=each["Labels"])
+            container = _Container(
+                id=each["Id"],
+                state=each["State"],
+                labels=each["Labels"],
+                ports={port["PrivatePort"] for port in each.get("Ports") or ()},
+            )
             if container.labels["boreal.uid"] == spec.uid:
                 found[container.labels["boreal.name"]] = container
             else:
@@ -151,16 +137,12 @@ class DockerRuntime(Runtime):
         return found
 
     def _placement(self, spec: ClusterSpec, found: Mapping[str, _Container]) -> Placement:
-        first = spec.name == FIRST
-        endpoints = self._prefix + ENDPOINTS if first else self._name(spec, ENDPOINTS)
-        placement = Placement(
-            writer_host=_HOSTS.writer,
-            reader_host=_HOSTS.reader,
-            global_host=_HOSTS.global_writer,
-            port=self._ports[FIRST] if first else spec.port,
-            reader_port=self._reader_port if first else 0,
-            internal_endpoint=f"{endpoints}:{_WRITER_PORT}",
-        )
+        if spec.name == FIRST:
+            placement = self._first_placement(spec)
+        else:
+            # A container of an earlier release publishes fewer ports.
+            inside = (ENDPOINTS in found and found[ENDPOINTS].ports) or PUBLISHED
+            placement = published_placement(spec, self._name(spec, ENDPOINTS), spec.port, inside)
         for each in spec.instances:
             if container := found.get(each.name):
                 placed = placement.instances[each.name]
@@ -190,7 +172,7 @@ class DockerRuntime(Runtime):
             await self._remove(old)
         published = {
             f"{inside}/tcp": [{"HostIp": host, "HostPort": str(port)}]
-            for inside, host in _PUBLISHED.items()
+            for inside, host in PUBLISHED.items()
         }
         command = ["control_plane.endpoints", f"--cluster={spec.name}"]
         labels = {"boreal.port": str(port)}
@@ -223,7 +205,7 @@ class DockerRuntime(Runtime):
         ]
         if spec.name != FIRST:  # otherwise the environment of db-1 is right
             _handover_dir(spec).mkdir(exist_ok=True)
-            hosts = ("localhost", *_PUBLISHED.values())
+            hosts = ("localhost", *PUBLISHED.values())
             command += [
                 f"--cluster={spec.name}",
                 f"--engine={spec.engine}",

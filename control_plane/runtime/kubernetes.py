@@ -21,7 +21,7 @@ from typing import Final
 from boreal import engines
 from boreal.capacity import CapacityRange
 from boreal.client.capacity import add_instance, range_of, scales_to_zero, set_range
-from boreal.errors import BadUsage, BorealError, NotNow
+from boreal.errors import BadUsage, BorealError, NotNow, Unreachable
 from boreal.kubernetes_api import (
     ATTRIBUTE,
     CLUSTER_LABEL,
@@ -38,6 +38,7 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placemen
 from control_plane.runtime import Runtime
 from control_plane.runtime import kubernetes_objects as build
 from control_plane.runtime.kubernetes_resize import Resizer
+from control_plane.runtime.kubernetes_services import EndpointServices
 
 _WORKLOADS: Final = ("StatefulSet", "Deployment", "Service")
 _CACHE_S: Final = 0.5
@@ -107,8 +108,6 @@ class KubernetesRuntime(Runtime):
             raise BadUsage(
                 "auto-pause is not available on Kubernetes; use `aws rds stop-db-cluster` instead"
             )
-        if spec.endpoints:
-            raise BadUsage("on Kubernetes a cluster has only its writer and reader endpoints")
         storage = self._listing.objects.get("StatefulSet", {}).get("sn")
         # An overlay may give the key by an option or by a variable, as a file or as a command.
         keyless = storage and "master-key" not in str(storage).lower().replace("_", "-")
@@ -175,6 +174,7 @@ class KubernetesRuntime(Runtime):
                 placement.instances[each.name].restarts = _restarts(each, pods.get(each.name))
         if spec.name == FIRST:
             placement.error = self._resize_error(spec, pods)
+        await self._provide_services(spec, domain, placement)
         return placement
 
     async def follow_capacity(self, spec: ClusterSpec, acus: Mapping[str, float]) -> None:
@@ -218,6 +218,29 @@ class KubernetesRuntime(Runtime):
             "limits. The control plane's log has the reason; remove it and restart these pods, or "
             "run `boreal capacity none`"
         )
+
+    async def _provide_services(self, spec: ClusterSpec, domain: str, placement: Placement) -> None:
+        """Provide the instance and custom endpoints, and add them to `placement`.
+
+        A Service that is refused, as by a quota, must not hold up the instances.
+        """
+        listing = await self._list()
+        writer = listing.objects["Service"].get(build.service_name(spec.name, "writer"))
+        first = listing.objects["Deployment"].get("endpoints")
+        if spec.deleting or not (writer and first):
+            return
+        services = EndpointServices(spec, first, domain)
+        wanted, existing = services.wanted(writer), services.existing(listing.objects["Service"])
+        for name in sorted(existing - wanted.keys()):
+            await self._write(self._namespace.delete("Service", name))
+        for name, body in wanted.items():
+            try:
+                if _differs(body, listing):
+                    await self._write(self._namespace.apply(body))
+                existing.add(name)
+            except (BadUsage, Unreachable) as error:
+                placement.error = placement.error or f"no endpoint {name}: {error.message}"
+        services.add_hosts(placement, existing & wanted.keys())
 
     async def _scale_db(self, spec: ClusterSpec, run: Collection[str], listing: _Listing) -> None:
         db = listing.template("StatefulSet", "db")

@@ -19,6 +19,7 @@ import pytest
 import yaml
 
 from boreal.archive.credentials import VARIABLES
+from control_plane.runtime.compose import PUBLISHED
 from tests.deploy.manifests import DEPLOY
 
 _VARIABLE = re.compile(r"\$\{\w+:?-([^}]*)\}")
@@ -39,6 +40,11 @@ def test_only_this_machine_reaches_them() -> None:
     published = [port for each in SERVICES.values() for port in each.get("ports", ())]
     assert published
     assert all(port.startswith("127.") for port in published)
+
+
+def test_every_address_that_the_catalog_reports_is_published() -> None:
+    reported = {f"{host}:54320:{inside}" for inside, host in PUBLISHED.items()}
+    assert reported <= set(SERVICES["endpoints"]["ports"])
 
 
 @pytest.mark.parametrize("name", SERVICES)
@@ -69,7 +75,7 @@ def test_a_process_takes_its_environment(
     assert options["tls_dir"] == tmp_path / "etc/boreal/tls"
     assert options["metrics_port"] == 9101
     if module == "compute_node":
-        assert "127.0.16.128:54320" in options["known_as"]
+        assert {f"{host}:54320" for host in PUBLISHED.values()} <= set(options["known_as"])
     assert {path for path in mounted if path.startswith("/etc/")} <= set(told.values())
 
 

@@ -91,7 +91,7 @@ class Kubelet:
         (directory / "nsswitch.conf").write_text("passwd: files\ngroup: files\nhosts: files\n")
 
     def address(self, name):
-        """The address of a Service or a pod."""
+        """The address of a Service, or of `pod/NAME`."""
         return self._addresses[name]
 
     def claim(self, name):
@@ -170,7 +170,7 @@ class Kubelet:
         volumes = {each["name"]: each for each in pod["spec"]["volumes"]}
         for mount in described.container["volumeMounts"]:
             self._mount(described, volumes[mount["name"]], mount, root / mount["mountPath"][1:])
-        return _Container(described, self.address(name), root)
+        return _Container(described, self.address(f"pod/{name}"), root)
 
     def _mount(self, pod, volume, mount, path):
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -240,7 +240,8 @@ class Kubelet:
                 selector = {"matchLabels": services[subdomain]["spec"]["selector"]}
                 if matches(selector, pod["metadata"]["labels"]):
                     host = f"{pod['spec']['hostname']}.{subdomain}"
-                    names |= dict.fromkeys((host, f"{host}.{NAMESPACE}.svc"), self.address(name))
+                    address = self.address(f"pod/{name}")
+                    names |= dict.fromkeys((host, f"{host}.{NAMESPACE}.svc"), address)
         # Only appended to: a process may be reading it.
         lines = (f"{address} {name}\n" for name, address in names.items())
         if new := "".join(line for line in lines if line not in self._hosts):

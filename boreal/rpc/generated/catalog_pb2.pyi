@@ -1472,6 +1472,7 @@ class Placement(_message.Message):
     LOOPBACK_NETWORK_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
     GLOBAL_HOST_FIELD_NUMBER: _builtins.int
+    UNREADY_HOSTS_FIELD_NUMBER: _builtins.int
     INSTANCES_FIELD_NUMBER: _builtins.int
     writer_host: _builtins.str
     """For clients. AWS knows one port for a cluster, so all hosts are served at `port`."""
@@ -1492,6 +1493,10 @@ class Placement(_message.Message):
         """those that custom endpoints can have"""
 
     @_builtins.property
+    def unready_hosts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """those of `custom_hosts` whose Service does not exist yet"""
+
+    @_builtins.property
     def instances(self) -> _containers.MessageMap[_builtins.str, Global___InstancePlacement]:
         """those for which the runtime has anything"""
 
@@ -1507,11 +1512,12 @@ class Placement(_message.Message):
         loopback_network: _builtins.int = ...,
         error: _builtins.str = ...,
         global_host: _builtins.str = ...,
+        unready_hosts: _abc.Iterable[_builtins.str] | None = ...,
         instances: _abc.Mapping[_builtins.str, Global___InstancePlacement] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["custom_hosts", b"custom_hosts", "error", b"error", "global_host", b"global_host", "instances", b"instances", "internal_endpoint", b"internal_endpoint", "loopback_network", b"loopback_network", "port", b"port", "reader_host", b"reader_host", "reader_port", b"reader_port", "writer_host", b"writer_host"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["custom_hosts", b"custom_hosts", "error", b"error", "global_host", b"global_host", "instances", b"instances", "internal_endpoint", b"internal_endpoint", "loopback_network", b"loopback_network", "port", b"port", "reader_host", b"reader_host", "reader_port", b"reader_port", "unready_hosts", b"unready_hosts", "writer_host", b"writer_host"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1526,6 +1532,7 @@ class InstancePlacement(_message.Message):
     RESTARTS_FIELD_NUMBER: _builtins.int
     LOG_PATH_FIELD_NUMBER: _builtins.int
     SUSPENDED_FIELD_NUMBER: _builtins.int
+    PORT_FIELD_NUMBER: _builtins.int
     host: _builtins.str
     """leads to this instance at Placement.port; empty: it has no address"""
     started: _builtins.bool
@@ -1536,6 +1543,8 @@ class InstancePlacement(_message.Message):
     """local runtime only"""
     suspended: _builtins.bool
     """stopped behind the catalog's back, as by a fault injection; it stays so"""
+    port: _builtins.int
+    """replaces Placement.port where a cluster has only one address"""
     def __init__(
         self,
         *,
@@ -1544,10 +1553,11 @@ class InstancePlacement(_message.Message):
         restarts: _builtins.int = ...,
         log_path: _builtins.str = ...,
         suspended: _builtins.bool = ...,
+        port: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["host", b"host", "log_path", b"log_path", "restarts", b"restarts", "started", b"started", "suspended", b"suspended"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["host", b"host", "log_path", b"log_path", "port", b"port", "restarts", b"restarts", "started", b"started", "suspended", b"suspended"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -109,8 +109,17 @@ async def test_an_instance_is_told_its_encryption_and_its_addresses(daemon, encr
     placement = await start(DockerRuntime(), shop(encrypted=encrypted))
     command = daemon.field("Cmd")["shop-db-1"]
     assert ("--encrypt" in command) == encrypted
-    for host in (placement.writer_host, placement.reader_host):
+    own = placement.instances["db-1"].host
+    for host in (placement.writer_host, placement.reader_host, own, placement.custom_hosts[-1]):
         assert f"--known-as={host}:{placement.port}" in command
+
+
+async def test_only_published_addresses_are_reported(daemon):
+    runtime, spec = DockerRuntime(), shop()
+    await start(runtime, spec)
+    daemon.containers["shop-endpoints"]["Ports"] = [{"PrivatePort": 5432}, {"PrivatePort": 5433}]
+    placement = await start(runtime, spec)
+    assert (placement.instances["db-1"].host, placement.custom_hosts) == ("", [])
 
 
 async def test_a_resize_keeps_the_container_and_a_restart_replaces_it(daemon):
@@ -131,7 +140,8 @@ async def test_a_stopped_cluster_keeps_only_its_endpoints(daemon):
     runtime, spec = DockerRuntime(), shop()
     await start(runtime, spec)
     spec.power = ClusterSpec.STOPPED
-    assert not (await runtime.apply(spec, [])).instances
+    stopped = (await runtime.apply(spec, [])).instances["db-1"]
+    assert (stopped.started, stopped.host) == (False, "127.0.16.1")
     assert daemon.field("State") == {"shop-endpoints": "running"}
     spec.power = ClusterSpec.RUNNING
     assert (await start(runtime, spec)).instances["db-1"].started

@@ -35,6 +35,7 @@ class Catalog(catalog_pb2_grpc.CatalogServicer):
         self.entry.spec.instances.add(name="db-1")
         (self.port,) = free_ports(1)
         self.entry.state.placement.port = self.port
+        self.entry.state.placement.custom_hosts[:] = Hosts().custom
 
     async def List(self, request, context):  # noqa: N802
         return self.listing
