@@ -37,6 +37,7 @@ from boreal.names import DEFAULT_TIER, FIRST, MAX_INSTANCES
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
 from control_plane.runtime import Runtime
 from control_plane.runtime import kubernetes_objects as build
+from control_plane.runtime.kubernetes_readiness import withdraw_silent_endpoints
 from control_plane.runtime.kubernetes_resize import Resizer
 from control_plane.runtime.kubernetes_services import EndpointServices
 
@@ -197,6 +198,20 @@ class KubernetesRuntime(Runtime):
                 await self._write(self._namespace.delete(kind, name))
 
     async def supervise(self, changed: Callable[[str], None]) -> None:
+        """Follow changes of the manifests, and probe the endpoint pods."""
+
+        def last_listed_pods() -> Collection[Object]:
+            return self._listing.objects.get("Pod", {}).values()
+
+        async def set_condition(pod: str, condition: Object) -> None:
+            await self._write(self._namespace.set_condition(pod, condition))
+            await self._list()
+
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._follow_manifests(changed))
+            tasks.create_task(withdraw_silent_endpoints(last_listed_pods, set_condition))
+
+    async def _follow_manifests(self, changed: Callable[[str], None]) -> None:
         """Wake clusters without instances too when the first cluster's objects change."""
         seen = None
         while True:
