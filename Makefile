@@ -148,10 +148,10 @@ simulate: setup    ## the simulators of the quorum, of regions and of the contro
 oracle: setup      ## redo against PostgreSQL, many seeds of random SQL (SEEDS=1,2,3)
 	@BOREAL_REDO_SEEDS=$(SEEDS) $(BIN)/python -m pytest $(ORACLE) -q
 
-image: $(STAMP)    ## the image of every process (IMAGE=boreal:dev)
+image: $(STAMP)    ## the image of every process (IMAGE=boreal:dev, ENGINE_VERSIONS=16.13)
 	@$(DOWNLOAD) $(WHEELS)/postgresql
 	@$(BIN)/python -m boreal.engines.mysql.installation $(WHEELS)/mysql
-	docker build --force-rm --tag $(IMAGE) --file deploy/Dockerfile .
+	docker build --force-rm --tag $(IMAGE) --build-arg ENGINE_VERSIONS="$(ENGINE_VERSIONS)" --file deploy/Dockerfile .
 
 wheels: setup      ## the packages for building the image without PyPI (Linux, Python 3.11)
 	@$(BIN)/python -c 'import sys; sys.version_info[:2] == (3, 11) or sys.exit("Python 3.11 is needed: it is the image'"'"'s")'
@@ -178,6 +178,7 @@ secrets: setup     ## password, certificates and access keys for the containers,
 	@chmod -R a+rX $(SECRETS)/tls/*/
 
 # BUILD=no uses the existing image. DRIVER, CONTEXT and OVERLAY choose another cluster than kind.
+kubernetes: ENGINE_VERSIONS = 16.13
 kubernetes: $(if $(filter no,$(BUILD)),$(STAMP),image)  ## on real kubelets: clusters come and go, nodes die (ARGS="-k clone")
 	@BOREAL_TEST_DRIVER="$(DRIVER)" BOREAL_TEST_CONTEXT="$(CONTEXT)" BOREAL_TEST_OVERLAY="$(OVERLAY)" \
 		$(PYTEST) tests/kubernetes -m kubernetes -q -s $(ARGS)

@@ -31,6 +31,7 @@ import psutil
 from boreal.names import HOST
 from tests.deploy.manifests import NAMESPACE, ZONES, Pod, matches
 from tests.kubernetes.api_server import CORE
+from tests.support.engine_builds import OLDER, older_build
 from tests.support.incidents import fleet_logs
 from tests.support.services import require
 
@@ -207,6 +208,7 @@ class Kubelet:
             "GRPC_DNS_RESOLVER": "native",
             "AWS_EC2_METADATA_DISABLED": "true",
             "BOREAL_ENGINE_DIR": str(self._directory / "engine"),
+            "BOREAL_BUILDS_DIR": str(self._directory / "builds"),
             "TMPDIR": str(container.root / "tmp"),
             **{name: localized(value) for name, value in pod.environment.items()},
         }
@@ -295,6 +297,8 @@ def kubelet(api, directory):
     """Run pods within the block. `directory` must be reachable for PostgreSQL's account."""
     require("unshare")
     (directory / "logs").mkdir(parents=True)
+    (directory / "builds/postgres").mkdir(parents=True)
+    (directory / "builds/postgres" / OLDER).symlink_to(older_build())
     node, stop = Kubelet(api, directory), threading.Event()
     with fleet_logs.watching(directory), ThreadPoolExecutor(1) as thread:
         running = thread.submit(node.run, stop)

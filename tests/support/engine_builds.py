@@ -1,19 +1,29 @@
-"""PostgreSQL builds for tests of upgrades, made from the bundled one without a download."""
+"""PostgreSQL builds for tests of upgrades."""
 
 from __future__ import annotations
 
-from boreal.engines.postgres.installation import bundled
+from pathlib import Path
+
+from boreal.engines.postgres.installation import bundled, obtain
+
+OLDER, BROKEN = "16.13", "16.1"
+"""For containers. Both are below the bundled version, so neither is ever pending."""
 
 
-def fake_build(home, version):
+def older_build():
+    """The directory of `OLDER`, which is downloaded once."""
+    return obtain(OLDER, Path()).home
+
+
+def fake_build(home, version, real=None):
     """An installation that claims `version` and has every extension, but never starts."""
-    real = bundled().home
+    real = real or bundled().home
     (home / "bin").mkdir(parents=True)
     for part in ("lib", "share"):
         (home / part).symlink_to(real / part)
-    for program in (real / "bin").iterdir():
+    for program in (bundled().home / "bin").iterdir():
         if program.name != "postgres":
-            (home / "bin" / program.name).symlink_to(program)
+            (home / "bin" / program.name).symlink_to(real / "bin" / program.name)
     server = home / "bin" / "postgres"
     server.write_text(
         f'#!/bin/sh\n[ "$1" = --version ] && exec echo "postgres (PostgreSQL) {version}"\n'
