@@ -8,11 +8,11 @@ container each gets a port instead, to which a published address or a Service le
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from boreal.errors import BadUsage
 from boreal.loopback import Hosts
@@ -88,38 +88,52 @@ def open_listeners(
     with ExitStack() as opened:
         listeners: list[Listener] = []
 
-        def add(
-            host: str, port: int, endpoint: Endpoint, among: Callable[[], Selection] | None = None
-        ) -> None:
-            if port:
-                sock = opened.enter_context(listen(host, port))
-                listeners.append(Listener(sock, endpoint, among))
-
-        def add_ports(host: str) -> None:
-            add(host, at.port, Endpoint.WRITER)
-            add(host, at.reader_port, Endpoint.READER)
-            for index, port in enumerate(at.instance_ports):
-                add(host, port, Endpoint.INSTANCE, partial(members.instance_endpoint, index))
-            for index, port in enumerate(at.custom_ports):
-                add(host, port, Endpoint.CUSTOM, partial(members.custom_endpoint, index))
+        def add(bindings: Iterable[_Binding]) -> None:
+            for host, port, endpoint, among in bindings:
+                if port:
+                    sock = opened.enter_context(listen(host, port))
+                    listeners.append(Listener(sock, endpoint, among))
 
         main_host = hosts.writer if at.host == HOST else at.host
-        add_ports(main_host)
-        add(main_host, at.global_port, Endpoint.GLOBAL)
+        add(_by_port(main_host, at, members))
+        add([_Binding(main_host, at.global_port, Endpoint.GLOBAL)])
         if at.host == HOST:
             try:
-                add(hosts.reader, at.port, Endpoint.READER)
-                add(hosts.global_writer, at.port, Endpoint.GLOBAL)
-                for name, host in hosts.instances.items():
-                    for port in (at.port, at.reader_port if instances_at_both_ports else 0):
-                        add(host, port, Endpoint.INSTANCE, partial(Selection, instances=(name,)))
-                for index, host in enumerate(hosts.custom):
-                    add(host, at.port, Endpoint.CUSTOM, partial(members.custom_endpoint, index))
+                add(_by_address(at, members, at.reader_port if instances_at_both_ports else 0))
             except BadUsage as error:
                 _log.warning("some loopback addresses are not served", why=error.message)
         for host in () if at.loopback_network else at.external_hosts:
             try:
-                add_ports(host)
+                add(_by_port(host, at, members))
             except BadUsage as error:  # its interface may be gone
                 _log.warning("an external address is not served", why=error.message)
         yield listeners
+
+
+class _Binding(NamedTuple):
+    """A `Listener` to be opened, unless its port is 0."""
+
+    host: str
+    port: int
+    endpoint: Endpoint
+    among: Callable[[], Selection] | None = None
+
+
+def _by_port(host: str, at: Addresses, members: EndpointMembers) -> Iterator[_Binding]:
+    yield _Binding(host, at.port, Endpoint.WRITER)
+    yield _Binding(host, at.reader_port, Endpoint.READER)
+    for index, port in enumerate(at.instance_ports):
+        yield _Binding(host, port, Endpoint.INSTANCE, partial(members.instance_endpoint, index))
+    for index, port in enumerate(at.custom_ports):
+        yield _Binding(host, port, Endpoint.CUSTOM, partial(members.custom_endpoint, index))
+
+
+def _by_address(at: Addresses, members: EndpointMembers, second_port: int) -> Iterator[_Binding]:
+    hosts = Hosts(at.loopback_network)
+    yield _Binding(hosts.reader, at.port, Endpoint.READER)
+    yield _Binding(hosts.global_writer, at.port, Endpoint.GLOBAL)
+    for index, host in enumerate(hosts.instances.values()):
+        for port in (at.port, second_port):
+            yield _Binding(host, port, Endpoint.INSTANCE, partial(members.instance_endpoint, index))
+    for index, host in enumerate(hosts.custom):
+        yield _Binding(host, at.port, Endpoint.CUSTOM, partial(members.custom_endpoint, index))
