@@ -23,6 +23,7 @@ from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import storage_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
+from boreal.takeover import allow_takeover
 from boreal.types import NodeName
 from storage_node.backpressure import Backpressure
 from storage_node.config import (
@@ -310,4 +311,5 @@ def main(
 
 
 if __name__ == "__main__":
+    allow_takeover()
     main()

@@ -23,6 +23,7 @@ from boreal.port_range import parse_port_range
 from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
+from boreal.takeover import allow_takeover
 from control_plane.endpoints.clone_endpoints import CatalogWatcher, ClusterEndpoints
 from control_plane.endpoints.listeners import Addresses, open_listeners
 from control_plane.endpoints.router import Limits, Router
@@ -173,4 +174,5 @@ def main(
 
 
 if __name__ == "__main__":
+    allow_takeover()
     main()

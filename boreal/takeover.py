@@ -1,0 +1,44 @@
+"""Lets the lab's supervisor replace a container's service (docs/internals/container-faults.md).
+
+That takes a directory and a signal from the service's own user, and so the right to run commands in
+the container. Nothing listens for the lab.
+"""
+
+from __future__ import annotations
+
+import atexit
+import os
+import signal
+import stat
+import sys
+from pathlib import Path
+from typing import Final
+
+DIRECTORY_NAME: Final = "boreal-takeover"
+SUPERVISOR: Final = "lab.faults.supervisor"
+
+
+def directory() -> Path:
+    """The supervisor's directory. It exists from before the signal until the service is back."""
+    return Path(os.environ.get("TMPDIR") or "/tmp", DIRECTORY_NAME)  # noqa: S108 - see _is_requested
+
+
+def allow_takeover() -> None:
+    """On SIGUSR2, stop as on SIGTERM and then run the supervisor, under the same process id."""
+    signal.signal(signal.SIGUSR2, _give_way)
+
+
+def _give_way(_number: int, _frame: object) -> None:
+    if _is_requested():
+        command = [sys.executable, "-P", "-m", SUPERVISOR, *sys.orig_argv[1:]]
+        atexit.register(os.execv, sys.executable, command)
+        signal.raise_signal(signal.SIGTERM)
+
+
+def _is_requested() -> bool:
+    try:
+        found = directory().lstat()
+    except FileNotFoundError:
+        return False
+    is_private = found.st_uid == os.geteuid() and not found.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
+    return stat.S_ISDIR(found.st_mode) and is_private
