@@ -11,19 +11,16 @@ from boreal.client.control import ControlClient, Place, connect, if_reachable
 from boreal.errors import BadUsage, UnknownCall
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
-_NO_AUTO_PAUSE = {
-    "kubernetes": "auto-pause is not available on Kubernetes; leave out --pause-after. "
-    "`aws rds stop-db-cluster` stops a cluster that is not in use",
-    "": "auto-pause is not available, because this control plane starts and stops no instances; "
-    "leave out --pause-after, and stop the instance yourself when it is not in use",
-}
-"""The refusal for each runtime that cannot pause. An import sets auto-pause only at its end, so the
-control plane's own refusal would come too late."""
+_NO_AUTO_PAUSE = (
+    "a new cluster cannot pause, because this control plane starts and stops no instances; "
+    "leave out --pause-after, or use `make compose-up RUNTIME=docker`"
+)
+"""An import sets auto-pause only at its end, so the control plane's refusal would come too late."""
 
 
 def can_pause(runtime: str) -> bool:
     """Whether the runtime of that name pauses idle clusters."""
-    return runtime not in _NO_AUTO_PAUSE
+    return bool(runtime)
 
 
 def choose_pause_after_s(spec: ClusterSpec, runtime: str, asked_s: int | None) -> int:
@@ -31,7 +28,7 @@ def choose_pause_after_s(spec: ClusterSpec, runtime: str, asked_s: int | None) -
     if asked_s is None:
         return PAUSE_AFTER_S if runtime == "local" or scales_to_zero(spec) else 0
     if asked_s and not can_pause(runtime):
-        raise BadUsage(_NO_AUTO_PAUSE[runtime])
+        raise BadUsage(_NO_AUTO_PAUSE)
     return asked_s
 
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Coroutine, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from boreal.types import InstanceName
 from compute_node.agent import Agent
+from compute_node.cluster_power import await_start, await_stop
 from compute_node.config import ComputeConfig
 from compute_node.engines import Engine, engine_named
 from compute_node.engines.live_wal import local_call
@@ -35,8 +37,12 @@ engine_named(POSTGRES)  # imported with this module, so that the fork server pre
 _log = logs.Log()
 
 
-async def serve(config: ComputeConfig, engine_class: type[Engine]) -> None:
-    """Run the agent until SIGTERM or SIGINT."""
+async def serve(config: ComputeConfig, engine_class: type[Engine]) -> bool:
+    """Run the agent until SIGTERM or SIGINT; True if its cluster was paused or stopped instead."""
+    about = {"component": "compute", "name": config.name, "engine": engine_class.name}
+    if config.follow_power:
+        async with served(config.host, config.metrics_port, list, about=about, ready=lambda: False):
+            await await_start(config)
     config.data_dir.mkdir(parents=True, exist_ok=True)
     engine = engine_class(config)
     if risk := untested(engine.name, engine.info.version):
@@ -52,24 +58,40 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> None:
     add_health(server, lambda: agent.takes_clients)
     listen(server, f"{config.host}:{config.port}")
     await server.start()
-    loop = asyncio.get_running_loop()
+    loop, signalled = asyncio.get_running_loop(), asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, agent.request_stop)
+        loop.add_signal_handler(number, signalled.set)
     metrics = served(
         config.host,
         config.metrics_port,
         agent.metrics,
-        about={"component": "compute", "name": config.name, "engine": engine.name},
+        about=about,
         aside=engine.disk_metrics,
         ready=lambda: agent.takes_clients,
     )
     try:
         async with metrics, local_call.serving(service.follow, config.host, config.port):
-            await agent.run()
+            await _run_until(
+                agent, signalled.wait(), *([await_stop(config)] if config.follow_power else [])
+            )
             await finish_monitoring()
     finally:
         agent.logins.close()
         await stop_server(server, grace_s=1)
+    return not signalled.is_set()
+
+
+async def _run_until(agent: Agent, *conditions: Coroutine[Any, Any, object]) -> None:
+    """Run the agent, and stop it cleanly at the first of the conditions."""
+    waits = [asyncio.create_task(each) for each in conditions]
+    for wait in waits:
+        wait.add_done_callback(lambda _: agent.request_stop())
+    try:
+        await agent.run()
+    finally:
+        for wait in waits:
+            wait.cancel()
+        await asyncio.wait(waits)
 
 
 def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[str]) -> Any:
@@ -130,6 +152,12 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
     "socket in NAME there.  [default: one within --data-dir]",
 )
 @click.option("--no-handover", is_flag=True, help="The endpoints proxy clients over TCP.")
+@click.option(
+    "--follow-power",
+    is_flag=True,
+    help="Stop the server while the cluster is paused or stopped. For an instance that the control "
+    "plane does not start.",
+)
 @click.option("--cache-size", type=int, default=0, help="Local page cache in bytes; 0: no limit.")
 @click.option("--setting", multiple=True, metavar="NAME=VALUE", help="Further server settings.")
 @click.option(
@@ -194,7 +222,9 @@ def main(
         )
         if identity := take_identity(config.tls_dir, insecure=insecure):
             identity.public_context()  # fail now, not when the server loads these files
-        uvloop.run(serve(config, engine_class))
+        if uvloop.run(serve(config, engine_class)):
+            # A new process image frees the agent's memory, and its container keeps running.
+            os.execv(sys.executable, sys.orig_argv)  # noqa: S606
     except BorealError as error:
         _log.error("compute node cannot run", code=error.code, why=error.message)
         sys.exit(1)

@@ -40,6 +40,7 @@ from compute_node.orders import (
     order_from_wire,
     order_to_wire,
 )
+from compute_node.pause_preparation import PausePreparation
 from compute_node.scaling.resources import Resources
 from compute_node.scaling.scaler import Scaler
 from compute_node.status import base_status
@@ -89,6 +90,9 @@ class Agent:
         self.storage: VolumeClient | None = None
         """That of `instance`. Read only."""
         self._stopping = asyncio.Event()
+        self.pause = PausePreparation(
+            self._heartbeats.report_now, announces=not self._config.takes_handovers
+        )
         self.usage = UsageMeter(self._config, lambda: self.server_pid)
         self.scaler = Scaler(self._config, self.usage, self._serving, self._heartbeats.report_now)
 
@@ -141,6 +145,7 @@ class Agent:
         instance = self.instance
         status = instance.status() if instance else base_status(self._config, self._incarnation)
         status.engine.CopyFrom(self.engine.info)
+        status.pausing = self.pause.is_announced
         status.capacity_acu = self.scaler.acu
         status.membership_epoch = self._membership_epoch
         return status
@@ -208,6 +213,7 @@ class Agent:
             capacity=_capacity(response),
         )
         self.scaler.update(self._view)
+        self.pause.on_answered(request.status)
         self.engine.capacity = self._view.capacity
         self._builds.assign(response.build)
         self._chosen_settings = dict(response.settings)

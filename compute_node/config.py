@@ -52,6 +52,8 @@ class ComputeConfig:
     """The node's certificates (`boreal.rpc.identity`); None: no TLS."""
     advertise: str | None = None
     """The host by which others reach this node; None: `host`."""
+    follow_power: bool = False
+    """Whether it stops by itself while its cluster is paused or stopped."""
     takes_handovers: bool = True
     """Whether endpoints pass accepted client sockets to the server, instead of proxying."""
     shared_handover_dir: Path | None = None

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any
 
 from grpc import aio
@@ -85,7 +86,9 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
         instance = self._agent.instance
         if instance is None or not instance.takes_clients:
             return compute_pb2.Activity(busy=_NOT_SERVING)
-        return await instance.activity()
+        activity = await instance.activity()
+        activity.follows_power = self._agent.engine.config.follow_power
+        return activity
 
     async def PreparePause(
         self, request_iterator: AsyncIterator[compute_pb2.Activity], context: _Context
@@ -95,9 +98,12 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
             instance = self._agent.instance
             if instance is None or not instance.takes_clients:
                 raise NotNow(_NOT_SERVING)
-            async with instance.prepare_pause(request):
+            request.ClearField("follows_power")  # the engine compares only its own fields
+            async with self._agent.pause.prepared(instance, request):
                 yield compute_pb2.PreparePauseResponse()
-                await anext(request_iterator, None)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(self._agent.pause.limit_s):
+                        await anext(request_iterator, None)
             return
 
     async def ControlImport(

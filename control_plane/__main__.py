@@ -50,12 +50,7 @@ def _runtime(name: str | None, launch: Path | None) -> Runtime:
 def _first_range(text: str, runtime: Runtime) -> CapacityRange:
     if runtime.name == "local":
         raise BadUsage("--capacity is for containers; a local fleet has `boreal up --capacity`")
-    wanted = CapacityRange.parse(text)
-    if not wanted.min_acu:
-        raise BadUsage(
-            "--capacity needs a MIN above 0: instances started from outside cannot pause"
-        )
-    return wanted
+    return CapacityRange.parse(text)
 
 
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})

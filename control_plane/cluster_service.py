@@ -37,6 +37,7 @@ from control_plane.cluster.replica_control import ReplicaControl
 from control_plane.cluster.state import ControlState, InstanceMember
 from control_plane.cluster.view import RecoveryTarget, ReplicaStage, SwitchView
 from control_plane.cluster.volume_switch import NOTHING_LATER_S
+from control_plane.cluster.withheld_routes import WithheldRoutes
 from control_plane.cluster_storage import ClusterStorage
 from control_plane.settings import admissible, change_settings
 
@@ -74,6 +75,7 @@ class ClusterService:
         self._chosen = chosen
         self.changed = changes
         self.storage = ClusterStorage(coordinator)
+        self.withheld = WithheldRoutes()
         self._compute: dict[str, control_pb2.ComputeHeartbeatRequest] = {}
         self._told_epoch: dict[str, int] = {}
         """The membership epoch in each instance's last answer."""
@@ -282,7 +284,10 @@ class ClusterService:
         sent = None
         while True:
             output = self._coordinator.output
-            if output.informed and (routing := wire.routing(output.routes, output.lost)) != sent:
+            routes = tuple(each for each in output.routes if each.instance not in self.withheld)
+            routing = wire.routing(routes, output.lost)
+            routing.pausing = len(routes) < len(output.routes)
+            if output.informed and routing != sent:
                 sent = routing
                 yield routing
             else:

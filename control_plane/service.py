@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
@@ -129,6 +130,8 @@ class ControlService(control_pb2_grpc.ControlServicer):
                 f"the cluster {entry.spec.name} has the engine {entry.spec.engine}, and this "
                 f"instance runs {engine[:80]}; start it with --engine {entry.spec.engine}"
             )
+        if entry.service.withheld.update(request.status, entry.spec, time.monotonic()):
+            entry.service.changed.notify()
         answer = await entry.service.ComputeHeartbeat(request)
         await self._copies.check_orders(entry, request.status.volume.volume_id)
         answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid

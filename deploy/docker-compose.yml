@@ -299,7 +299,7 @@ services:
   db-1:
     <<: *compute
     container_name: ${BOREAL_PREFIX-}db-1
-    command: [compute_node, --name=db-1, "--advertise=${BOREAL_PREFIX-}db-1"]
+    command: [compute_node, --name=db-1, "--advertise=${BOREAL_PREFIX-}db-1", --follow-power]
     environment: *compute-environment
     volumes:
       - handover:/var/lib/boreal/handover
@@ -310,7 +310,7 @@ services:
   db-2:
     <<: *compute
     container_name: ${BOREAL_PREFIX-}db-2
-    command: [compute_node, --name=db-2, "--advertise=${BOREAL_PREFIX-}db-2"]
+    command: [compute_node, --name=db-2, "--advertise=${BOREAL_PREFIX-}db-2", --follow-power]
     environment: *compute-environment
     volumes:
       - handover:/var/lib/boreal/handover
@@ -321,7 +321,7 @@ services:
   db-3:
     <<: *compute
     container_name: ${BOREAL_PREFIX-}db-3
-    command: [compute_node, --name=db-3, "--advertise=${BOREAL_PREFIX-}db-3"]
+    command: [compute_node, --name=db-3, "--advertise=${BOREAL_PREFIX-}db-3", --follow-power]
     environment: *compute-environment
     volumes:
       - handover:/var/lib/boreal/handover

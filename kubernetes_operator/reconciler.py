@@ -11,6 +11,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final, NoReturn
 
+from boreal.client.capacity import scales_to_zero
 from boreal.client.control import ControlClient
 from boreal.errors import BadUsage, BorealError, NotNow
 from boreal.kubernetes_api import API_VERSIONS, GROUP, Namespace, Object
@@ -157,8 +158,8 @@ class Reconciler:
             await self._namespace.delete(KIND, mirror.name, preconditions=unchanged)
             return {}
         spec = _mirror(entry.spec)["spec"]
-        for optional in ("backupRetentionDays", "capacity"):
-            if mirror.body["spec"].get(optional):
+        for optional in ("backupRetentionDays", "capacity", "pauseAfterSeconds"):
+            if optional in mirror.body["spec"]:
                 spec.setdefault(optional, None)  # a merge patch removes the field
         if spec != mirror.body["spec"]:
             return await self._patch(mirror, spec)
@@ -185,6 +186,8 @@ def _mirror(entry: ClusterSpec) -> Object:
         spec["from"] = {"backup": entry.origin.archive.backup, "archive": entry.origin.archive.url}
     if entry.HasField("capacity"):
         spec["capacity"] = {"min": entry.capacity.min_acu, "max": entry.capacity.max_acu}
+    if entry.pause_after_s or scales_to_zero(entry):
+        spec["pauseAfterSeconds"] = entry.pause_after_s
     if entry.backup_retention_days:
         spec["backupRetentionDays"] = entry.backup_retention_days
     metadata = {"name": entry.name, "labels": {MIRROR_LABEL: entry.uid}}

@@ -13,7 +13,7 @@ from typing import Final
 
 from boreal.capacity import CapacityRange
 from boreal.client.backups import restore_spec
-from boreal.client.capacity import add_instance, set_range
+from boreal.client.capacity import PAUSE_AFTER_S, add_instance, set_range
 from boreal.client.recovery_target import RecoveryTarget, parse
 from boreal.errors import BadUsage
 from boreal.kubernetes_api import (
@@ -33,7 +33,8 @@ KIND: Final = "BorealCluster"
 MIRROR_LABEL: Final = f"{GROUP}/mirror"
 ADOPT_ANNOTATION: Final = f"{GROUP}/adopt"
 _SET_CAPACITY: Final = f"{KIND}.capacity"
-"""A key of `ClusterSpec.attributes`."""
+_SET_PAUSE: Final = f"{KIND}.pause"
+"""Keys of `ClusterSpec.attributes`."""
 _IDS_SHOWN: Final = 10
 _CLOCK_SKEW_S: Final = 60.0
 """Between the API server and the control plane."""
@@ -135,6 +136,7 @@ class Resource:
         options = {key: spec.get(key, {}) for key in ("settings", "resources")}
         entry.attributes[ATTRIBUTE] = json.dumps(options)
         self._apply_capacity(entry)
+        self._apply_pause(entry)
         staying = sorted(staying_instances(entry), key=lambda each: ordinal(each.name))
         for each in staying[spec["instances"] :]:
             each.deleting = True
@@ -148,6 +150,18 @@ class Resource:
             entry.attributes[_SET_CAPACITY] = "true"
         elif entry.attributes.pop(_SET_CAPACITY, ""):
             set_range(entry, None)
+
+    def _apply_pause(self, entry: ClusterSpec) -> None:
+        """Without either field, auto-pause is turned off only if it came from a resource."""
+        spec = self.body["spec"]
+        if "pauseAfterSeconds" in spec or "capacity" in spec:
+            default_s = PAUSE_AFTER_S if spec.get("capacity", {}).get("min") == 0 else 0
+            entry.pause_after_s = spec.get("pauseAfterSeconds", default_s)
+            entry.attributes[_SET_PAUSE] = "true"
+        elif entry.attributes.pop(_SET_PAUSE, ""):
+            entry.pause_after_s = 0
+        if entry.power == ClusterSpec.PAUSED and not entry.pause_after_s:
+            entry.power = ClusterSpec.RUNNING
 
     def last_snapshot(self) -> str:
         """The name of the final snapshot, or nothing. BadUsage if it is invalid."""

@@ -24,6 +24,8 @@ def described(entry: CatalogEntry, before: Object, now: datetime) -> Object:
     elif state.HasField("restore"):
         reason = "Importing" if spec.origin.physical_import else "Restoring"
         message = _progress(state.restore)
+    elif spec.power == ClusterSpec.PAUSED and wanted:
+        reason, message = "Paused", "it is idle; the next connection resumes it"
     elif writer:
         reason, message = "Serving", f"{writer} takes writes"
     elif secondary and serving:
@@ -31,7 +33,7 @@ def described(entry: CatalogEntry, before: Object, now: datetime) -> Object:
             "Serving",
             f"read-only; the primary is in {state.membership.primary_region}",
         )
-    elif spec.power != ClusterSpec.RUNNING:
+    elif spec.power == ClusterSpec.STOPPED:
         reason, message = "Stopped", "`aws rds start-db-cluster` starts it"
     elif not wanted:
         reason, message = "Resting", "it has no instances; set `instances` to have it serve"
@@ -70,8 +72,8 @@ def _time(unix_us: int) -> str:
 
 
 def ready(reason: str, message: str, before: Object, now: datetime) -> Object:
-    """The field `conditions`. `Ready` is true if the reason is `Serving`."""
-    status = str(reason == "Serving")
+    """The field `conditions`. `Ready` is true if a new connection would be served."""
+    status = str(reason in {"Serving", "Paused"})
     former: Object = next(iter(before.get("conditions", ())), {})
     same = former.get("status") == status
     since = former["lastTransitionTime"] if same else now.isoformat(timespec="seconds")

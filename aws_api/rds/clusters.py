@@ -88,7 +88,7 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
     _check_upgrade(context, cluster, parameters)
     members.check_change(cluster, given)
     if SCALING in given:
-        if given[SCALING].get(MINIMUM) == 0:  # only a runtime can pause instances
+        if given[SCALING].get(MINIMUM) == 0 and cluster.key != FIRST:  # whose agents can pause
             require_runtime(inventory, "InvalidParameterCombination")
         sizes.set_scaling(deepcopy(cluster.spec), given[SCALING])  # refuse before any change
     new_password = _new_password(context, cluster, parameters)

@@ -16,6 +16,7 @@ from aws_api.records import Backtrack
 from aws_api.wire.errors import AwsError
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.errors import BorealError, Refused
+from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
@@ -70,8 +71,9 @@ async def _set_power(
     context: RdsContext, parameters: Parameters, required: str, power: ClusterSpec.Power.ValueType
 ) -> Result:
     inventory = await context.inventory()
-    require_runtime(inventory)
     cluster = inventory.cluster(parameters["DBClusterIdentifier"])
+    if cluster.key != FIRST:  # whose agents stop by themselves
+        require_runtime(inventory)
     context.check_status(cluster, required)
     if power == ClusterSpec.STOPPED:
         _check_no_member(cluster, "stopped")

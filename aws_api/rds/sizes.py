@@ -11,10 +11,8 @@ from aws_api.rds.attributes import set_options
 from aws_api.rds.options import SCALING
 from aws_api.rds.resources import SERVERLESS, class_of, scaling_of
 from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
-from aws_api.wire.errors import AwsError
 from boreal.client.capacity import PAUSE_AFTER_S
 from boreal.instance_class import size_of_class
-from boreal.names import FIRST
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec
 
 
@@ -52,11 +50,6 @@ def set_scaling(spec: ClusterSpec, given: Mapping[str, Any]) -> None:
     merged = {**scaling_of(spec), **given}
     # Only the capacities: `boreal clone --pause-after` may have set a time outside of AWS's range.
     validation.normalize(SCALING, {key: merged[key] for key in merged.keys() & {MINIMUM, MAXIMUM}})
-    if merged.get(MINIMUM) == 0 and spec.name == FIRST:
-        raise AwsError(
-            "InvalidParameterCombination",
-            f"MinCapacity cannot be 0: the instances of {FIRST} run always. Other clusters pause.",
-        )
     if given.keys() & {MINIMUM, PAUSE}:
         spec.pause_after_s = merged.get(PAUSE, PAUSE_AFTER_S) if merged.get(MINIMUM) == 0 else 0
     if not spec.pause_after_s and PAUSE not in given:

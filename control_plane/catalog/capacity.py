@@ -6,7 +6,7 @@ from copy import deepcopy
 from typing import Final
 
 from boreal.capacity import CapacityRange
-from boreal.client.capacity import instance_size, range_of, set_range
+from boreal.client.capacity import change_range, instance_size, range_of
 from boreal.errors import BadUsage
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
@@ -47,7 +47,7 @@ def with_option(spec: ClusterSpec, option: CapacityRange | None) -> ClusterSpec 
     spec = deepcopy(spec)
     spec.attributes[_LAST_OPTION] = text
     if option:
-        set_range(spec, option)
+        change_range(spec, option)
         complete_capacity(spec)
     return spec
 

@@ -30,6 +30,7 @@ from control_plane.runtime import Runtime
 _FIRST_PASS_S: Final = 5.0
 _CREATE_S: Final = 300.0
 _RESUME_S: Final = 180.0
+_EXTERNAL_S: Final = 20.0
 _DELETE_S: Final = 25.0
 
 _Context = aio.ServicerContext[Any, Any]
@@ -123,8 +124,8 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             raise NotNow(f"the instances of {before.name} are being imported; {entry.error}")
         if (request.uid, request.generation) != (before.uid, before.generation):
             raise NotNow(f"the cluster {before.name} was changed meanwhile; read it again")
-        if entry.holds and request.power == ClusterSpec.PAUSED != before.power:
-            raise NotNow(f"a command needs the instances of {before.name}")
+        if request.power == ClusterSpec.PAUSED != before.power:
+            self._check_pause(entry)
         validation.check_change(request, before, entry.service.state.current.replica)
         if entry.service.state.current.membership.stage is not Stage.ALONE:
             validation.check_running(request, before)
@@ -143,6 +144,17 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         else:
             entry.save(spec)
         return self._describe(entry)
+
+    def _check_pause(self, entry: Entry) -> None:
+        """Raise NotNow if a command or another endpoint process may be using the instances."""
+        if entry.holds:
+            raise NotNow(f"a command needs the instances of {entry.spec.name}")
+        routed = sorted(x for x in entry.service.serving() if x not in entry.service.withheld)
+        if routed and self._runtime.has_several_endpoints:
+            raise NotNow(
+                f"connections still reach {', '.join(routed)}: not prepared for a pause, or of an "
+                "earlier release"
+            )
 
     async def Delete(
         self, request: catalog_pb2.DeleteEntryRequest, context: _Context | None = None
@@ -206,6 +218,9 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
                 await self._until(
                     lambda: _has_resumed(entry), _RESUME_S, f"{name} has not resumed yet"
                 )
+                external = {each.name for each in spec.instances if each.external}
+                with suppress(NotNow):  # whoever runs them may keep one down
+                    await self._until(lambda: external <= entry.service.serving(), _EXTERNAL_S, "")
             yield entry
         finally:
             entry.holds -= 1

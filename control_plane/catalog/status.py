@@ -141,6 +141,7 @@ def _phase(entry: Entry, seen: Observed) -> ClusterState.Phase.ValueType:
         available = serves or not spec.instances
         available &= seen.replica is not ReplicaStage.FOLLOWING
         return ClusterState.AVAILABLE if available else ClusterState.STARTING
-    if seen.started:
+    external = {each.name for each in spec.instances if each.external}
+    if seen.started or external.intersection(entry.service.maybe_alive()):
         return ClusterState.STOPPING
     return ClusterState.PAUSED if spec.power == ClusterSpec.PAUSED else ClusterState.STOPPED

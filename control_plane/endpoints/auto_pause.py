@@ -3,6 +3,9 @@
 Both only set the cluster's `power` in the catalog; the reconciler stops and starts the instances.
 The instances decide whether they are idle, because the endpoints see neither the sessions at an
 instance's own port nor those from before their own start.
+
+Each endpoint process of a cluster runs this, and none knows of the others. An instance prepares for
+one of them at a time, and has no route meanwhile (`control_plane.cluster.withheld_routes`).
 """
 
 from __future__ import annotations
@@ -100,7 +103,6 @@ class AutoPause:
             and not spec.integrations  # as on Aurora
             and not self._entry.state.held
             and not self._entry.state.HasField("restore")
-            and not any(instance.external for instance in spec.instances)  # cannot be stopped
             and bool(self._agents())
         )
 
@@ -169,11 +171,13 @@ class AutoPause:
         agents = self._agents()
         if agents.keys() != self._activity.keys():
             return
+        for name in agents.keys() & {each.name for each in checked.instances if each.external}:
+            if not self._activity[name].follows_power:
+                raise NotNow(f"nothing would stop {name}; start it with --follow-power")
         async with AsyncExitStack() as stack:
             self._router.resumes = True
             stack.enter_context(self._router.holding())
-            for name, seen in self._activity.items():
-                await stack.enter_async_context(_prepared(name, agents[name], seen))
+            await self._prepare_all(stack, agents)
             if self._has_waiting():
                 return
             async with asyncio.timeout(stretched_s(_STOP_TIMEOUT_S)):
@@ -181,6 +185,18 @@ class AutoPause:
                 await self._catalog.wait(paused.spec, is_over, "the instances to stop")
             self._pause_unfinished = False
         _log.info("paused", cluster=checked.name, instances=list(agents))
+
+    async def _prepare_all(self, stack: AsyncExitStack, agents: Mapping[str, str]) -> None:
+        """Prepare the instances. The first by name decides between processes that try at once."""
+
+        async def prepare(name: str) -> None:
+            await stack.enter_async_context(_prepared(name, agents[name], self._activity[name]))
+
+        first, *others = sorted(agents)
+        await prepare(first)
+        for error in await asyncio.gather(*map(prepare, others), return_exceptions=True):
+            if error:
+                raise error
 
 
 async def _get_activity(name: str, address: str) -> compute_pb2.Activity:

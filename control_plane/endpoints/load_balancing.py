@@ -39,6 +39,8 @@ class Routing:
     routes: tuple[Route, ...] = ()
     lost: frozenset[InstanceName] = frozenset()
     """Instances whose heartbeats have stopped. They have no route."""
+    pausing: bool = False
+    """Whether an instance has no route only because it is being paused."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

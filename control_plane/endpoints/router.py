@@ -41,6 +41,8 @@ _SECONDARY_WAIT_S = 2.0
 """How long a secondary's writer endpoint lets a connection wait. The catalog may lag behind a
 promotion, and another region's tunnel must end before it gets a refusal that its client would see.
 """
+_RESUME_WAIT_FACTOR = 4
+"""Connections wait this many times longer for a resume, since pods must first be scheduled."""
 _CANCEL_S = 5.0
 _SHUTTING_DOWN = Refusal("this endpoint is shutting down")
 
@@ -114,6 +116,7 @@ class Router:
         self.resumes = False
         """Whether the cluster starts its instances for a connection that waits."""
         self._held = False
+        self._pausing = False
         self.routed = False
         """Whether the control plane has sent a routing yet. Read only."""
         self._negotiating: set[PendingConnection] = set()
@@ -141,7 +144,7 @@ class Router:
 
     def set_routing(self, routing: Routing) -> None:
         """Apply a new routing."""
-        self.routed = True
+        self.routed, self._pausing = True, routing.pausing
         self._table.replace_routes(routing.routes)
         for route in routing.routes:
             if route.writer:
@@ -271,7 +274,7 @@ class Router:
     async def _hand_over(self, connection: PendingConnection) -> Disposition | Refusal:
         """Give the connection to an instance; a Refusal if there is none in time."""
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + self._limits.wait_s
+        deadline = loop.time() + self._wait_s
         with ExitStack() as waits:
             waiting = False
             while not connection.closed:
@@ -318,9 +321,17 @@ class Router:
             await connection.wait(clock() + _TUNNEL_RETRY_S)
         return None
 
+    @property
+    def _will_resume(self) -> bool:
+        return self.resumes or self._pausing
+
+    @property
+    def _wait_s(self) -> float:
+        return self._limits.wait_s * (_RESUME_WAIT_FACTOR if self._will_resume else 1)
+
     def _longest_wait_s(self, connection: PendingConnection) -> float:
         secondary = connection.endpoint is Endpoint.WRITER and self._global.is_remote
-        return _SECONDARY_WAIT_S if secondary else self._limits.wait_s
+        return _SECONDARY_WAIT_S if secondary else self._wait_s
 
     def _why_none(self, endpoint: Endpoint) -> Refusal:
         membership, error = self._global.membership, self._global.last_error
@@ -342,7 +353,7 @@ class Router:
         """
         if connection.among is None:
             return False
-        if connection.endpoint is Endpoint.INSTANCE and self.resumes:
+        if connection.endpoint is Endpoint.INSTANCE and self._will_resume:
             return False
         if connection.endpoint is Endpoint.CUSTOM:  # its instances may be paused, or change roles
             return not connection.among.instances

@@ -40,7 +40,8 @@ def routing_from_wire(routing: control_pb2.Routing) -> Routing:
         raise MalformedRequest("the routing names an instance twice")
     if sum(route.writer for route in routes) > 1:
         raise MalformedRequest("the routing has more than one writer")
-    return Routing(routes=routes, lost=frozenset(map(InstanceName, routing.lost)))
+    lost = frozenset(map(InstanceName, routing.lost))
+    return Routing(routes=routes, lost=lost, pausing=routing.pausing)
 
 
 def open_control_channel(control: str) -> aio.Channel:

@@ -27,6 +27,10 @@ class Runtime:
     """
 
     name = ""
+    has_several_endpoints = False
+    """Whether more than one endpoint process serves a cluster."""
+    stopped_by_agents: Collection[str] = ()
+    """The clusters whose external instances have `--follow-power`."""
     builds = Builds()
 
     def instance_names(self, cluster: str) -> Sequence[str]:  # noqa: ARG002
@@ -35,7 +39,8 @@ class Runtime:
 
     def check(self, spec: ClusterSpec, before: ClusterSpec | None) -> None:
         """Raise BadUsage, with the remedy, for a new or changed spec that cannot be run here."""
-        if spec.power != ClusterSpec.RUNNING or spec.pause_after_s:
+        stops = spec.power != ClusterSpec.RUNNING or spec.pause_after_s
+        if stops and spec.name not in self.stopped_by_agents:
             raise BadUsage(f"a cluster cannot be stopped or paused here: {_NO_RUNTIME}")
         if any(not each.external for each in spec.instances):
             raise BadUsage(f"an instance cannot be started here: {_NO_RUNTIME}")

@@ -51,6 +51,8 @@ def published_placement(
 class ComposeStack(Runtime):
     """Starts nothing, but knows the addresses of the first cluster."""
 
+    stopped_by_agents = (FIRST,)
+
     def __init__(self) -> None:
         """BadUsage without the compose file's variables."""
         try:

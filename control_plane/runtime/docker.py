@@ -75,11 +75,11 @@ class DockerRuntime(ComposeStack):
 
     def check(self, spec: ClusterSpec, before: ClusterSpec | None) -> None:
         """Refuse a taken port, and stopping what the runtime did not start."""
-        external = spec.name == FIRST or any(each.external for each in spec.instances)
+        external = spec.name != FIRST and any(each.external for each in spec.instances)
         if external and (spec.power != ClusterSpec.RUNNING or spec.pause_after_s):
             raise BadUsage(
-                f"{spec.name} cannot be stopped or paused, because Docker Compose runs its "
-                "instances. Use `docker stop` or `make compose-down`"
+                f"{spec.name} cannot be stopped or paused, because the control plane did not start "
+                "all its instances. Use `docker stop`, or a clone of it"
             )
         if before is None and spec.port in self._ports.values():
             raise _port_taken(spec.port)

@@ -20,7 +20,7 @@ from typing import Final
 
 from boreal import engines
 from boreal.capacity import CapacityRange
-from boreal.client.capacity import add_instance, range_of, scales_to_zero, set_range
+from boreal.client.capacity import add_instance, range_of, set_range
 from boreal.errors import BadUsage, BorealError, NotNow, Unreachable
 from boreal.kubernetes_api import (
     ATTRIBUTE,
@@ -90,6 +90,7 @@ class KubernetesRuntime(Runtime):
     as proof that the former one has ended."""
 
     name = "kubernetes"
+    has_several_endpoints = True
 
     def __init__(self) -> None:
         """BadUsage outside of a pod."""
@@ -104,11 +105,6 @@ class KubernetesRuntime(Runtime):
 
     def check(self, spec: ClusterSpec, before: ClusterSpec | None) -> None:
         """Refuse what the endpoints, the storage nodes or the StatefulSet `db` cannot do."""
-        _check_capacity(spec)
-        if spec.pause_after_s or spec.power == ClusterSpec.PAUSED:
-            raise BadUsage(
-                "auto-pause is not available on Kubernetes; use `aws rds stop-db-cluster` instead"
-            )
         storage = self._listing.objects.get("StatefulSet", {}).get("sn")
         # An overlay may give the key by an option or by a variable, as a file or as a command.
         keyless = storage and "master-key" not in str(storage).lower().replace("_", "-")
@@ -262,7 +258,14 @@ class KubernetesRuntime(Runtime):
         staying = {each.name for each in _staying(spec)}
         # A writer that is being removed stays in `run` until it has been switched over.
         names = staying | set(run).intersection(build.covered(db))
-        replicas = max(map(ordinal, names), default=0) if spec.power == ClusterSpec.RUNNING else 0
+        replicas = max(map(ordinal, names), default=0)
+        # The writer stops last and starts first, as far as the order of the pods allows.
+        due = max(map(ordinal, run), default=0)
+        if spec.power != ClusterSpec.RUNNING:
+            has_later = any(ordinal(name) > due for name in listing.started(FIRST))
+            replicas = min(due, db["spec"]["replicas"]) if has_later else 0
+        elif not _was_scaled(db):
+            replicas = min(replicas, max(due, db["spec"]["replicas"]))
         if _was_scaled(db):
             if replicas != db["spec"]["replicas"]:
                 return  # `adopt` has not seen it yet
@@ -351,11 +354,6 @@ class KubernetesRuntime(Runtime):
         async with self._lock:
             self._listing = _Listing(self._listing.objects, 0)
             await call
-
-
-def _check_capacity(spec: ClusterSpec) -> None:
-    if scales_to_zero(spec):
-        raise BadUsage("auto-pause is not available on Kubernetes, so the minimum is 0.5 ACUs")
 
 
 def _check_first(spec: ClusterSpec, before: ClusterSpec) -> None:

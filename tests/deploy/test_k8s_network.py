@@ -34,6 +34,7 @@ FLOWS = {
     ("compute", "compute", 5432),  # MySQL's readers get the binlog
     ("control", "compute", 7101),  # settings
     ("endpoints", "compute", 5432),
+    ("endpoints", "compute", 7101),  # auto-pause
     ("control", "control", 7000),  # `boreal` in the pod of a standby
     ("control", "etcd", 2379),
     ("operator", "control", 7000),

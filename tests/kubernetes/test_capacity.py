@@ -89,8 +89,6 @@ def test_a_resource_changes_its_range_without_a_restart(k8s, before, after):
     k8s.wait_serving("flex", "flex-db-1")
     limits = resources()["limits"]
     assert (limits["cpu"], limits["memory"]) == (f"{250 * before}m", f"{2 * before}Gi")
-    with pytest.raises(BadUsage, match="auto-pause"):
-        k8s.update("flex", lambda spec: setattr(spec.capacity, "min_acu", 0))
     pods, started = k8s.pods("flex-db-"), template()
 
     memory = f"{2 * after}Gi"

@@ -7,8 +7,6 @@ import json
 import re
 from pathlib import Path
 
-import pytest
-
 MANUAL = (Path(__file__).parents[2] / "docs" / "kubernetes.md").read_text().replace("\\\n", "")
 
 
@@ -25,9 +23,3 @@ def test_the_leader_is_named_where_the_port_forward_looks(k8s):
     ((command, path),) = re.findall(r"control:7000 (.*?)\s+\|\s+jq -r \.([\w.]+)", MANUAL)
     section, field = path.split(".")
     assert json.loads(k8s.boreal(*command.split()))[section][field]
-
-
-def test_pause_after_is_refused_with_a_remedy(k8s):
-    with pytest.raises(AssertionError, match="stop-db-cluster"):
-        k8s.boreal("clone", "idle", "--pause-after=5min")
-    assert "idle" not in k8s.entries()

@@ -153,3 +153,30 @@ def test_a_secondary_serves_without_a_writer():
     entry.state.instances.add(name="dev-db-1", serving=True)
     status = described(entry, {}, NOW)
     assert (status["readers"], status["conditions"][0]["reason"]) == ("1/1", "Serving")
+
+
+@pytest.mark.parametrize(
+    ("spec", "after_s"),
+    [
+        ({"pauseAfterSeconds": 60}, 60),
+        ({"capacity": {"min": 0, "max": 4}}, 300),
+        ({"capacity": {"min": 0, "max": 4}, "pauseAfterSeconds": 0}, 0),
+        ({"capacity": {"min": 1, "max": 4}}, 0),
+        ({}, 0),
+    ],
+)
+def test_a_paused_cluster_resumes_only_if_its_resource_ends_auto_pause(spec, after_s):
+    entry = resource(pauseAfterSeconds=5).new_entry()
+    entry.power, entry.instances[0].name = ClusterSpec.PAUSED, "dev-db-1"
+    resource(**spec).apply_to(entry)
+    assert entry.pause_after_s == after_s
+    (ready,) = described(CatalogEntry(spec=entry), {}, NOW)["conditions"]
+    assert (ready["reason"], ready["status"]) == (
+        ("Paused", "True") if after_s else ("Starting", "False")
+    )
+
+
+def test_auto_pause_from_another_front_end_outlasts_a_change_of_the_resource():
+    entry = ClusterSpec(pause_after_s=60)
+    resource(instances=2).apply_to(entry)
+    assert entry.pause_after_s == 60

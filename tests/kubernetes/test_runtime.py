@@ -54,7 +54,6 @@ def test_the_catalog_and_the_statefulset_db_follow_each_other(k8s):
 @pytest.mark.parametrize(
     ("spec", "why"),
     [
-        ({"name": "paused", "pause_after_s": 300}, "auto-pause"),
         ({"name": "custom", "endpoints": {"reports": {}}}, "endpoint"),
         ({"name": "boreal"}, "there is a Service boreal-writer already"),
     ],

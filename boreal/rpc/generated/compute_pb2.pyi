@@ -272,19 +272,23 @@ class Activity(_message.Message):
 
     BUSY_FIELD_NUMBER: _builtins.int
     CLIENT_SESSIONS_FIELD_NUMBER: _builtins.int
+    FOLLOWS_POWER_FIELD_NUMBER: _builtins.int
     busy: _builtins.str
     """what uses the instance now; empty: nothing does"""
     client_sessions: _builtins.int
     """changes with every client session, however short"""
+    follows_power: _builtins.bool
+    """it stops by itself when the cluster is paused: --follow-power"""
     def __init__(
         self,
         *,
         busy: _builtins.str = ...,
         client_sessions: _builtins.int = ...,
+        follows_power: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "client_sessions", b"client_sessions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["busy", b"busy", "client_sessions", b"client_sessions", "follows_power", b"follows_power"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -381,6 +385,7 @@ class ComputeStatus(_message.Message):
     RPO_BLOCKED_FIELD_NUMBER: _builtins.int
     CAPACITY_ACU_FIELD_NUMBER: _builtins.int
     MEMBERSHIP_EPOCH_FIELD_NUMBER: _builtins.int
+    PAUSING_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
     instance: _builtins.str
     incarnation: _builtins.str
@@ -415,6 +420,8 @@ class ComputeStatus(_message.Message):
     """the present capacity of a serverless instance; 0 for any other"""
     membership_epoch: _builtins.int
     """it counts no storage node that left at or before this epoch"""
+    pausing: _builtins.bool
+    """in PreparePause, and not to be routed to; only with --no-handover"""
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     @_builtins.property
@@ -450,11 +457,12 @@ class ComputeStatus(_message.Message):
         rpo_blocked: _builtins.bool = ...,
         capacity_acu: _builtins.float = ...,
         membership_epoch: _builtins.int = ...,
+        pausing: _builtins.bool = ...,
         engine: Global___Engine | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["engine", b"engine", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle_end_lsn", b"bundle_end_lsn", "capacity_acu", b"capacity_acu", "cut_off", b"cut_off", "engine", b"engine", "flush_lsn", b"flush_lsn", "followers", b"followers", "handover", b"handover", "incarnation", b"incarnation", "instance", b"instance", "links", b"links", "membership_epoch", b"membership_epoch", "postgres_pid", b"postgres_pid", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "rpo_blocked", b"rpo_blocked", "shipped_bytes", b"shipped_bytes", "state", b"state", "takes_clients", b"takes_clients", "tier", b"tier", "timeline", b"timeline", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle_end_lsn", b"bundle_end_lsn", "capacity_acu", b"capacity_acu", "cut_off", b"cut_off", "engine", b"engine", "flush_lsn", b"flush_lsn", "followers", b"followers", "handover", b"handover", "incarnation", b"incarnation", "instance", b"instance", "links", b"links", "membership_epoch", b"membership_epoch", "pausing", b"pausing", "postgres_pid", b"postgres_pid", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "rpo_blocked", b"rpo_blocked", "shipped_bytes", b"shipped_bytes", "state", b"state", "takes_clients", b"takes_clients", "tier", b"tier", "timeline", b"timeline", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

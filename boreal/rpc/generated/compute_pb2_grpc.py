@@ -162,6 +162,8 @@ class ComputeServicer:
         """Prepares an idle instance for auto-pause, so that a stop loses nothing. The caller sends the
         activity it saw last. NotNow if that has changed, or if a stop would lose data. After the
         response new connections are rejected, until the caller ends its side of the stream.
+        NotNow during another such call. An instance that reports `pausing` ends the stream itself
+        after 15 s, and the control plane keeps clients away if the cluster is paused by then.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

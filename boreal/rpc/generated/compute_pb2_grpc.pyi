@@ -67,6 +67,8 @@ class ComputeStub:
     """Prepares an idle instance for auto-pause, so that a stop loses nothing. The caller sends the
     activity it saw last. NotNow if that has changed, or if a stop would lose data. After the
     response new connections are rejected, until the caller ends its side of the stream.
+    NotNow during another such call. An instance that reports `pausing` ends the stream itself
+    after 15 s, and the control plane keeps clients away if the cluster is paused by then.
     """
     ControlImport: _grpc.UnaryUnaryMultiCallable[_compute_pb2.ControlImportRequest, _compute_pb2.ImportChannel]
     """Controls the writer's replication from a server outside Boreal, for `boreal import`. Later
@@ -113,6 +115,8 @@ class ComputeAsyncStub(ComputeStub):
     """Prepares an idle instance for auto-pause, so that a stop loses nothing. The caller sends the
     activity it saw last. NotNow if that has changed, or if a stop would lose data. After the
     response new connections are rejected, until the caller ends its side of the stream.
+    NotNow during another such call. An instance that reports `pausing` ends the stream itself
+    after 15 s, and the control plane keeps clients away if the cluster is paused by then.
     """
     ControlImport: _aio.UnaryUnaryMultiCallable[_compute_pb2.ControlImportRequest, _compute_pb2.ImportChannel]  # type: ignore[assignment]
     """Controls the writer's replication from a server outside Boreal, for `boreal import`. Later
@@ -210,6 +214,8 @@ class ComputeServicer(metaclass=_abc_1.ABCMeta):
         """Prepares an idle instance for auto-pause, so that a stop loses nothing. The caller sends the
         activity it saw last. NotNow if that has changed, or if a stop would lose data. After the
         response new connections are rejected, until the caller ends its side of the stream.
+        NotNow during another such call. An instance that reports `pausing` ends the stream itself
+        after 15 s, and the control plane keeps clients away if the cluster is paused by then.
         """
 
     @_abc_1.abstractmethod

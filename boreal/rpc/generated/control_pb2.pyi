@@ -1273,6 +1273,9 @@ class Routing(_message.Message):
 
     ROUTES_FIELD_NUMBER: _builtins.int
     LOST_FIELD_NUMBER: _builtins.int
+    PAUSING_FIELD_NUMBER: _builtins.int
+    pausing: _builtins.bool
+    """an instance has no route only because it is being paused"""
     @_builtins.property
     def routes(self) -> _containers.RepeatedCompositeFieldContainer[Global___Route]:
         """instances that take clients now, by name"""
@@ -1286,10 +1289,11 @@ class Routing(_message.Message):
         *,
         routes: _abc.Iterable[Global___Route] | None = ...,
         lost: _abc.Iterable[_builtins.str] | None = ...,
+        pausing: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["lost", b"lost", "routes", b"routes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lost", b"lost", "pausing", b"pausing", "routes", b"routes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -69,8 +69,13 @@ spec:
                     - rule: "[self.min, self.max].all(n, double(int(n * 2.0)) == n * 2.0)"
                       message: a capacity is a multiple of 0.5
                   properties:
-                    min: {type: number, minimum: 0.5, maximum: 256}
+                    min: {type: number, minimum: 0, maximum: 256}
                     max: {type: number, minimum: 0.5, maximum: 256}
+                pauseAfterSeconds:
+                  description: Stops the instances after so long without a session, until the next connection; 0 is never. Without it, 300 if capacity.min is 0.
+                  type: integer
+                  minimum: 0
+                  maximum: 4294967295
                 from:
                   description: The source of a clone, or a backup to restore. Without it, a new database.
                   type: object

@@ -34,6 +34,16 @@ patches:
   - path: every-pod.yaml
     target:
       group: apps
+  # MySQL has no keepalive settings. With the kernel's, the sessions of an endpoint pod that lost
+  # power would hold their locks, and prevent auto-pause, for two hours.
+  - target: {kind: StatefulSet, name: db}
+    patch: |-
+      - op: add
+        path: /spec/template/spec/securityContext/sysctls
+        value:
+          - {name: net.ipv4.tcp_keepalive_time, value: "60"}
+          - {name: net.ipv4.tcp_keepalive_intvl, value: "10"}
+          - {name: net.ipv4.tcp_keepalive_probes, value: "6"}
   # Only these two call the API server.
   - target:
       group: apps

@@ -176,13 +176,14 @@ spec:
       app.kubernetes.io/component: compute
   policyTypes: [Ingress, Egress]
   ingress:
-    # Readers follow the writer, the control plane asks for settings, and the AWS API monitors.
+    # Readers follow the writer, the control plane asks for settings, the AWS API monitors, and the
+    # endpoints pause idle instances.
     - from:
         - podSelector:
             matchExpressions:
               - key: app.kubernetes.io/component
                 operator: In
-                values: [compute, control, aws]
+                values: [compute, control, aws, endpoints]
       ports:
         - {port: 7101, protocol: TCP}
     # The SQL port of both engines. MySQL's readers get the writer's binlog there.
@@ -251,6 +252,7 @@ spec:
               app.kubernetes.io/component: compute
       ports:
         - {port: 5432, protocol: TCP}
+        - {port: 7101, protocol: TCP}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -20,14 +20,14 @@ from tests.deploy.composed import ComposedCluster, composed_cluster
 
 _CLIENTS = 2
 _CLIENT_TIMEOUT_S = 8.0
-_FIRST, _LAST = "test_new_stack.py", "test_ledger.py"
+_FIRST, _LAST = "test_new_stack.py", ("test_ledger.py", "test_pause.py")
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Run the tests of the default stack first: the Docker runtime stays on once it is on."""
 
     def order(item: pytest.Item) -> tuple[bool, ...]:
-        return item.path.name == _LAST, "cluster" in item.fixturenames, item.path.name != _FIRST
+        return item.path.name in _LAST, "cluster" in item.fixturenames, item.path.name != _FIRST
 
     own = {i: item for i, item in enumerate(items) if item.path.parent == Path(__file__).parent}
     for index, item in zip(own, sorted(own.values(), key=order), strict=True):

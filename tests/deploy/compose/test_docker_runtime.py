@@ -111,14 +111,12 @@ def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedClu
 
 
 @pytest.mark.long
-def test_the_first_cluster_gets_a_reader_but_cannot_be_stopped(cluster: ComposedCluster) -> None:
+def test_the_first_cluster_gets_a_reader(cluster: ComposedCluster) -> None:
     add_reader(cluster, "main", "fourth")
     cluster.boreal("wait", "--readers=3")
     await_containers(cluster, "main-db-4")
     cluster.account().client("rds").delete_db_instance(DBInstanceIdentifier="fourth")
     await_containers(cluster)
-    with pytest.raises(AssertionError, match="Docker Compose runs its instances"):
-        cluster.account().aws("rds stop-db-cluster --db-cluster-identifier main")
 
 
 def test_a_taken_port_is_refused_and_leaves_nothing(cluster: ComposedCluster) -> None:

@@ -275,9 +275,6 @@ def test_a_cluster_without_a_minimum_pauses(cluster, rds, app, ask):
     assert member(rds, writer=True) == writer  # and all are `available`
     assert scale(MinCapacity=0.5, MaxCapacity=16) == 0
     assert ask("select pg_is_in_recovery()") == [(False,)]
-    scaling = {"MinCapacity": 0, "MaxCapacity": 4}
-    with pytest.raises(ClientError, match="run always"):
-        rds.modify_db_cluster(DBClusterIdentifier="main", ServerlessV2ScalingConfiguration=scaling)
 
 
 def test_earlier_states_come_back_with_working_passwords(rds, secrets, app, dsn, ask):

@@ -147,7 +147,7 @@ async def test_a_stopped_cluster_keeps_only_its_endpoints(daemon):
     assert (await start(runtime, spec)).instances["db-1"].started
 
 
-async def test_the_first_cluster_gets_a_reader_but_cannot_be_stopped(daemon):
+async def test_the_first_cluster_gets_a_reader_and_can_be_stopped(daemon):
     runtime = DockerRuntime()
     spec = ClusterSpec(name="main", instances=[{"name": "db-1", "external": True}])
     reader = spec.instances.add(name=runtime.instance_names("main")[0])
@@ -156,8 +156,11 @@ async def test_the_first_cluster_gets_a_reader_but_cannot_be_stopped(daemon):
     reader.deleting = True
     await runtime.apply(spec, ["db-1"])
     assert not daemon.containers
-    with pytest.raises(BadUsage, match="Docker Compose runs its instances"):
-        runtime.check(ClusterSpec(name="main", power=ClusterSpec.STOPPED), spec)
+    spec.power = ClusterSpec.STOPPED
+    runtime.check(spec, spec)
+    spec.name = "dev"
+    with pytest.raises(BadUsage, match="did not start all its instances"):
+        runtime.check(spec, spec)
 
 
 async def test_creation_and_deletion_are_finished_after_an_interruption_at_each_call(daemon):

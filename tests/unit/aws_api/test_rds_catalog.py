@@ -136,8 +136,6 @@ def test_without_the_control_plane_the_last_listing_is_described(rds):
     [
         ("CreateDBCluster", "InvalidDBClusterStateFault"),
         ("DeleteDBCluster", "InvalidDBClusterStateFault"),
-        ("StopDBCluster", "InvalidDBClusterStateFault"),
-        ("StartDBCluster", "InvalidDBClusterStateFault"),
         ("RestoreDBClusterFromSnapshot", "InvalidRestoreFault"),
         ("RestoreDBClusterToPointInTime", "InvalidRestoreFault"),
         ("CreateDBClusterEndpoint", "InvalidDBClusterStateFault"),

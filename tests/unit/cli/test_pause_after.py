@@ -10,16 +10,15 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal_cli.pausing import choose_pause_after_s
 
 
-@pytest.mark.parametrize("runtime", ["local", "docker"])
+@pytest.mark.parametrize("runtime", ["local", "docker", "kubernetes"])
 def test_a_runtime_that_pauses_gets_the_time(runtime):
     assert choose_pause_after_s(ClusterSpec(), runtime, 60) == 60
     assert choose_pause_after_s(ClusterSpec(capacity={"max_acu": 4}), runtime, None) == 300
 
 
-@pytest.mark.parametrize("runtime", ["kubernetes", ""])
-def test_another_runtime_refuses_it(runtime):
+def test_it_is_refused_without_a_runtime():
     with pytest.raises(BadUsage, match="leave out --pause-after"):
-        choose_pause_after_s(ClusterSpec(), runtime, 300)
+        choose_pause_after_s(ClusterSpec(), "", 300)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,69 @@
+"""Prepares the instance for auto-pause, on behalf of one endpoint process at a time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Final
+
+from boreal.errors import NotNow
+from boreal.load_aware_timeout import stretched_s
+from boreal.rpc.generated.compute_pb2 import Activity, ComputeStatus
+from compute_node.engines import Instance
+
+_ANNOUNCE_TIMEOUT_S: Final = 5.0
+_ANNOUNCED_LIMIT_S: Final = 15.0
+
+
+class PausePreparation:
+    """Invariant: there is at most one preparation, because the end of any admits clients again.
+
+    With `announces`, the endpoints may be several processes. The heartbeats then say `pausing`
+    first, and the control plane takes the instance's route from all of them.
+    """
+
+    def __init__(self, report_now: Callable[[], None], *, announces: bool) -> None:
+        self._report_now = report_now
+        self._announces = announces
+        self._answered: asyncio.Event | None = None
+        """During a preparation: set once the control plane has answered its announcement."""
+
+    @property
+    def is_announced(self) -> bool:
+        """The value of ComputeStatus.pausing."""
+        return self._announces and self._answered is not None
+
+    @property
+    def limit_s(self) -> float | None:
+        """How long to stay prepared. The caller may have died while connections wait elsewhere."""
+        return stretched_s(_ANNOUNCED_LIMIT_S) if self._announces else None
+
+    def on_answered(self, reported: ComputeStatus) -> None:
+        """Note a heartbeat's answer. Its long poll gave the endpoints time to get the routing."""
+        if reported.pausing and self._answered:
+            self._answered.set()
+
+    @asynccontextmanager
+    async def prepared(self, instance: Instance, seen: Activity) -> AsyncIterator[None]:
+        """Within it the instance rejects clients and can be stopped. Raises NotNow."""
+        if self._answered:
+            raise NotNow("another endpoint process is pausing the cluster")
+        self._answered = asyncio.Event()
+        try:
+            if self._announces:
+                await self._announce(self._answered)
+            if not instance.takes_clients:
+                raise NotNow("it has stopped serving meanwhile")
+            async with instance.prepare_pause(seen):
+                yield
+        finally:
+            self._answered = None
+            self._report_now()
+
+    async def _announce(self, answered: asyncio.Event) -> None:
+        self._report_now()
+        try:
+            await asyncio.wait_for(answered.wait(), stretched_s(_ANNOUNCE_TIMEOUT_S))
+        except TimeoutError:
+            raise NotNow("the control plane does not answer the instance") from None
