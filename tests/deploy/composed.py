@@ -25,7 +25,7 @@ import psycopg
 from boreal.engines.postgres.installation import client_program
 from boreal.names import HOST, connection_string
 from tests.deploy.docker_engine import compose, docker, logged_crashes, run
-from tests.deploy.image import REPOSITORY, make
+from tests.deploy.image import REPOSITORY, make_command
 from tests.e2e.local import BOREAL
 from tests.support import sql
 from tests.support.aws_account import Account
@@ -71,11 +71,16 @@ class ComposedCluster:
 
     # --- the whole -------------------------------------------------------------------------------
 
-    def make(self, target: str, *arguments: str, timeout_s: float) -> str:
-        """Run a target of the Makefile on this cluster, without building the image again."""
-        self.note_crashes()  # the target may remove containers, and their logs with them
+    def make_command(self, *arguments: str) -> list[str]:
+        """`make` for this cluster, without building the image again. It needs `variables`."""
         options = ("--old-file=image", f"IMAGE={self.image}", f"SECRETS={self.secrets}")
-        return make(target, *options, *arguments, timeout_s=timeout_s, environment=self.variables)
+        return make_command(*options, *arguments)
+
+    def make(self, target: str, *arguments: str, timeout_s: float) -> str:
+        """Run a target of the Makefile on this cluster."""
+        self.note_crashes()  # the target may remove containers, and their logs with them
+        command = self.make_command(target, *arguments)
+        return run(command, timeout_s=timeout_s, environment=self.variables)
 
     def note_crashes(self) -> None:
         """Add the tracebacks and panics in its containers' logs to `crashes`."""

@@ -9,6 +9,7 @@ import os
 import shutil
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -21,13 +22,17 @@ _WHEELS = REPOSITORY / "deploy" / "wheels"
 _BUILD_S = 900.0
 
 
-def make(*arguments: str, timeout_s: float, environment: dict[str, str] | None = None) -> str:
-    """Run the Makefile with the tests' own virtual environment, and install nothing into that."""
+def make_command(*arguments: str) -> list[str]:
+    """`make` with the tests' own virtual environment, into which it installs nothing."""
     venv = Path(sys.executable).parents[1]
     installed = (f"VENV={venv}", "--old-file=setup", f"--old-file={venv}/.installed")
     # The ARGS of the `make` that runs the tests would be inherited.
-    command = ["make", "-C", str(REPOSITORY), *installed, "ARGS=", *arguments]
-    return run(command, timeout_s=timeout_s, environment=environment)
+    return ["make", "-C", str(REPOSITORY), *installed, "ARGS=", *arguments]
+
+
+def make(*arguments: str, timeout_s: float, environment: dict[str, str] | None = None) -> str:
+    """Run `make_command`, and return its output."""
+    return run(make_command(*arguments), timeout_s=timeout_s, environment=environment)
 
 
 @contextmanager
@@ -36,10 +41,12 @@ def built_image() -> Iterator[str]:
     if given := os.environ.get("BOREAL_TEST_IMAGE"):
         yield given
         return
-    need_base_image()
     name, before = f"boreal:test-{os.getpid()}", _build_stages()
     try:
-        with _downloads():
+        with ThreadPoolExecutor(1) as background, ExitStack() as stack:
+            base = background.submit(need_base_image)  # both wait for the network and the disk
+            stack.enter_context(_downloads())
+            base.result()
             print(make("image", f"IMAGE={name}", timeout_s=_BUILD_S))
         yield name
     finally:

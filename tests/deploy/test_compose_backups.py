@@ -10,12 +10,12 @@ from __future__ import annotations
 import json
 import os
 import re
-import secrets
 
 import pytest
 
 from tests.deploy.composed import composed_cluster
-from tests.deploy.docker_engine import BASE_IMAGE, docker
+from tests.deploy.docker_engine import BASE_IMAGE, docker, run
+from tests.deploy.manual import example
 from tests.support.s3_server import weed_program
 from tests.support.waiting import until
 
@@ -36,15 +36,15 @@ def store_image(image):
 
 
 def test_a_lost_fleet_is_restored_from_the_object_store(image, store_image):
-    secret = secrets.token_hex(20)
+    write, _up = example("COMPOSE_PROFILES=object-store")
+    # Printed instead: deploy/.env is the developer's.
+    lines = run(["bash", "-c", re.sub(r">+ \S+", "", write)], timeout_s=60).splitlines()
+    variables = dict(line.split("=", 1) for line in lines)
+    secret = variables["BOREAL_ARCHIVE_SECRET_ACCESS_KEY"]
     with composed_cluster(
         image,
-        COMPOSE_PROFILES="object-store",
+        **variables,
         BOREAL_OBJECT_STORE_IMAGE=store_image,
-        BOREAL_ARCHIVE="s3://boreal",
-        BOREAL_ARCHIVE_ENDPOINT="http://object-store:8333",
-        BOREAL_ARCHIVE_ACCESS_KEY_ID="boreal",
-        BOREAL_ARCHIVE_SECRET_ACCESS_KEY=secret,
         BOREAL_ARCHIVE_TIMEOUT="3600",
         AWS_EC2_METADATA_DISABLED="true",
     ) as cluster:

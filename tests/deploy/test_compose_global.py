@@ -13,6 +13,7 @@ from boreal.loopback import Hosts
 from boreal.names import HOST
 from tests.deploy.composed import composed_regions
 from tests.deploy.docker_engine import docker
+from tests.deploy.manual import example, run_commands
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900, func_only=True)]
@@ -50,7 +51,9 @@ def test_only_the_replicators_share_a_network(regions):
 def test_writes_follow_a_switchover_and_a_failover(regions):
     east, west = regions
     west.query("create table items (n int)", global_dsn(west))
-    west.boreal("global", "switchover")
+    _up, source, status, switchover, *_ = example("boreal global switchover")
+    secrets = {"deploy/secrets/us-west-2": str(west.secrets)}
+    run_commands(west, [source, status, switchover], secrets)
     east.query("insert into items values (1)", global_dsn(east))
     await_rows(east, 1)
 

@@ -7,10 +7,13 @@ from __future__ import annotations
 
 import re
 from functools import partial
+from urllib.parse import urlsplit
 
 import pytest
 
+from boreal.engines.mysql.installation import client_program
 from tests.deploy.composed import composed_cluster
+from tests.deploy.manual import example, run_commands
 from tests.deploy.monitored import check_monitoring
 from tests.e2e.mysql.cluster import query
 from tests.support.waiting import until
@@ -30,6 +33,13 @@ def dsn_of(cluster, name):
     (found,) = rds.describe_db_clusters(DBClusterIdentifier=name)["DBClusters"]
     assert found["Engine"] == "aurora-mysql"
     return cluster.dsn_at(found["Port"], "mysql")
+
+
+def test_the_manuals_client_connects(cluster):
+    _up, connect = example("make compose-up ENGINE=mysql")
+    path = f'PATH="{client_program("mysql").parent}:$PATH"'
+    port = {"54320": str(urlsplit(cluster.dsn).port)}
+    assert "42" in run_commands(cluster, [path, f"echo 'select 6 * 7' | {connect}"], port)
 
 
 def test_the_writer_is_killed(cluster):

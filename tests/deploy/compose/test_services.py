@@ -21,6 +21,7 @@ from tests.deploy.compose.stack import (
     whole,
 )
 from tests.deploy.docker_engine import docker
+from tests.deploy.manual import example, run_commands
 from tests.deploy.monitored import check_monitoring, token_of_a_new_user
 from tests.support.ports import free_ports
 from tests.support.sns_subscriber import Subscriber
@@ -69,7 +70,7 @@ def test_awss_tools_work(running: Running) -> None:
     )
     assert answer["records"] == [[{"booleanValue": True}]]
     before = cluster.writer()
-    account.aws("rds failover-db-cluster --db-cluster-identifier main")
+    run_commands(cluster, example("aws rds failover-db-cluster"))
     until(lambda: cluster.writer() != before, "another writer")
     running.progress()
     found = until(settled, "main to be available again")
