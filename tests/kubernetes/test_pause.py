@@ -4,6 +4,7 @@ through either is rejected, whenever it comes.
 Method: the shared installation (installation.py). Clients connect to single pods, and never retry.
 """
 
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -12,12 +13,19 @@ import pytest
 
 from boreal.errors import NotNow
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
+from tests.support.waiting import until
 
 
 def connect(k8s, pod):
     password = (k8s.secrets / "master-password").read_text().strip()
     login = {"user": "boreal", "password": password, "dbname": "postgres"}
-    return psycopg.connect(host=k8s.node.address(pod), port=5432, autocommit=True, **login)
+    host = k8s.node.address(f"pod/{pod}")
+    return psycopg.connect(host=host, port=5432, autocommit=True, **login)
+
+
+def listens(k8s, pod):
+    with socket.socket() as probe:
+        return probe.connect_ex((k8s.node.address(f"pod/{pod}"), 5432)) == 0
 
 
 def await_entry(k8s, done):
@@ -57,7 +65,8 @@ def test_main_pauses_and_resumes_behind_two_endpoint_pods(k8s, endpoints):
         with pytest.raises(NotNow, match="connections still reach db-1"):
             k8s.update("main", lambda spec: setattr(spec, "power", ClusterSpec.PAUSED))
         k8s.node.kill(endpoints[1])  # it comes back, and knows of no session
-        session.execute("select pg_sleep(5)")
+        until(lambda: listens(k8s, endpoints[1]), "the restart")
+        session.execute("select pg_sleep(3)")
         assert k8s.entries()["main"].spec.generation == before.generation
 
     # One of the two did not make this pause, and the instance has yet to get its signal.
