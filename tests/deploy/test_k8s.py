@@ -301,7 +301,7 @@ def test_probes_tolerate_a_busy_node(manifests: Manifests) -> None:
 # --- redundancy ----------------------------------------------------------------------------------
 
 
-def test_two_storage_nodes_a_zone_and_one_disruption_at_a_time(manifests: Manifests) -> None:
+def test_two_storage_nodes_a_zone_and_one_drained_node_at_a_time(manifests: Manifests) -> None:
     pod = manifests.one("storage")
     zones, _hosts = pod.spec["topologySpreadConstraints"]
     assert zones["topologyKey"] == "topology.kubernetes.io/zone"
@@ -310,9 +310,9 @@ def test_two_storage_nodes_a_zone_and_one_disruption_at_a_time(manifests: Manife
     assert pod.workload["spec"]["podManagementPolicy"] == "Parallel"
 
     budgets = manifests.of_kind("PodDisruptionBudget")
-    for component in ("storage", "compute", "endpoints", "etcd"):
+    for component in ("storage", "compute", "endpoints", "etcd", "control"):
         spec = budgets[component]["spec"]
-        assert spec["maxUnavailable"] == 1
+        assert spec["maxUnavailable"] == (2 if component == "storage" else 1)
         selected = {
             each.component for each in manifests.every_pod if matches(spec["selector"], each.labels)
         }

@@ -7,6 +7,7 @@
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:
+  - budget.yaml
   - etcd.yaml
   - network.yaml
 patches:

@@ -83,6 +83,10 @@ patches:
     patch: |-
       - {op: add, path: /spec/type, value: NodePort}
       - {op: add, path: /spec/ports/0/nodePort, value: 30433}
+  # Each node has two storage pods that cannot start elsewhere: with a budget of one, no drain ends.
+  - target: {kind: PodDisruptionBudget, name: storage}
+    patch: |-
+      - {op: replace, path: /spec/maxUnavailable, value: 2}
   - path: small.yaml
     target:
       group: apps
