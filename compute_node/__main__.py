@@ -187,6 +187,12 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
     default=0,
     help="For a local cluster whose endpoints have the addresses 127.N.x.y.",
 )
+@click.option(
+    "--instance-domain",
+    default="",
+    metavar="DOMAIN",
+    help="Tell AWS's drivers that each instance is at NAME.DOMAIN.  [default: as it advertises]",
+)
 @identity_options
 def main(
     name: str,

@@ -65,6 +65,8 @@ class ComputeConfig:
     """Whether a volume that this instance creates must be encrypted at rest."""
     loopback_network: int = 0
     """N, where a local cluster's endpoints have the addresses 127.N.x.y."""
+    instance_domain: str = ""
+    """If set, the endpoint of each instance of the cluster is NAME.DOMAIN."""
     known_as: tuple[str, ...] = ()
     """The HOST:PORT values that an IAM token may be signed for; empty: any."""
 

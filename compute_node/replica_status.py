@@ -55,6 +55,7 @@ def replica_status(
     *,
     age_s: float = 0.0,
     network: int = 0,
+    domain: str = "",
 ) -> list[Row]:
     """A row per instance, by name. `own` overrides the control plane's older view of this one.
 
@@ -71,7 +72,7 @@ def replica_status(
     return [
         {
             **dict.fromkeys(_OF_READERS),
-            "host": _host(reported[name], network) if name in reported else None,
+            "host": _host(reported[name], network, domain) if name in reported else None,
             "server_id": name,
             "is_current": name in present,
             "last_transport_error": 0,
@@ -86,8 +87,10 @@ def replica_status(
     ]
 
 
-def _host(instance: control_pb2.InstanceStatus, network: int) -> str | None:
+def _host(instance: control_pb2.InstanceStatus, network: int, domain: str) -> str | None:
     """The host at which the instance has the endpoints' port; None if there is none."""
+    if domain:
+        return f"{instance.status.instance}.{domain}"
     host = instance.address.rpartition(":")[0]
     if host == HOST:
         return Hosts(network).instances.get(instance.status.instance)

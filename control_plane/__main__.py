@@ -22,6 +22,7 @@ from control_plane.ha.state_export import export_state
 from control_plane.ha.term import LeadershipLost
 from control_plane.regions import records
 from control_plane.runtime import Runtime
+from control_plane.runtime.compose import ComposeStack
 from control_plane.runtime.image_builds import ImageBuilds
 from control_plane.server import ControlConfig, serve
 
@@ -44,7 +45,7 @@ def _runtime(name: str | None, launch: Path | None) -> Runtime:
         from control_plane.runtime.docker import DockerRuntime
 
         return DockerRuntime()
-    return Runtime()
+    return ComposeStack() if "BOREAL_DOCKER_PROJECT" in os.environ else Runtime()
 
 
 def _first_range(text: str, runtime: Runtime) -> CapacityRange:

@@ -106,7 +106,10 @@ class Pod:
     @property
     def environment(self) -> dict[str, str]:
         """The variables its container is given."""
-        return {each["name"]: self._value(each) for each in self.container["env"]}
+        known: dict[str, str] = {}
+        for each in self.container["env"]:
+            known[each["name"]] = _VARIABLE.sub(lambda m: known.get(m[1], m[0]), self._value(each))
+        return known
 
     def _value(self, variable: Mapping[str, Any]) -> str:
         if "value" in variable:

@@ -23,6 +23,8 @@ import kubernetes_validate
 import pytest
 import yaml
 
+from boreal.names import MAX_INSTANCES
+from boreal.port_range import parse_port_range
 from tests.deploy.manifests import (
     DEPLOY,
     NAMESPACE,
@@ -235,6 +237,10 @@ def test_processes_take_their_command_lines(
         assert options["tls_dir"] == mounted / "etc/boreal/tls"
         # Every port it listens on is one of the container's, and the other way round.
         ports = {value for name, value in options.items() if name.endswith("port") and value}
+        for name in ("instance", "custom"):
+            numbered = parse_port_range(options.get(f"{name}_ports", ""), name, MAX_INSTANCES)
+            assert all(pod.ports[f"{name}-{n}"] == port for n, port in enumerate(numbered, 1))
+            ports.update(numbered)
         assert ports == set(pod.ports.values()), pod.name
         if pod.component in {"storage", "compute"}:
             assert options["name"] == pod.name

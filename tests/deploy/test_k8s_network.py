@@ -17,7 +17,7 @@ from tests.deploy.manifests import NAMESPACE, SECRETS, Manifests, matches
 
 DNS = 53
 METRICS = {9101, 9102}
-CLIENTS = {"endpoints": (5432, 5433), "aws": (7300,)}
+CLIENTS = {"endpoints": (5432, 5433, *range(5441, 5457), *range(5461, 5466)), "aws": (7300,)}
 """The ports that are open to all."""
 
 FLOWS = {
@@ -39,7 +39,7 @@ FLOWS = {
     ("control", "etcd", 2379),
     ("operator", "control", 7000),
     ("aws", "control", 7000),
-    ("aws", "endpoints", 5432),  # the Data API
+    *(("aws", "endpoints", port) for port in CLIENTS["endpoints"]),  # the Data API, `boreal`
     ("aws", "compute", 7101),  # monitoring, IAM logins
     ("replicator", "control", 7000),
     ("control", "replicator", 7400),  # forwarded calls
@@ -126,7 +126,9 @@ def _rules(policy: Mapping[str, Any], way: str) -> Iterator[tuple[Mapping[str, A
 
 def _rule_allows(rule: Mapping[str, Any], peers: Any, other: Party, port: int) -> bool:
     ports = rule.get("ports")
-    if ports is not None and port not in {each["port"] for each in ports}:
+    if ports is not None and not any(
+        x["port"] <= port <= x.get("endPort", x["port"]) for x in ports
+    ):
         return False
     return peers is None or any(_is(peer, other) for peer in peers)
 

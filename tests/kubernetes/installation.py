@@ -19,6 +19,7 @@ from boreal.errors import UnknownOutcome, Unreachable
 from boreal.rpc.identity import Identity
 from tests.deploy.manifests import DEPLOY, NAMESPACE
 from tests.deploy.pods_in_docker import make_secrets
+from tests.deploy.reported_endpoints import ReportedEndpoints
 from tests.kubernetes.api_server import APPS, CORE, RESOURCES, api_server
 from tests.kubernetes.kubelet import kubelet
 from tests.support.aws_account import Account
@@ -81,6 +82,15 @@ class Installation:
         """AWS's tools."""
         exports = (self.secrets / "aws.env").read_text()
         return Account(exports.replace("localhost", self.node.address("boreal-aws")))
+
+    def reported_endpoints(self, cluster):
+        """A client of the Services that the AWS API names."""
+
+        def dial(host, port):
+            return self.node.address(host.removesuffix(f".{NAMESPACE}.svc")), port
+
+        rds = self.account().client("rds")
+        return ReportedEndpoints(rds, cluster, self.secrets / "ca.crt", dial)
 
     def catalog(self, call):
         """The result of `call(CatalogClient)`."""

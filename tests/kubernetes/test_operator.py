@@ -12,6 +12,7 @@ import pytest
 from boreal.engines.mysql import installation as mysql
 from boreal.names import connection_string
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from tests.deploy.reported_endpoints import CREATE_USER
 from tests.e2e.mysql.cluster import query
 from tests.kubernetes.api_server import RESOURCES
 from tests.support.waiting import until
@@ -167,6 +168,8 @@ def test_a_mysql_resource_serves_fails_over_and_keeps_its_engine(k8s):
     k8s.apply("shop", engine="mysql", instances=2)
     k8s.wait_serving("shop", "shop-db-1", "shop-db-2")
     query(dsn("shop-writer"), "create table items as select 7 as n")
+    query(dsn("shop-writer"), CREATE_USER["mysql"])
+    k8s.reported_endpoints("shop").check("shop-db-1", "shop-db-2")
     former = k8s.entries()["shop"].state.writer
     k8s.kubectl("delete", f"pod/{former}", "--wait=false")
     until(lambda: k8s.entries()["shop"].state.writer not in {"", former}, "the failover")

@@ -16,6 +16,7 @@ import pytest
 from boreal.errors import BadUsage
 from boreal.names import HOST
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
+from tests.deploy.reported_endpoints import CREATE_USER
 from tests.kubernetes.api_server import APPS, CORE
 from tests.support.ports import free_ports
 from tests.support.waiting import until
@@ -80,6 +81,9 @@ def test_single_instances_are_removed_resized_and_updated(k8s):
     k8s.update("many", lambda spec: spec.instances.pop(1))
     until(lambda: k8s.pods("many-db-").keys() == {"many-db-1", "many-db-3-0"})
     k8s.wait_serving("many", "many-db-1", "many-db-3")
+    k8s.query("many-writer", CREATE_USER["postgres"])
+    k8s.reported_endpoints("many").check("many-db-1", "many-db-3")
+    assert "many-db-2" not in k8s.api.objects(f"{CORE}/services")
 
     def reader():
         return k8s.api.objects(f"{CORE}/pods")["many-db-3-0"]["spec"]["containers"][0]

@@ -173,7 +173,14 @@ class InstanceContext:
     def write_replica_status(self) -> None:
         """Refresh Aurora's tables in `information_schema`. Call it when a role changes."""
         view, now, network = self.view, datetime.now(UTC), self.config.loopback_network
-        rows = replica_status(view.instances, self.status(), now, age_s=view.age_s, network=network)
+        rows = replica_status(
+            view.instances,
+            self.status(),
+            now,
+            age_s=view.age_s,
+            network=network,
+            domain=self.config.instance_domain,
+        )
         try:
             write_rows(plugin.status_file(self.config), rows, self.binaries.account)
             write_global_status(

@@ -477,7 +477,9 @@ class PostgresInstance(Instance):
     async def _exchange_files(self) -> NoReturn:
         """Refresh the files behind the status functions, and pick up injected faults."""
         config = self._config
-        file = ReplicaStatusFile(config.pgdata, self._binaries, config.loopback_network)
+        file = ReplicaStatusFile(
+            config.pgdata, self._binaries, config.loopback_network, config.instance_domain
+        )
         while True:
             if self._incarnation.state in _SERVING:
                 view = self._view

@@ -93,6 +93,13 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: BOREAL_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+            # AWS's drivers follow a failover through the instances' Services.
+            - name: BOREAL_INSTANCE_DOMAIN
+              value: $(BOREAL_NAMESPACE).svc
           ports:
             - name: agent
               containerPort: 7101

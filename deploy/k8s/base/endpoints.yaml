@@ -74,7 +74,9 @@ spec:
             - --writer-port=5432
             - --reader-port=5433
             - --metrics-port=9101
-          env: []
+          env:
+            - {name: BOREAL_INSTANCE_PORTS, value: 5441-5456}
+            - {name: BOREAL_CUSTOM_PORTS, value: 5461-5465}
           ports:
             - name: writer
               containerPort: 5432
@@ -82,6 +84,28 @@ spec:
               containerPort: 5433
             - name: metrics
               containerPort: 9101
+            # The control plane creates a Service for each of these that is in use.
+            - {name: instance-1, containerPort: 5441}
+            - {name: instance-2, containerPort: 5442}
+            - {name: instance-3, containerPort: 5443}
+            - {name: instance-4, containerPort: 5444}
+            - {name: instance-5, containerPort: 5445}
+            - {name: instance-6, containerPort: 5446}
+            - {name: instance-7, containerPort: 5447}
+            - {name: instance-8, containerPort: 5448}
+            - {name: instance-9, containerPort: 5449}
+            - {name: instance-10, containerPort: 5450}
+            - {name: instance-11, containerPort: 5451}
+            - {name: instance-12, containerPort: 5452}
+            - {name: instance-13, containerPort: 5453}
+            - {name: instance-14, containerPort: 5454}
+            - {name: instance-15, containerPort: 5455}
+            - {name: instance-16, containerPort: 5456}
+            - {name: custom-1, containerPort: 5461}
+            - {name: custom-2, containerPort: 5462}
+            - {name: custom-3, containerPort: 5463}
+            - {name: custom-4, containerPort: 5464}
+            - {name: custom-5, containerPort: 5465}
           # Ready once the control plane has told it the writer. Without a writer it stays ready:
           # connections wait here, and are not refused.
           readinessProbe:

@@ -233,6 +233,7 @@ spec:
     - ports:
         - {port: 5432, protocol: TCP}
         - {port: 5433, protocol: TCP}
+        - {port: 5441, endPort: 5465, protocol: TCP}  # instance and custom endpoints
     - from:
         - podSelector:
             matchLabels:
@@ -274,13 +275,15 @@ spec:
               app.kubernetes.io/component: control
       ports:
         - {port: 7000, protocol: TCP}
-    # For the Data API, and to change the master user's password.
+    # For the Data API, to change the master user's password, and for `boreal` in its pod.
     - to:
         - podSelector:
             matchLabels:
               app.kubernetes.io/component: endpoints
       ports:
         - {port: 5432, protocol: TCP}
+        - {port: 5433, protocol: TCP}
+        - {port: 5441, endPort: 5465, protocol: TCP}  # instance and custom endpoints
     # Samples, metrics, logs and IAM logins.
     - to:
         - podSelector:

@@ -23,6 +23,7 @@ from tests.deploy.compose.stack import (
 )
 from tests.deploy.composed import ComposedCluster
 from tests.deploy.docker_engine import docker
+from tests.deploy.reported_endpoints import CREATE_USER, ReportedEndpoints
 from tests.e2e.mysql.cluster import query as mysql_query
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -167,6 +168,9 @@ def test_the_image_runs_mysql(cluster: ComposedCluster) -> None:
     assert (found["Engine"], found["Port"]) == ("aurora-mysql", port)
     mysql_query(cluster.dsn_at(port, "mysql"), "create table items as select 7 as n")
     assert mysql_query(cluster.dsn_at(port, "mysql"), "select n from items") == [(7,)]
+    mysql_query(cluster.dsn_at(port, "mysql"), CREATE_USER["mysql"])
+    rds = cluster.account().client("rds")
+    ReportedEndpoints(rds, "shop", cluster.secrets / "tls/ca.crt").check("db-1")
     cluster.note_crashes()
     cluster.boreal("drop", "shop", "--yes")
     await_containers(cluster)

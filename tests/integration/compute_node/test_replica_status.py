@@ -119,6 +119,8 @@ def test_clients_reach_an_instance_by_its_name_or_where_the_endpoints_listen_for
     elsewhere, here = told(WRITER, address="one.example:7101"), told(READER, address=f"{HOST}:7101")
     found = replica_status([elsewhere, here], OTHER, NOW)
     assert [row["host"] for row in found] == ["one.example", "127.0.16.2", None]
+    found = replica_status([elsewhere, here], READER, NOW, domain="boreal.svc")
+    assert [row["host"] for row in found] == ["db-1.boreal.svc", "db-2.boreal.svc"]
 
 
 def test_a_region_that_was_failed_over_from_has_no_writer_and_an_unknown_lag() -> None:

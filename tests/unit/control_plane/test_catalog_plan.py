@@ -76,6 +76,13 @@ def test_new_parts_get_names_and_an_omitted_instance_is_removed():
     assert spec.endpoints["a"].host == "127.0.16.130"
 
 
+def test_an_endpoint_keeps_a_host_that_is_no_longer_offered():
+    before = ClusterSpec(endpoints={"a": CustomEndpoint(host="127.0.16.133")})
+    assert completed(before, before).endpoints == before.endpoints
+    with pytest.raises(BadUsage, match="no free address"):
+        completed(before, ClusterSpec())
+
+
 @pytest.mark.parametrize(
     ("fields", "why"),
     [

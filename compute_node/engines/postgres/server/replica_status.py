@@ -143,8 +143,11 @@ class ReplicaStatusFile:
     is missing, its functions return no rows.
     """
 
-    def __init__(self, pgdata: Path, binaries: PostgresBinaries, network: int = 0) -> None:
+    def __init__(
+        self, pgdata: Path, binaries: PostgresBinaries, network: int = 0, domain: str = ""
+    ) -> None:
         self._network = network
+        self._domain = domain
         self._path = pgdata / FILE
         self._global_path = pgdata / GLOBAL_FILE
         self._binaries = binaries
@@ -164,7 +167,9 @@ class ReplicaStatusFile:
             self._path.parent.mkdir(mode=0o700)
             self._binaries.account.own(self._path.parent)
         now, account = datetime.now(UTC), self._binaries.account
-        rows = replica_status(view.instances, own, now, age_s=view.age_s, network=self._network)
+        rows = replica_status(
+            view.instances, own, now, age_s=view.age_s, network=self._network, domain=self._domain
+        )
         write_rows(self._path, rows, account)
         write_global_status(self._global_path, view.global_view, rows, _OF_PRIMARY, account)
         self._written, self._written_at = _key(view, own), time.monotonic()

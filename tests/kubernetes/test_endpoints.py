@@ -1,0 +1,42 @@
+"""Goal: instance and custom endpoints are Services that come and go with the catalog.
+
+Method: as in test_runtime.py, which checks those of a further cluster.
+"""
+
+from tests.deploy.reported_endpoints import CREATE_USER, DROP_USER
+from tests.kubernetes.api_server import CORE
+from tests.support.waiting import until
+
+
+def test_each_reported_endpoint_leads_to_its_instance(k8s):
+    k8s.query("boreal-writer", CREATE_USER["postgres"])
+    k8s.reported_endpoints("main").check("db-1")
+    k8s.query("boreal-writer", DROP_USER)
+    until(lambda: "boreal-custom-1" not in k8s.api.objects(f"{CORE}/services"))
+
+
+def test_awss_drivers_are_told_the_instances_services(k8s):
+    from aws_advanced_python_wrapper.database_dialect import AuroraPgDialect
+
+    rows = k8s.query("boreal-writer", AuroraPgDialect().topology_query)
+    assert "db-1.boreal.svc" in {row[0] for row in rows}
+
+
+def test_an_endpoint_waits_while_a_foreign_service_has_its_name(k8s):
+    rds, name = k8s.account().client("rds"), {"DBClusterEndpointIdentifier": "reports"}
+
+    def status():
+        return rds.describe_db_cluster_endpoints(**name)["DBClusterEndpoints"][0]["Status"]
+
+    k8s.api.apply("v1", "Service", "boreal-custom-1", spec={"clusterIP": "None"})
+    # The runtime lists the Services again after it has created one.
+    k8s.kubectl("delete", "service/db-1")
+    until(lambda: "db-1" in k8s.api.objects(f"{CORE}/services"))
+    rds.create_db_cluster_endpoint(**name, DBClusterIdentifier="main", EndpointType="ANY")
+    until(lambda: "boreal-custom-1 already" in k8s.entries()["main"].state.error)
+    assert status() == "creating"
+    k8s.kubectl("delete", "service/boreal-custom-1")
+    rds.modify_db_cluster_endpoint(**name, EndpointType="READER")
+    until(lambda: status() == "available")
+    rds.delete_db_cluster_endpoint(**name)
+    until(lambda: "boreal-custom-1" not in k8s.api.objects(f"{CORE}/services"))
