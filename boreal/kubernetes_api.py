@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import os
 import ssl
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import asynccontextmanager
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final
 
-from aiohttp import ClientError, ClientSession, ClientTimeout
+from aiohttp import ClientError, ClientResponse, ClientSession, ClientTimeout
 from yarl import URL
 
 from boreal.errors import BadUsage, NotNow, Unreachable
@@ -91,34 +93,56 @@ class Namespace:
         """Delete an object; `options` are Kubernetes' DeleteOptions."""
         await self._call("DELETE", kind, name, options)
 
+    async def log(
+        self, pod: str, container: str, lines: int, *, follow: bool
+    ) -> AsyncGenerator[bytes, None]:
+        """The last lines of a container's output; with `follow`, also the rest until it ends."""
+        query = {"container": container, "tailLines": str(lines), "follow": str(follow).lower()}
+        timeout = ClientTimeout(connect=_TIMEOUT_S, sock_read=None if follow else _TIMEOUT_S)
+        path = f"{pod}/log"
+        async with self._request("GET", "Pod", path, params=query, timeout=timeout) as response:
+            await _check(response)
+            async for data in response.content.iter_any():
+                yield data
+
     async def _call(
         self, method: str, kind: str, name: str, body: object, form: str = "json", **query: str
     ) -> Object:
+        async with self._request(
+            method,
+            kind,
+            name,
+            params={"fieldManager": FIELD_MANAGER, **query},
+            data=None if body is None else json.dumps(body),
+            headers={"Content-Type": f"application/{form}"},
+        ) as response:
+            if response.status == HTTPStatus.NOT_FOUND and method in {"PATCH", "DELETE"}:
+                return {}
+            await _check(response)
+            return dict(await response.json())
+
+    @asynccontextmanager
+    async def _request(
+        self, method: str, kind: str, name: str, **options: Any
+    ) -> AsyncIterator[ClientResponse]:
         root = f"apis/{API_VERSIONS[kind]}" if kind in API_VERSIONS else "api/v1"
         url = self._server / f"{root}/namespaces/{self.name}/{kind.lower()}s/{name}".rstrip("/")
         token = (_ACCOUNT / "token").read_text()  # the kubelet rotates it
+        headers = {"Authorization": f"Bearer {token}"}
         try:
             async with (
-                ClientSession(timeout=ClientTimeout(_TIMEOUT_S)) as session,
-                session.request(
-                    method,
-                    url.with_query(fieldManager=FIELD_MANAGER, **query),
-                    data=None if body is None else json.dumps(body),
-                    headers={
-                        "Authorization": f"Bearer {token}",
-                        "Content-Type": f"application/{form}",
-                    },
-                    ssl=self._tls,
-                ) as response,
+                ClientSession(timeout=ClientTimeout(_TIMEOUT_S), headers=headers) as session,
+                session.request(method, url, ssl=self._tls, **options) as response,
             ):
-                if response.status == HTTPStatus.NOT_FOUND and method in {"PATCH", "DELETE"}:
-                    return {}
-                answer: Object = await response.json()
+                yield response
         except (ClientError, TimeoutError) as error:
             raise Unreachable(f"no answer from Kubernetes' API server: {error}") from error
-        if not response.ok:
-            raise _ERRORS.get(response.status, Unreachable)(f"Kubernetes: {answer['message']}")
-        return answer
+
+
+async def _check(response: ClientResponse) -> None:
+    if not response.ok:
+        message = (await response.json())["message"]
+        raise _ERRORS.get(response.status, Unreachable)(f"Kubernetes: {message}")
 
 
 def label(found: Object, key: str) -> str:

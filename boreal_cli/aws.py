@@ -7,6 +7,7 @@ import socket
 import time
 from collections.abc import Callable, Mapping
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from boreal.errors import BadUsage
@@ -18,9 +19,10 @@ from boreal.local.command_lines import control_plane_runs
 from boreal.local.ports import accepts
 from boreal.local.process_record import ProcessState
 from boreal.local.processes import LocalProcesses
+from boreal.regions import DEFAULT_REGION
 
 if TYPE_CHECKING:
-    from boreal.client.control import Place
+    from boreal.client.control import Place, RemoteCluster
 
 _ANSWERS_BOUND_S = 30.0
 _POLL_S = 0.05
@@ -82,10 +84,20 @@ def environment(place: Place) -> Mapping[str, str]:
     For a remote control plane they are this process's own. Raises BadUsage if a local one is down.
     """
     if not isinstance(place, ClusterConfig):
-        return os.environ
+        return {**_of_own_pod(place), **os.environ}
     if not control_plane_runs(place):
         raise BadUsage(f"the cluster in {place.fleet.directory} is down; `boreal up` starts it")
     return serve(place).environment(place.fleet.region)
+
+
+def _of_own_pod(place: RemoteCluster) -> dict[str, str]:
+    """The pod of the AWS API has the service's URL and its key file, but no aws.env."""
+    url, keys = os.environ.get("AWS_ENDPOINT_URL"), os.environ.get("BOREAL_ACCESS_KEYS")
+    if not (url and keys and place.identity):
+        return {}
+    region = os.environ.get("BOREAL_REGION") or DEFAULT_REGION
+    variables = aws.environment(url, *aws.first_key(Path(keys)), region)
+    return variables | {"AWS_CA_BUNDLE": str(place.identity.directory / "ca.crt")}
 
 
 def _takes_peers(config: ClusterConfig) -> bool:

@@ -27,6 +27,7 @@ from boreal_cli.imports.record import Stage, record_of
 from boreal_cli.pausing import choose_pause_after_s
 from boreal_cli.prepare import check_prerequisites
 from boreal_cli.printable import printable
+from boreal_cli.remote.addresses import PUBLISHED_PORT
 from boreal_cli.reporter import Reporter
 from boreal_cli.starting import Start
 from boreal_cli.table import Cell, Column, Line, table
@@ -85,6 +86,8 @@ def add(
             if runtime:
                 add_instance(spec)
                 spec.port, spec.port_at_localhost = port or 0, True
+            elif port:
+                spec.attributes[PUBLISHED_PORT] = str(port)
             spec.pause_after_s = choose_pause_after_s(spec, runtime, pause_after_s)
             began = time.monotonic()
             entry = await of_control_plane(control.catalog.create(spec), place)
@@ -113,7 +116,10 @@ def await_sql(place: Place, entry: CatalogEntry, reporter: Reporter) -> str:
     engine = entry.spec.engine or POSTGRES
     if not entry.spec.instances:
         option = "" if engine == POSTGRES else f" --engine={engine}"
-        return f"it wants an instance: a compute node with --cluster={spec.name}{option}"
+        return (
+            f"it wants an instance: a compute node with --cluster={spec.name}{option}\n"
+            "With `make compose-up RUNTIME=docker` the control plane starts instances itself."
+        )
     placement = asyncio.run(available()).state.placement
     return connection_string(engine, placement.writer_host, placement.port)
 
@@ -235,10 +241,10 @@ def _capacity(entry: CatalogEntry) -> dict[str, float] | None:
     return asdict(bounds) if bounds else None
 
 
-def port_of(place: Place, name: str) -> int | None:
-    """The writer endpoint's, of a cluster on this machine."""
+def port_of(place: Place, name: str, entries: Mapping[str, CatalogEntry]) -> int | None:
+    """The port of a cluster's writer endpoint."""
     if not isinstance(place, ClusterConfig):
-        return None
+        return entries.get(name, CatalogEntry()).state.placement.port or None
     home = cluster.directory_of(place.fleet.directory, "" if name == FIRST else name)
     return cluster.load(home).postgres_port if (home / "cluster.json").exists() else None
 
@@ -254,7 +260,7 @@ def to_lines(
         (
             Cell(each.name, "bold"),
             _writer(each, entries.get(each.name, CatalogEntry())),
-            str(port_of(place, each.name) or ""),
+            str(port_of(place, each.name, entries) or ""),
             _source(each, entries.get(each.name, CatalogEntry())),
             format_lsn(each.lsn) if each.lsn else "",
             each.engine or POSTGRES,
@@ -276,7 +282,7 @@ def to_json(
             "writer": each.writer or None,
             "snapshot": each.snapshot,
             "instances_alive": each.instances,
-            "postgres_port": port_of(place, each.name),
+            "postgres_port": port_of(place, each.name, entries),
             "volume": each.volume_id or None,
             "source": each.source or None,
             "import": _import_stage(entries.get(each.name, CatalogEntry())),

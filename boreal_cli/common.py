@@ -15,9 +15,10 @@ from click.core import ParameterSource
 from boreal.errors import BadUsage, BorealError, Internal
 from boreal.local import cluster
 from boreal_cli import interrupt
+from boreal_cli.local_verbs import LOCAL_VERBS
 
 if TYPE_CHECKING:
-    from boreal.client.control import Place
+    from boreal.client.control import Place, RemoteCluster
     from boreal.rpc.identity import Identity
 
 _WHOLE_SUMMARY = 1000
@@ -132,13 +133,18 @@ def place_of(data_dir: Path) -> Place:
 
     A --data-dir on the command line overrides $BOREAL_CONTROL.
     """
+    return remote_place() or cluster.load(data_dir)
+
+
+def remote_place() -> RemoteCluster | None:
+    """The cluster that --control selects; None for one on this machine."""
     given = _elsewhere()
     if given and given.control:
         from boreal.client.control import RemoteCluster
 
         name = click.get_current_context().meta.get(_CLUSTER, "")
         return RemoteCluster(control_address=given.control, identity=given.identity(), name=name)
-    return cluster.load(data_dir)
+    return None
 
 
 def place_if_any(data_dir: Path) -> Place | None:
@@ -175,12 +181,30 @@ def _elsewhere() -> GlobalOptions | None:
     context = click.get_current_context()
     parent = context.find_root()
     given: GlobalOptions = parent.obj
+    if parent.invoked_subcommand in LOCAL_VERBS:
+        return None
     named = on_command_line(parent, "control") or not on_command_line(context, "data_dir")
     return given if given.control and named else None
 
 
+def _warn_if_control_is_ignored(data_dir: Path) -> None:
+    """With $BOREAL_CONTROL, the user may believe that a local verb acts on that fleet."""
+    context = click.get_current_context()
+    root = context.find_root()
+    verb = root.invoked_subcommand or ""
+    if verb in LOCAL_VERBS and root.obj.control and not on_command_line(context, "data_dir"):
+        warning = f"`boreal {verb}` ignores $BOREAL_CONTROL, and works on {data_dir}"
+        click.secho(f"warning: {warning}. {LOCAL_VERBS[verb]}", fg="yellow", err=True)
+
+
 def data_dir_option(verb: Callable[..., Any]) -> Callable[..., Any]:
     """`--data-dir`, which every verb about a cluster of this machine has."""
+
+    @wraps(verb)
+    def run(*arguments: Any, **options: Any) -> Any:
+        _warn_if_control_is_ignored(options["data_dir"])
+        return verb(*arguments, **options)
+
     return click.option(
         "--data-dir",
         type=click.Path(path_type=Path, file_okay=False),
@@ -189,7 +213,7 @@ def data_dir_option(verb: Callable[..., Any]) -> Callable[..., Any]:
         show_default=str(cluster.default_data_dir()),
         callback=lambda _ctx, _param, path: path.absolute(),
         help="The cluster's directory; also $BOREAL_DATA_DIR.",
-    )(verb)
+    )(run)
 
 
 def agrees(question: str) -> bool:

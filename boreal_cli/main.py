@@ -10,6 +10,7 @@ from boreal.errors import BadUsage
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal_cli.common import GlobalOptions, Verbs, on_command_line
 from boreal_cli.experiment import experiment
+from boreal_cli.local_verbs import LOCAL_VERBS
 from boreal_cli.verbs import (
     aws,
     backups,
@@ -35,41 +36,6 @@ from boreal_cli.verbs import (
 )
 from boreal_cli.verbs.top import top
 
-_ELSEWHERE = (
-    "status",
-    "top",
-    "events",
-    "failover",
-    "backtrack",
-    "history",
-    "add-reader",
-    "remove-reader",
-    "capacity",
-    "create",
-    "clone",
-    "restore",
-    "snapshot",
-    "backups",
-    "clusters",
-    "drop",
-    "quota",
-    "storage",
-    "recover",
-    "import",
-    "global",
-    "integration",
-    "warehouse",
-    "wait",
-    "settings",
-    "engines",
-    "upgrade",
-    "maintenance",
-    "health",
-    "cost",
-    "console",
-)
-"""The verbs that work with --control."""
-
 
 @click.group(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(package_name="boreal")
@@ -77,8 +43,8 @@ _ELSEWHERE = (
     "--control",
     metavar="HOST:PORT",
     envvar=f"{ENVIRONMENT_PREFIX}_CONTROL",
-    help="The control plane of a cluster that runs elsewhere, in containers say, for the verbs "
-    f"{', '.join(_ELSEWHERE)}; also $BOREAL_CONTROL.",
+    help="The control plane of a cluster that runs elsewhere, in containers say, for all verbs "
+    f"but {', '.join(LOCAL_VERBS)}; also $BOREAL_CONTROL.",
 )
 @click.option(
     "--tls-dir",
@@ -96,9 +62,12 @@ _ELSEWHERE = (
 @click.pass_context
 def main(context: click.Context, control: str | None, tls_dir: Path | None, insecure: bool) -> None:
     """PostgreSQL 16 or MySQL 8.4 on a log-structured volume, kept six ways over three zones."""
-    verb = context.invoked_subcommand
-    if on_command_line(context, "control") and verb not in _ELSEWHERE:
-        raise BadUsage(f"`boreal {verb}` works on this machine's clusters; leave out --control")
+    verb = context.invoked_subcommand or ""
+    if on_command_line(context, "control") and verb in LOCAL_VERBS:
+        raise BadUsage(
+            f"`boreal {verb}` works on this machine's clusters; leave out --control. "
+            f"{LOCAL_VERBS[verb]}"
+        )
     context.obj = GlobalOptions(control=control, tls_dir=tls_dir, insecure=insecure)
 
 

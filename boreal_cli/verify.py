@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
 import sys
 import time
@@ -13,15 +14,19 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from rich.table import Table
 from rich.text import Text
 
-from boreal.client.control import connect
+from boreal.client.control import Place, connect
 from boreal.engines import MYSQL
-from boreal.errors import Internal
-from boreal.local.cluster import ClusterConfig, load
+from boreal.errors import BadUsage, Internal
+from boreal.local.cluster import ClusterConfig, load, where_option
 from boreal.local.command_lines import key_option
-from boreal.names import is_storage_node
+from boreal.names import FIRST, is_storage_node
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Fork, format_lsn
-from boreal_cli.reader_rows.run import ReaderComparison, Totals
+from boreal_cli.reader_rows.run import ReaderComparison, Totals, instance_logins
+from boreal_cli.regions import current
+from boreal_cli.regions.membership import is_secondary
+from boreal_cli.remote.addresses import check_running, entry_of
+from boreal_cli.storage import listing
 
 _BETWEEN_NODES = "compared between nodes only"
 _UNKNOWN = "Of what was not compared nothing is known: it need not be wrong."
@@ -36,14 +41,43 @@ _DATABASE_REMEDY = (
 )
 
 
-async def verify(
-    config: ClusterConfig, nodes: Sequence[str], console: Console, *, readers: bool
-) -> int:
+def check_verifiable(place: Place, nodes: Sequence[str]) -> None:
+    """BadUsage for a secondary, or for an unknown storage node."""
+    if isinstance(place, ClusterConfig):
+        secondary = current.load(place.data_dir).secondary
+        fleet = where_option(place.fleet.directory)
+        for node in nodes:
+            place.fleet.storage_node(node)
+    else:
+        entry = asyncio.run(entry_of(place))
+        secondary, fleet = is_secondary(entry), ""
+        check_running(entry)
+        asyncio.run(_check_nodes(place, nodes))
+    if secondary:
+        raise BadUsage(
+            "a secondary has no writer to compare pages with. Verify a clone of it: `boreal clone"
+            f"{fleet} check --from {place.name or FIRST}`, then `boreal verify{fleet} --cluster "
+            "check`"
+        )
+
+
+async def _check_nodes(place: Place, nodes: Sequence[str]) -> None:
+    async with connect(place) as control:
+        found = await listing.fetch(control, place)
+    for node in nodes:
+        listing.named(found, node)
+
+
+async def verify(place: Place, nodes: Sequence[str], console: Console, *, readers: bool) -> int:
     """Run it, show it, and return how often pages or tables differ or could not be compared."""
     began = time.monotonic()
     summary: compute_pb2.VerifySummary | None = None
     remedies: set[str] = set()
-    async with connect(config) as remote:
+    engine = (
+        place.engine if isinstance(place, ClusterConfig) else (await entry_of(place)).spec.engine
+    )
+    logins = await instance_logins(place) if readers else {}
+    async with connect(place) as remote:
         writer = await remote.writer()
         with _progress(console) as progress:
             task = progress.add_task("pages", total=None)
@@ -53,22 +87,20 @@ async def verify(
                         done, total = event.progress.pages_done, event.progress.pages_total
                         progress.update(task, completed=done, total=total)
                     case "difference":
-                        progress.console.print(
-                            Text(_difference(event.difference, config.engine), "red")
-                        )
+                        progress.console.print(Text(_difference(event.difference, engine), "red"))
                     case "not_compared":
                         progress.console.print(
-                            Text(_not_compared(event.not_compared, config.engine), "yellow")
+                            Text(_not_compared(event.not_compared, engine), "yellow")
                         )
                         remedies.add(_NODE_REMEDY if event.not_compared.node else _DATABASE_REMEDY)
                     case "summary":
                         summary = event.summary
         if summary is None:
             raise Internal("the writer ended the comparison without a result")
-        table, rows = _totals(summary, config.engine, time.monotonic() - began), Totals()
-        if readers and len(config.instance_names) > 1:
+        table, rows = _totals(summary, engine, time.monotonic() - began), Totals()
+        if logins:
             with console.status("the readers' rows"):
-                rows = await ReaderComparison(config, remote, writer.instance, console).run()
+                rows = await ReaderComparison(place, logins, remote, writer.instance, console).run()
             _add_reader_totals(table, rows)
     console.print(table)
     if summary.not_compared:

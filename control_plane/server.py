@@ -27,6 +27,7 @@ from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import (
     catalog_pb2_grpc,
     control_pb2_grpc,
+    diagnostics_pb2_grpc,
     fleet_pb2_grpc,
     recovery_pb2_grpc,
     regions_pb2_grpc,
@@ -49,6 +50,7 @@ from control_plane.cluster.liveness import (
 )
 from control_plane.cluster.state import ControlState
 from control_plane.cluster_service import ClusterService
+from control_plane.diagnostics_service import DiagnosticsService
 from control_plane.fleet import driver as fleet_driver
 from control_plane.fleet import metrics as fleet_metrics
 from control_plane.fleet.heartbeats import StorageHeartbeats
@@ -327,5 +329,7 @@ def add_services(
     control = ControlService(service, heartbeats, replication, regions, copies)
     control_pb2_grpc.add_ControlServicer_to_server(control, server)
     add_forwarding(server, replication.replicators, runtime)
+    diagnostics = DiagnosticsService(catalog, runtime)
+    diagnostics_pb2_grpc.add_DiagnosticsServicer_to_server(diagnostics, server)
     add_health(server)
     return replication, regions, storage, copies

@@ -25,7 +25,7 @@ OF_ANY_REGION: Final[Mapping[str, str]] = {
 _MONITORING: Final = "monitoring.rds.amazonaws.com"
 _OPT_IN: Final = (
     "With Docker Compose, `make compose-up RUNTIME=docker` lets the control plane start and stop "
-    "containers; on Kubernetes, deploy the operator."
+    "containers; on Kubernetes, its option --runtime=kubernetes does."
 )
 
 
@@ -41,8 +41,9 @@ def require_managed(instance: Instance, code: str = "InvalidDBInstanceStateFault
     if instance.spec.external:
         raise AwsError(
             code,
-            f"{instance.name} runs in containers that the control plane did not start. Restart, "
-            "resize or remove it there, with `docker` or `kubectl`.",
+            f"{instance.name} runs in containers that the control plane did not start. Use "
+            "`docker restart` or `docker stop`. Its capacity follows the DB cluster's "
+            "ServerlessV2ScalingConfiguration.",
         )
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from copy import copy
 from dataclasses import dataclass, field
@@ -25,6 +25,8 @@ from boreal.rpc.generated import (
     compute_pb2_grpc,
     control_pb2,
     control_pb2_grpc,
+    diagnostics_pb2,
+    diagnostics_pb2_grpc,
     recovery_pb2,
     recovery_pb2_grpc,
 )
@@ -42,6 +44,8 @@ _SETTINGS_DEADLINE_S = 30.0
 _RECOVER_DEADLINE_S = 300.0
 _BUNDLE_DEADLINE_S = 60.0
 _VERIFY_DEADLINE_S = 6 * 3600.0
+_LOG_DEADLINE_S = 300.0
+_MOST_LOG_LINES = 2**32 - 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,12 +76,14 @@ class ControlClient:
         self.cluster = place.name
         """The cluster that calls refer to."""
         self._agent_addresses = place.agent_addresses
+        self._is_relayed = isinstance(place, RemoteCluster) and not place.agent_addresses
         self._identity = identity
         self._stack = stack
         self._agents: dict[str, compute_pb2_grpc.ComputeAsyncStub] = {}
         channel = self._channel(place.control_address)
         self._control: control_pb2_grpc.ControlAsyncStub = control_pb2_grpc.ControlStub(channel)
         self._recovery = recovery_pb2_grpc.RecoveryStub(channel)
+        self._diagnostics = diagnostics_pb2_grpc.DiagnosticsStub(channel)
         self.catalog = CatalogClient(channel)
         self.backups = BackupsClient(channel, self.catalog)
         self.regions = RegionsClient(channel)
@@ -193,6 +199,16 @@ class ControlClient:
         with calling(CONTROL, "Recover"):
             return await self._recovery.Recover(request, timeout=stretched_s(_RECOVER_DEADLINE_S))
 
+    async def process_log(self, name: str, lines: int, *, follow: bool) -> AsyncIterator[bytes]:
+        """The end of a pod's output. With `follow` the call has no deadline."""
+        request = diagnostics_pb2.ProcessLogRequest(
+            cluster=self.cluster, process=name, lines=min(lines, _MOST_LOG_LINES), follow=follow
+        )
+        timeout = None if follow else stretched_s(_LOG_DEADLINE_S)
+        with calling(CONTROL, "ReadProcessLog"):
+            async for piece in self._diagnostics.ReadProcessLog(request, timeout=timeout):
+                yield piece.data
+
     # --- instances -------------------------------------------------------------------------------
 
     async def instance_status(self, name: str) -> compute_pb2.ComputeStatus:
@@ -204,7 +220,11 @@ class ControlClient:
             )
 
     async def instances(self, names: Sequence[str]) -> dict[str, compute_pb2.ComputeStatus]:
-        """The status of each instance that answers."""
+        """The status of each instance that answers; from outside, its last heartbeat."""
+        if self._is_relayed:
+            return {
+                name: each for name, each in (await self._heartbeats()).items() if name in names
+            }
         answers = await asyncio.gather(*(if_reachable(self.instance_status(n)) for n in names))
         pairs = zip(names, answers, strict=True)
         return {name: status for name, status in pairs if status is not None}
@@ -212,10 +232,11 @@ class ControlClient:
     async def writer(self) -> compute_pb2.ComputeStatus:
         """The status of the current writer; NotWriter if there is none.
 
-        The agents are asked, so the control plane need not be up. A deposed writer that has not
+        Local agents are asked, so the control plane need not be up. A deposed writer that has not
         noticed yet has an older epoch.
         """
-        found = await self.instances(list(self._agent_addresses))
+        names = list(self._agent_addresses)
+        found = await (self._heartbeats() if self._is_relayed else self.instances(names))
         writers = [each for each in found.values() if each.state == compute_pb2.WRITER]
         if writers:
             return max(writers, key=lambda status: status.volume.epoch)
@@ -234,10 +255,18 @@ class ControlClient:
         self, writer: compute_pb2.ComputeStatus, nodes: Sequence[str]
     ) -> AsyncIterator[compute_pb2.VerifyEvent]:
         """Compare the writer's pages with those of the named storage nodes (none named: all)."""
-        stub = self._agent(writer.instance)
         request = compute_pb2.VerifyRequest(volume=writer.volume, nodes=nodes)
-        with calling(writer.instance, "Verify"):
-            async for event in stub.Verify(request, timeout=stretched_s(_VERIFY_DEADLINE_S)):
+        timeout = stretched_s(_VERIFY_DEADLINE_S)
+        events: AsyncIterable[compute_pb2.VerifyEvent]
+        if self._is_relayed:
+            relayed = diagnostics_pb2.VerifyInstanceRequest(
+                cluster=self.cluster, instance=writer.instance, request=request
+            )
+            events = self._diagnostics.VerifyInstance(relayed, timeout=timeout)
+        else:
+            events = self._agent(writer.instance).Verify(request, timeout=timeout)
+        with calling(CONTROL if self._is_relayed else writer.instance, "Verify"):
+            async for event in events:
                 yield event
 
     # --- inside ----------------------------------------------------------------------------------
@@ -245,6 +274,10 @@ class ControlClient:
     def open_channel(self, address: str) -> aio.Channel:
         """A channel with this client's certificate. The caller closes it."""
         return open_channel(address, self._identity)
+
+    async def _heartbeats(self) -> dict[str, compute_pb2.ComputeStatus]:
+        instances = (await self.cluster_status()).instances
+        return {each.status.instance: each.status for each in instances if each.alive}
 
     def _channel(self, address: str) -> aio.Channel:
         channel = self.open_channel(address)

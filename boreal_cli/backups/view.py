@@ -17,7 +17,7 @@ from boreal_cli.table import Cell, Column, Line, line, table
 
 IN_DATA_DIR: Final = (
     "The archive is in the data directory: it does not survive the loss of that disk.\n"
-    "`boreal up --archive URL` keeps backups elsewhere."
+    "`boreal up --archive URL` keeps backups elsewhere; in containers, BOREAL_ARCHIVE does."
 )
 _COLUMNS: Final = (
     Column("name"),

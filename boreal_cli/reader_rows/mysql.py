@@ -14,7 +14,8 @@ from pymysql.constants import ER
 from boreal.engines.mysql.table_checksum import COLUMNS, row_hash
 from boreal.engines.mysql.tokens import TableName
 from boreal.errors import BorealError, Failed, NotNow, Refused, Unreachable
-from boreal.names import HOST, MASTER_USER
+from boreal.names import MASTER_USER
+from boreal_cli.login import Login
 from boreal_cli.reader_rows.instance import BUCKETS, DEFINITION, Checksums, Table
 
 _SETTINGS: Final = """SET sql_mode = '', autocommit = ON, transaction_isolation = 'REPEATABLE-READ',
@@ -34,8 +35,8 @@ _ERRORS: Final[dict[int, type[BorealError]]] = {
 class MysqlInstance:
     """See `Instance`."""
 
-    def __init__(self, port: int, password: str, tls: ssl.SSLContext | None) -> None:
-        self._port, self._password, self._tls = port, password, tls
+    def __init__(self, login: Login, tls: ssl.SSLContext | None) -> None:
+        self._login, self._tls = login, tls
         self._connection: aiomysql.Connection | None = None
 
     async def tables(self) -> set[Table]:
@@ -65,7 +66,7 @@ class MysqlInstance:
 
     async def align(self, reader: Self, table: Table) -> bool:
         """Begin both snapshots under a read lock: a row can return to an earlier value."""
-        locker = MysqlInstance(self._port, self._password, self._tls)
+        locker = MysqlInstance(self._login, self._tls)
         try:
             with suppress(BorealError):  # the comparison goes on without
                 await locker._rows("SET wait_timeout = 3")  # in case this process is suspended
@@ -89,10 +90,11 @@ class MysqlInstance:
     async def _rows(self, sql: str, arguments: Sequence[str] | None = None) -> list[Any]:
         try:
             self._connection = self._connection or await aiomysql.connect(
-                host=HOST,
-                port=self._port,
+                host=self._login.host,
+                port=self._login.port,
                 user=MASTER_USER,
-                password=self._password.encode().decode("latin1"),  # as the driver encodes it
+                # As the driver encodes it.
+                password=self._login.password.encode().decode("latin1"),
                 ssl=self._tls,
                 charset="utf8mb4",
                 autocommit=True,

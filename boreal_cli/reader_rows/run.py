@@ -4,20 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from dataclasses import dataclass, field
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from rich.console import Console
 from rich.text import Text
 
-from boreal.client.control import ControlClient
+from boreal.client.control import ControlClient, Place, command_identity
 from boreal.engines import MYSQL
-from boreal.errors import BorealError, Failed, Refused, Unreachable
+from boreal.errors import BadUsage, BorealError, Failed, Refused, Unreachable
 from boreal.local.cluster import ClusterConfig, where_option
+from boreal.names import HOST
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.identity import AUTHORITY_FILE
+from boreal_cli.login import Login
 from boreal_cli.reader_rows.comparison import Verdict, catch_up, compare_table
 from boreal_cli.reader_rows.instance import Instance, Table
+from boreal_cli.remote.addresses import cluster_address, entry_of, instance_address
 
 _WATCH_S: Final = 2.0
 
@@ -35,13 +39,39 @@ class Totals:
     """Tables and readers that were left out for a reason that is no sign of a fault."""
 
 
+async def instance_logins(place: Place) -> dict[str, Login]:
+    """The login at each instance, by name; none if there is no reader to compare. BadUsage."""
+    if isinstance(place, ClusterConfig):
+        login = Login(engine=place.engine, host=HOST, port=0, password=place.password)
+        logins = {each.name: replace(login, port=each.postgres_port) for each in place.compute}
+        return logins if len(logins) > 1 else {}
+    from boreal_cli.remote.password import log_in  # loads botocore
+
+    entry = await entry_of(place)
+    names = [each.name for each in entry.spec.instances if not each.deleting]
+    if len(names) <= 1:
+        return {}
+    try:
+        addresses = {name: instance_address(entry, name) for name in names}
+        login = await log_in(place, entry, cluster_address(entry))
+    except BadUsage as error:
+        raise BadUsage(f"{error.message}. --no-readers compares only the pages") from error
+    return {name: replace(login, host=host, port=port) for name, (host, port) in addresses.items()}
+
+
 class ReaderComparison:
     """One run over the readers of a cluster."""
 
     def __init__(
-        self, config: ClusterConfig, remote: ControlClient, writer: str, console: Console
+        self,
+        place: Place,
+        logins: Mapping[str, Login],
+        remote: ControlClient,
+        writer: str,
+        console: Console,
     ) -> None:
-        self._config = config
+        self._place = place
+        self._logins = logins
         self._remote = remote
         self._writer = writer
         self._console = console
@@ -49,7 +79,7 @@ class ReaderComparison:
 
     async def run(self) -> Totals:
         """A reader that takes no clients shows no wrong rows, so it is only skipped."""
-        for name in sorted(set(self._config.instance_names) - {self._writer}):
+        for name in sorted(set(self._logins) - {self._writer}):
             try:
                 await self._while_serving(name)
             except (Unreachable, Refused) as error:
@@ -101,9 +131,10 @@ class ReaderComparison:
                 case Verdict.DIFFERENT:
                     await self._check_roles(name)  # a deposed writer differs too
                     self._totals.different += 1
-                    restart = f"boreal restart{where_option(self._config.data_dir)} {name}"
                     self._print(f"{subject} has other rows than on the writer", "red")
-                    self._print(f"  `{restart}` starts the reader from the volume again", "red")
+                    self._print(
+                        f"  {self._restart(name)} starts the reader from the volume again", "red"
+                    )
         except Unreachable:
             raise
         except Refused as error:
@@ -113,16 +144,24 @@ class ReaderComparison:
 
     def _open(self, name: str) -> Instance:
         """Only the engine's own driver is imported."""
-        config = self._config
-        if config.engine != MYSQL:
+        login = self._logins[name]
+        if login.engine != MYSQL:
             from boreal_cli.reader_rows.postgres import PostgresInstance
 
-            return PostgresInstance(config.instance_dsn(name))
+            return PostgresInstance(login.dsn)
         from boreal_cli.reader_rows.mysql import MysqlInstance
 
-        authority = config.fleet.command_tls_dir / AUTHORITY_FILE
-        tls = None if config.fleet.insecure else ssl.create_default_context(cafile=authority)
-        return MysqlInstance(config.instance(name).postgres_port, config.password, tls)
+        tls = None
+        if identity := command_identity(self._place):
+            tls = ssl.create_default_context(cafile=identity.directory / AUTHORITY_FILE)
+            # Only the fleet's authority is trusted. Its older certificates lack instance endpoints.
+            tls.check_hostname = False
+        return MysqlInstance(login, tls)
+
+    def _restart(self, name: str) -> str:
+        if isinstance(self._place, ClusterConfig):
+            return f"`boreal restart{where_option(self._place.data_dir)} {name}`"
+        return "`docker restart` or `kubectl delete pod`"
 
     def _skip(self, line: str) -> None:
         self._totals.skipped += 1

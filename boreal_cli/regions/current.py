@@ -11,6 +11,11 @@ from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 
+NOT_A_MEMBER = (
+    "this cluster is not a member of a global cluster, so it has no global endpoint; "
+    "leave out --global"
+)
+
 
 def load(data_dir: Path) -> ClusterConfig:
     """`cluster.load`, after the control plane was asked. If it is down, its last answer holds."""
@@ -42,7 +47,4 @@ def check_member(config: ClusterConfig) -> None:
         return entry is not None and not entry.state.HasField("membership")
 
     if asyncio.run(is_alone()):
-        raise BadUsage(
-            "this cluster is not a member of a global cluster, so it has no global endpoint; "
-            "leave out --global"
-        )
+        raise BadUsage(NOT_A_MEMBER)

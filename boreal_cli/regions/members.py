@@ -22,6 +22,7 @@ from boreal_cli.prepare import check_prerequisites
 from boreal_cli.printable import printable
 from boreal_cli.regions import following, links
 from boreal_cli.regions.options import default_name
+from boreal_cli.remote.addresses import cluster_address
 from boreal_cli.reporter import Reporter
 
 
@@ -113,10 +114,7 @@ async def _await_remote(place: Place, entry: CatalogEntry, reporter: Reporter) -
         if not spec.instances:
             return f"{spec.name} is a headless secondary"
         entry = await control.catalog.wait(spec, _all_serve, "its readers to take clients")
-    placement = entry.state.placement
-    if placement.reader_port:
-        return connection_string(spec.engine, placement.writer_host, placement.reader_port)
-    return connection_string(spec.engine, placement.reader_host, placement.port)
+    return connection_string(spec.engine, *cluster_address(entry, reader=True))
 
 
 def _all_serve(entry: CatalogEntry) -> bool:

@@ -21,8 +21,10 @@ from boreal_cli.common import (
     not_empty,
     place_if_any,
     place_of,
+    remote_place,
     was_named,
 )
+from boreal_cli.local_verbs import LOCAL_VERBS
 from boreal_cli.regions.options import region_name
 
 _PAUSE_S = 300
@@ -341,7 +343,8 @@ def drop(data_dir: Path, name: str, yes: bool) -> None:
 
     place = place_of(data_dir)
     if name in {"", FIRST}:
-        raise BadUsage("that is the first cluster; `boreal delete` deletes it and all others")
+        remedy = LOCAL_VERBS["delete"] if remote_place() else "Use `boreal delete`"
+        raise BadUsage(f"that is the first cluster, and is deleted only with all others. {remedy}")
     if not yes and not agrees(f"Delete {name} with all its data?"):
         raise BadUsage("nothing was deleted; answer y, or say --yes in a script")
     release_source(Destination(place=place, name=name), Terminal())

@@ -29,6 +29,31 @@ from boreal_cli.version_options import untested_option
 
 _LONGEST_ARCHIVE_TIMEOUT_S = 3600
 
+# `boreal serve` has these options too.
+engine_option = click.option(
+    "--engine",
+    type=click.Choice(list(ENGINE_TITLES)),
+    help="For a new cluster.  [default: postgres]",
+)
+region_option = click.option(
+    "--region",
+    metavar="NAME",
+    callback=region_name,
+    help="The region of a new fleet, such as us-east-2. If the default port is taken, another is "
+    f"chosen.  [default: {DEFAULT_REGION}]",
+)
+readers_option = click.option(
+    "--readers",
+    type=click.IntRange(0, MAX_INSTANCES - 1),
+    help="Have at least so many readers; none is taken away.  [default: as before]",
+)
+archive_option = click.option(
+    "--archive",
+    type=ArchiveUrl(may_be_none=True),
+    help="Back up continuously to s3://BUCKET/PREFIX, gs://, az:// or a directory; `none` goes "
+    "back to the data directory. Credentials come from the environment.  [default: as before]",
+)
+
 
 @click.command()
 @data_dir_option
@@ -40,18 +65,8 @@ _LONGEST_ARCHIVE_TIMEOUT_S = 3600
     callback=not_empty,
     help="Start one that `boreal clone` made.",
 )
-@click.option(
-    "--engine",
-    type=click.Choice(list(ENGINE_TITLES)),
-    help="For a new cluster.  [default: postgres]",
-)
-@click.option(
-    "--region",
-    metavar="NAME",
-    callback=region_name,
-    help="The region of a new fleet, such as us-east-2. If the default port is taken, another is "
-    f"chosen.  [default: {DEFAULT_REGION}]",
-)
+@engine_option
+@region_option
 @click.option(
     "--secondary-of",
     type=click.Path(path_type=Path, file_okay=False),
@@ -70,11 +85,7 @@ _LONGEST_ARCHIVE_TIMEOUT_S = 3600
     type=click.IntRange(1, 65535),
     help="The reader endpoint's.  [default: the one after --port, or as before]",
 )
-@click.option(
-    "--readers",
-    type=click.IntRange(0, MAX_INSTANCES - 1),
-    help="Have at least so many readers; none is taken away.  [default: as before]",
-)
+@readers_option
 @capacity_option("unlimited, or as before")
 @click.option(
     "--retain-log-mib",
@@ -158,12 +169,7 @@ _LONGEST_ARCHIVE_TIMEOUT_S = 3600
     "disk. Without the file the storage nodes cannot start. Later it only says where that key "
     "has moved; `boreal rotate-key` changes the key.",
 )
-@click.option(
-    "--archive",
-    type=ArchiveUrl(may_be_none=True),
-    help="Back up continuously to s3://BUCKET/PREFIX, gs://, az:// or a directory; `none` goes "
-    "back to the data directory. Credentials come from the environment.  [default: as before]",
-)
+@archive_option
 @click.option(
     "--retention",
     type=RetentionDays(),

@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING
 import click
 
 from boreal.errors import BadUsage
-from boreal.local import cluster
-from boreal.names import FIRST
-from boreal_cli.common import cluster_option, place_of
+from boreal.names import is_storage_node
+from boreal_cli.common import cluster_option, place_of, remote_place
 from boreal_cli.table import room, show
 
 if TYPE_CHECKING:
@@ -149,26 +148,22 @@ def verify(
     from rich.console import Console
 
     from boreal_cli.pausing import resumed
-    from boreal_cli.regions import current
+    from boreal_cli.verify import check_verifiable, verify_offline
     from boreal_cli.verify import verify as run
-    from boreal_cli.verify import verify_offline
 
     if offline is not None:
+        if is_storage_node(offline) and remote_place():
+            raise BadUsage(
+                "--offline reads the node's files. Stop the node, and run `boreal verify --offline "
+                "/var/lib/boreal/data` in a container that has its volume"
+            )
         sys.exit(verify_offline(data_dir, offline, master_key))
-    config = current.load(data_dir)
-    if config.secondary:
-        fleet, name = cluster.where_option(config.fleet.directory), config.name or FIRST
-        raise BadUsage(
-            "a secondary has no writer to compare pages with. Verify a clone of it: `boreal clone"
-            f"{fleet} check --from {name}`, then `boreal verify{fleet} --cluster check`"
-        )
-    for node in nodes:
-        config.fleet.storage_node(node)
+    check_verifiable(place_of(data_dir), nodes)
 
     async def differs() -> bool:
-        async with resumed(config):
+        async with resumed(place_of(data_dir)):
             readers = not (no_readers or nodes)
-            return bool(await run(cluster.load(data_dir), nodes, Console(), readers=readers))
+            return bool(await run(place_of(data_dir), nodes, Console(), readers=readers))
 
     if asyncio.run(differs()):
         sys.exit(1)

@@ -11,7 +11,7 @@ from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.names import CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE, is_storage_node
-from boreal_cli.common import GlobalOptions, cluster_option
+from boreal_cli.common import GlobalOptions, cluster_option, remote_place
 
 _FOLLOW_POLL_S = 0.1
 _MEANWHILE = {
@@ -28,6 +28,11 @@ _MEANWHILE = {
 @click.option("-n", "--lines", type=click.IntRange(0), default=50, show_default=True)
 def logs(data_dir: Path, name: str, follow: bool, lines: int) -> None:
     """Show the end of a process's log."""
+    if place := remote_place():
+        from boreal_cli.remote.logs import show_log
+
+        show_log(place, name, lines, follow=follow)
+        return
     from boreal.local.command_lines import check_name
     from boreal.local.processes import LocalProcesses
     from boreal.observability import log_files

@@ -10,40 +10,21 @@ import click
 from boreal.capacity import CapacityRange
 from boreal.local import cluster
 from boreal.local.exposure import EVERY_INTERFACE, Exposure
-from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX, HOST, MAX_INSTANCES
-from boreal.regions import DEFAULT_REGION
-from boreal_cli.backup_options import ArchiveUrl
+from boreal.names import ENVIRONMENT_PREFIX, HOST
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import data_dir_option
-from boreal_cli.regions.options import region_name
+from boreal_cli.verbs.fleet import archive_option, engine_option, readers_option, region_option
 
 _PORT = click.IntRange(1, 65535)
 
 
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})
 @data_dir_option
-@click.option(
-    "--engine",
-    type=click.Choice(list(ENGINE_TITLES)),
-    help="For a new cluster.  [default: postgres]",
-)
-@click.option(
-    "--region",
-    metavar="NAME",
-    callback=region_name,
-    help=f"For a new fleet.  [default: {DEFAULT_REGION}]",
-)
-@click.option(
-    "--readers",
-    type=click.IntRange(0, MAX_INSTANCES - 1),
-    help="Have at least so many readers.  [default: as before]",
-)
+@engine_option
+@region_option
+@readers_option
 @capacity_option("unlimited, or as before")
-@click.option(
-    "--archive",
-    type=ArchiveUrl(may_be_none=True),
-    help="Back up continuously to this URL or directory.  [default: as before]",
-)
+@archive_option
 @click.option(
     "--host",
     default=HOST,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
@@ -15,8 +15,12 @@ from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.process_record import ProcessState, look
 from boreal.names import DATABASES, ENGINE_TITLES, HOST, MASTER_USER
-from boreal_cli.common import cluster_option
+from boreal_cli.common import cluster_option, remote_place
+from boreal_cli.login import Login
 from boreal_cli.regions import current
+
+if TYPE_CHECKING:
+    from boreal.client.control import RemoteCluster
 
 _VERBS = {POSTGRES: ("psql", "pg_dump"), MYSQL: ("mysql", "mysqldump")}
 """By engine: its interactive client and its dump program."""
@@ -35,16 +39,58 @@ def _target_options(verb: Callable[..., Any]) -> Callable[..., Any]:
     return reader(instance(global_(verb)))
 
 
-def _target(
-    config: ClusterConfig, reader: bool, instance: str | None, global_: bool
-) -> tuple[str, int, str]:
-    """The host, the port and the connection string asked for. A secondary has only readers."""
+def _login(
+    data_dir: Path, program: str | None, reader: bool, instance: str | None, global_: bool
+) -> Login:
+    """The login that the options ask for. BadUsage if `program` is another engine's."""
     given = {"--reader": reader, "--instance": instance, "--global": global_}
     if len(named := [option for option, value in given.items() if value]) > 1:
         raise BadUsage(f"{named[0]} and {named[1]} name two targets; use one of them")
+    if place := remote_place():
+        import asyncio
+
+        return asyncio.run(_remote_login(place, program, reader, instance, global_))
+    config = current.load(data_dir)
+    _check_engine(program, config.engine, cluster.where_option(data_dir))
+    host, port = _local_address(config, reader, instance, global_)
+    return Login(engine=config.engine, host=host, port=port, password=config.password)
+
+
+def _check_engine(program: str | None, engine: str, where: str) -> None:
+    needed = MYSQL if program in _VERBS[MYSQL] else POSTGRES
+    if program and engine != needed:
+        verbs = " or ".join(f"`boreal {verb}{where}`" for verb in _VERBS[engine])
+        raise BadUsage(
+            f"{program} is for {ENGINE_TITLES[needed]}, and this is a "
+            f"{ENGINE_TITLES[engine]} cluster; use {verbs}"
+        )
+
+
+async def _remote_login(
+    place: RemoteCluster, program: str | None, reader: bool, instance: str | None, global_: bool
+) -> Login:
+    from boreal_cli.remote import addresses
+    from boreal_cli.remote.password import log_in
+
+    entry = await addresses.entry_of(place)
+    where = f" --cluster {place.name}" if place.name else ""
+    _check_engine(program, entry.spec.engine or POSTGRES, where)
+    if global_:
+        return await log_in(place, entry, addresses.global_address(entry))
+    if program:
+        addresses.check_running(entry)
+    if instance:
+        return await log_in(place, entry, addresses.instance_address(entry, instance))
+    return await log_in(place, entry, addresses.cluster_address(entry, reader=reader))
+
+
+def _local_address(
+    config: ClusterConfig, reader: bool, instance: str | None, global_: bool
+) -> tuple[str, int]:
+    """The host and the port asked for. A secondary has only readers."""
     if global_:
         current.check_member(config)
-        return config.hosts.global_writer, config.postgres_port, config.global_dsn
+        return config.hosts.global_writer, config.postgres_port
     if instance:
         config.instance(instance)
         # Only a connection to an endpoint resumes a paused cluster.
@@ -53,7 +99,7 @@ def _target(
 
             resume(config)
             config = cluster.load(config.data_dir)
-        return HOST, config.instance(instance).postgres_port, config.instance_dsn(instance)
+        return HOST, config.instance(instance).postgres_port
     if config.secondary and not config.compute:
         where = cluster.where_option(config.data_dir)
         raise BadUsage(
@@ -61,35 +107,33 @@ def _target(
             "--global leads to the primary region"
         )
     if reader or config.secondary:
-        return config.hosts.writer, config.reader_port, config.reader_dsn
-    return config.hosts.writer, config.postgres_port, config.dsn
+        return config.hosts.writer, config.reader_port
+    return config.hosts.writer, config.postgres_port
 
 
-def _exec_postgres_client(
-    config: ClusterConfig, name: str, host: str, port: int, arguments: Sequence[str]
-) -> NoReturn:
+def _exec_postgres_client(login: Login, name: str, arguments: Sequence[str]) -> NoReturn:
     from boreal.engines.postgres.installation import client_program
 
     program = str(client_program(name))
     environment = {
         **os.environ,
-        "PGHOST": host,
-        "PGPORT": str(port),
+        "PGHOST": login.host,
+        "PGPORT": str(login.port),
         "PGUSER": MASTER_USER,
         "PGDATABASE": DATABASES[POSTGRES],
-        "PGPASSWORD": config.password,  # not an argument: those everybody can see
+        "PGPASSWORD": login.password,  # not an argument: those everybody can see
     }
     os.execve(program, [program, *arguments], environment)  # noqa: S606 - it takes over
 
 
 def _exec_mysql_client(
-    config: ClusterConfig, name: str, host: str, port: int, arguments: Sequence[str]
+    login: Login, name: str, arguments: Sequence[str], installation: str | None
 ) -> NoReturn:
     """The password is in an option file in memory. $MYSQL_PWD would lose against ~/.my.cnf."""
     from boreal.engines.mysql.installation import client_program
 
-    program = str(client_program(name, config.fleet.mysql))
-    password = config.password.replace("\\", "\\\\").replace('"', '\\"')
+    program = str(client_program(name, installation))
+    password = login.password.replace("\\", "\\\\").replace('"', '\\"')
     options = (
         f'[client]\npassword="{password}"\n'
         "loose-get-server-public-key\n"  # to log in without TLS
@@ -101,7 +145,7 @@ def _exec_mysql_client(
     os.fchmod(file, 0o600)  # a file that others may write is ignored
     os.write(file, options.encode())
     defaults = f"--defaults-file=/proc/self/fd/{file}"
-    target = (f"--host={host}", f"--port={port}", f"--user={MASTER_USER}")
+    target = (f"--host={login.host}", f"--port={login.port}", f"--user={MASTER_USER}")
     os.execv(program, [program, defaults, *target, *arguments])  # noqa: S606 - it takes over
 
 
@@ -109,17 +153,11 @@ def _client(engine: str, name: str, does: str) -> click.Command:
     """The verb that becomes the engine's client program `name`, connected to the cluster."""
 
     def run(data_dir: Path, arguments: tuple[str, ...], **target: Any) -> None:
-        config = current.load(data_dir)
-        if config.engine != engine:
-            where = cluster.where_option(data_dir)
-            verbs = " or ".join(f"`boreal {verb}{where}`" for verb in _VERBS[config.engine])
-            raise BadUsage(
-                f"{name} is for {ENGINE_TITLES[engine]}, and this is a "
-                f"{ENGINE_TITLES[config.engine]} cluster; use {verbs}"
-            )
-        host, port, _ = _target(config, **target)
-        execute = _exec_mysql_client if engine == MYSQL else _exec_postgres_client
-        execute(config, name, host, port, arguments)
+        login = _login(data_dir, name, **target)
+        if engine == POSTGRES:
+            _exec_postgres_client(login, name, arguments)
+        installation = None if remote_place() else cluster.load(data_dir).fleet.mysql
+        _exec_mysql_client(login, name, arguments, installation)
 
     arguments = click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
     verb = click.command(name, help=does, context_settings={"ignore_unknown_options": True})
@@ -166,5 +204,4 @@ CLIENTS = (
 @_target_options
 def dsn(data_dir: Path, **target: Any) -> None:
     """Print a connection string: the writer endpoint's, or a secondary's reader endpoint's."""
-    _, _, dsn = _target(current.load(data_dir), **target)
-    click.echo(dsn)
+    click.echo(_login(data_dir, None, **target).dsn)

@@ -66,6 +66,10 @@ spec:
             - --password-file=/etc/boreal/master-password
             - --access-keys=/etc/boreal/access-keys.json
           env:
+            # These three are for `kubectl exec deploy/aws -- boreal`.
+            - {name: BOREAL_CONTROL, value: "control:7000"}
+            - {name: BOREAL_ACCESS_KEYS, value: /etc/boreal/access-keys.json}
+            - {name: AWS_ENDPOINT_URL, value: "https://localhost:7300"}
             - name: BOREAL_NAMESPACE
               valueFrom:
                 fieldRef:
@@ -89,7 +93,8 @@ spec:
               cpu: 50m
               memory: 128Mi
             limits:
-              memory: 512Mi
+              # Half of it is for `boreal` and the clients that it starts.
+              memory: 1Gi
           volumeMounts:
             - name: data
               mountPath: /var/lib/boreal/data

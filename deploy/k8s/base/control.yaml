@@ -24,6 +24,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, patch, delete]
+  # For `boreal logs`.
+  - apiGroups: [""]
+    resources: [pods/log]
+    verbs: [get]
   # The requests of a serverless instance follow its capacity.
   - apiGroups: [""]
     resources: [pods/resize]

@@ -19,7 +19,7 @@ from boreal.client.catalog import is_serving
 from boreal.client.control import connect
 from boreal.local.processes import LocalProcesses
 from boreal.types import format_lsn
-from boreal_cli.reader_rows.run import ReaderComparison
+from boreal_cli.reader_rows.run import ReaderComparison, instance_logins
 from compute_node.config import ADMIN
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import NODES
@@ -156,7 +156,8 @@ async def compare_rows(config, writer):
     """The output of that part of `verify`. Its comparison of pages is slow under load."""
     console = Console(record=True)
     async with connect(config) as remote:
-        await ReaderComparison(config, remote, writer, console).run()
+        logins = await instance_logins(config)
+        await ReaderComparison(config, logins, remote, writer, console).run()
     return console.export_text()
 
 

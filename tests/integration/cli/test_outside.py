@@ -146,6 +146,7 @@ async def test_verbs_that_need_the_clusters_directory_say_so(elsewhere: Elsewher
     result = await elsewhere.boreal("kill", "sn-1")
     assert result.exit_code == 2
     assert "leave out --control" in result.output
+    assert "docker kill" in result.output
 
 
 async def test_the_environment_names_it_too(

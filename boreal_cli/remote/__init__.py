@@ -1,0 +1,1 @@
+"""What the verbs need of a fleet that `--control` names: addresses, the password and logs."""

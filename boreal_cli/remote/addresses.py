@@ -1,0 +1,89 @@
+"""The SQL addresses of a remote cluster, from its catalog entry."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from boreal.client.control import RemoteCluster, connect, of_control_plane
+from boreal.errors import BadUsage
+from boreal.names import HOST
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
+from boreal_cli.regions.current import NOT_A_MEMBER
+from boreal_cli.regions.membership import is_secondary
+
+PUBLISHED_PORT: Final = "published-port"
+"""The key in `ClusterSpec.attributes` of a `--port` that was given without a runtime: the user
+publishes the instance there. As `ClusterSpec.port`, a later runtime would try to listen at it."""
+
+
+async def entry_of(place: RemoteCluster) -> CatalogEntry:
+    """The cluster's catalog entry. BadUsage if there is none, or it is a snapshot."""
+    async with connect(place) as control:
+        entry = await of_control_plane(control.catalog.get(place.name), place)
+    if entry.spec.snapshot:
+        raise BadUsage(
+            f"{place.name} is a snapshot; `boreal restore NAME --snapshot {place.name}` makes a "
+            "cluster of it"
+        )
+    return entry
+
+
+def check_running(entry: CatalogEntry) -> None:
+    """BadUsage if a connection would wait in vain. A paused cluster resumes by itself."""
+    name = entry.spec.name
+    if entry.spec.power == ClusterSpec.STOPPED:
+        raise BadUsage(f"the cluster {name} is stopped; `aws rds start-db-cluster` starts it")
+    if not entry.spec.instances:
+        raise BadUsage(f"{name} has no instance; `boreal add-reader --cluster {name}` adds one")
+
+
+def find_instance(entry: CatalogEntry, given: str) -> str | None:
+    """The catalog's name of an instance. On Kubernetes, `db-1` of `dev` is `dev-db-1`."""
+    names = (given, f"{entry.spec.name}-{given}")
+    return next((each.name for each in entry.spec.instances if each.name in names), None)
+
+
+def cluster_address(entry: CatalogEntry, *, reader: bool = False) -> tuple[str, int]:
+    """The writer or the reader endpoint. A secondary has only the latter. BadUsage."""
+    placement = entry.state.placement
+    if not placement.port:
+        return _published_address(entry)
+    if not (reader or is_secondary(entry)):
+        return placement.writer_host, placement.port
+    if placement.reader_port:
+        return placement.writer_host, placement.reader_port
+    return placement.reader_host, placement.port
+
+
+def global_address(entry: CatalogEntry) -> tuple[str, int]:
+    """The global endpoint. BadUsage if the cluster has none."""
+    if not entry.state.HasField("membership"):
+        raise BadUsage(NOT_A_MEMBER)
+    if not entry.state.placement.global_host:
+        raise BadUsage(f"{entry.spec.name} has no global endpoint here; use its primary region")
+    return entry.state.placement.global_host, entry.state.placement.port
+
+
+def instance_address(entry: CatalogEntry, given: str) -> tuple[str, int]:
+    """An instance endpoint. BadUsage if there is no such instance, or it has none."""
+    names, placement = [each.name for each in entry.spec.instances], entry.state.placement
+    name = find_instance(entry, given)
+    if name is None:
+        raise BadUsage(
+            f"there is no instance {given[:80]!r}; the instances are {', '.join(names) or 'none'}"
+        )
+    if (placed := placement.instances.get(name)) and placed.host:
+        return placed.host, placed.port or placement.port
+    if names == [name]:
+        return cluster_address(entry)
+    raise BadUsage(f"{name} has no instance endpoint; `boreal status --json` has its own address")
+
+
+def _published_address(entry: CatalogEntry) -> tuple[str, int]:
+    port = entry.spec.attributes.get(PUBLISHED_PORT, "")
+    if not port.isdecimal():
+        raise BadUsage(
+            f"the control plane knows no endpoint of {entry.spec.name}; `boreal status --json "
+            f"--cluster {entry.spec.name}` has the addresses of its instances"
+        )
+    return HOST, int(port)

@@ -1,0 +1,48 @@
+"""Goal: psql, dsn, logs and verify work from the host, without the Docker runtime.
+
+Method: `boreal --control` on the shared stack. test_docker_runtime.py has a further MySQL cluster.
+"""
+
+import pytest
+from click.testing import CliRunner
+
+from boreal_cli.main import main
+from tests.deploy.compose.secret import another_current_password
+from tests.deploy.compose.stack import whole
+
+
+def test_psql_reaches_an_instance(running):
+    whole(running.cluster)
+    statement = "select aurora_db_instance_identifier()"
+    assert running.cluster.boreal("psql", "--instance=db-3", "-Atc", statement) == "db-3\n"
+
+
+def test_dsn_has_the_password_that_the_server_takes(running):
+    cluster = running.cluster
+    with another_current_password(cluster):
+        assert cluster.boreal("dsn", "--reader").strip() == cluster.reader_dsn
+
+
+def test_a_certificate_alone_gives_no_password(running):
+    cluster = running.cluster
+    words = [f"--tls-dir={cluster.secrets}/tls/boreal", f"--control={cluster.control}", "dsn"]
+    runner = CliRunner(env={"AWS_ENDPOINT_URL": None, "BOREAL_PASSWORD_FILE": None})
+    refused = runner.invoke(main, words)
+    assert refused.exit_code == 2
+    assert "aws.env" in refused.output
+    file = {"BOREAL_PASSWORD_FILE": str(cluster.secrets / "master-password")}
+    assert runner.invoke(main, words, env=file).output.strip() == cluster.dsn
+
+
+def test_logs_are_those_of_the_container(running):
+    (line,) = running.cluster.boreal("logs", "sn-2", "--lines=1").splitlines()
+    assert '"process": "sn-2' in line
+    with pytest.raises(AssertionError, match=r"there are: db-.*replicator"):
+        running.cluster.boreal("logs", "db-9")
+
+
+def test_verify_compares_pages_and_rows(running):
+    whole(running.cluster)
+    report = running.cluster.boreal("verify")
+    for row in ("6  storage nodes", "0  pages differ", "2  readers compared"):
+        assert row in report
