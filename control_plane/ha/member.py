@@ -100,7 +100,8 @@ def main(
     logs.configure("etcd")
     try:
         joins = False
-        if not (data_dir / "member").exists():
+        # As etcd decides it: a start that the other members refused leaves files, but no WAL.
+        if not any(data_dir.glob("member/wal/*.wal")):
             etcd = Etcd(EtcdAddress.parse(address), identity_of(tls_dir, insecure=insecure))
             joins = join(etcd, peer_url)
             etcd.close()

@@ -50,7 +50,6 @@ class Trio:
         return f"http://127.0.0.1:{self._ports[3 + number]}"
 
     async def start(self, number: int) -> None:
-        client = f"http://127.0.0.1:{self._ports[number]}"
         peer, home = self._peer(number), self._home / f"{number}"
         file = self._home / f"{number}.env"
         joining = await asyncio.create_subprocess_exec(
@@ -60,13 +59,19 @@ class Trio:
         assert await joining.wait() == 0
         join = re.fullmatch(r"JOIN='(.*)'\n", file.read_text())
         assert join is not None
+        await self.start_etcd(number, join[1])
+
+    async def start_etcd(self, number: int, *options: str) -> asyncio.subprocess.Process:
+        client = f"http://127.0.0.1:{self._ports[number]}"
+        peer, home = self._peer(number), self._home / f"{number}"
         self._processes[number] = await asyncio.create_subprocess_exec(
             *("etcd", f"--name=etcd-{number}", f"--data-dir={home}", "--log-level=error"),
             *(f"--listen-client-urls={client}", f"--advertise-client-urls={client}"),
             *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),
             f"--initial-cluster={','.join(f'etcd-{n}={self._peer(n)}' for n in range(3))}",
-            join[1],
+            *options,
         )
+        return self._processes[number]
 
     async def kill(self, number: int) -> None:
         process = self._processes.pop(number)
@@ -101,6 +106,8 @@ async def test_a_member_without_its_disk_joins_again(trio: Trio) -> None:
         numbers = {each.ID for each in await answered(etcd.members)}
         await trio.kill(1)
         trio.lose_disk(1)
+        refused = await trio.start_etcd(1)  # as when the others could not be reached in time
+        assert await refused.wait() != 0
         await trio.start(1)
         await until_async(all_started)
         assert len({each.ID for each in await answered(etcd.members)} - numbers) == 1
