@@ -216,10 +216,10 @@ def aws_account() -> Iterator[Account]:
 
 
 @contextmanager
-def forwarded(target: str, to: int) -> Iterator[int]:
+def forwarded(target: str, to: int, *options: str) -> Iterator[int]:
     """A loopback port that leads to one running pod of KIND/NAME."""
     (port,) = free_ports(1)
-    command = [*KUBECTL, "port-forward", f"--address={HOST}", target, f"{port}:{to}"]
+    command = [*KUBECTL, *options, "port-forward", f"--address={HOST}", target, f"{port}:{to}"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as forwarding:
         try:
             assert "Forwarding" in forwarding.stdout.readline()

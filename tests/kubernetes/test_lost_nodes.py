@@ -1,7 +1,7 @@
 """Goal: a volume is given up only for a node that is gone, and while enough other pods are ready.
 
 Method: pods as the API server describes them, reduced to the fields that count. (With a real
-scheduler: test_scheduler.py. With nodes that die: test_kind.py.)
+scheduler: test_scheduler.py. With nodes that die: test_kind_nodes.py.)
 """
 
 from __future__ import annotations

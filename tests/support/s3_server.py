@@ -50,6 +50,13 @@ class S3Server:
             "AWS_EC2_METADATA_DISABLED": "true",
         }
 
+    @property
+    def identities(self) -> str:
+        """The contents of the server's s3.json."""
+        key = {"accessKey": self.access_key, "secretKey": self.secret_key}
+        identity = {"name": "boreal", "credentials": [key], "actions": ["Admin"]}
+        return json.dumps({"identities": [identity]})
+
     def client(self):
         """A boto3 client, to look at objects or to damage them."""
         return boto3.Session(self.access_key, self.secret_key, region_name=_REGION).client(
@@ -72,13 +79,11 @@ def s3_server(directory: Path) -> Iterator[S3Server]:
     directory.mkdir(parents=True, exist_ok=True)
     ports = free_ports(8)
     server = S3Server(ports[0], f"AKIA{secrets.token_hex(8).upper()}", secrets.token_hex(20))
-    key = {"accessKey": server.access_key, "secretKey": server.secret_key}
-    identity = {"name": "boreal", "credentials": [key], "actions": ["Admin"]}
-    (directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
+    (directory / "s3.json").write_text(server.identities)
     log = directory / "seaweedfs.log"
     with log.open("w") as output:
         process = subprocess.Popen(
-            [weed_program(), "-logtostderr", "server", *_options(ports)],
+            [weed_program(), "-logtostderr", "server", *weed_options(ports)],
             cwd=directory,
             env={"HOME": str(directory)},  # it would add a user for AWS_ACCESS_KEY_ID
             stdout=output,
@@ -86,7 +91,7 @@ def s3_server(directory: Path) -> Iterator[S3Server]:
         )
     try:
         client = server.client()
-        until(lambda: process.poll() is not None or _takes_objects(client), "SeaweedFS")
+        until(lambda: process.poll() is not None or takes_objects(client), "SeaweedFS")
         client.close()
         assert process.poll() is None, log.read_text()
         yield server
@@ -98,7 +103,7 @@ def s3_server(directory: Path) -> Iterator[S3Server]:
                 socket.unlink(missing_ok=True)
 
 
-def _options(ports: list[int]) -> list[str]:
+def weed_options(ports: list[int]) -> list[str]:
     listeners = [
         f"{service}.{kind}"
         for service in ("s3", "master", "volume", "filer")
@@ -121,7 +126,7 @@ def _options(ports: list[int]) -> list[str]:
     ]
 
 
-def _takes_objects(client) -> bool:
+def takes_objects(client) -> bool:
     try:
         if not client.list_buckets()["Buckets"]:
             client.create_bucket(Bucket=BUCKET)
