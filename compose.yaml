@@ -10,6 +10,7 @@ services:
     environment:
       # The ports are the same inside and outside, because the AWS API reports them.
       BOREAL_PORT: ${BOREAL_WRITER_PORT:-54320}
+      BOREAL_INSTANCE_PORTS: ${BOREAL_INSTANCE_PORTS:-64301-64316}
       BOREAL_AWS_PORT: ${BOREAL_AWS_PORT:-7300}
       BOREAL_CONSOLE_PORT: ${BOREAL_CONSOLE_PORT:-7400}
       # From the shell or .env, if they are set.
@@ -24,6 +25,8 @@ services:
     ports:
       # Each cluster takes two: its writer endpoint's and its reader endpoint's.
       - "127.0.0.1:${BOREAL_WRITER_PORT:-54320}-${BOREAL_LAST_PORT:-54339}:${BOREAL_WRITER_PORT:-54320}-${BOREAL_LAST_PORT:-54339}"
+      # The instances of `main`. Above the ports that Linux gives to outgoing connections.
+      - "127.0.0.1:${BOREAL_INSTANCE_PORTS:-64301-64316}:${BOREAL_INSTANCE_PORTS:-64301-64316}"
       - "127.0.0.1:${BOREAL_AWS_PORT:-7300}:${BOREAL_AWS_PORT:-7300}"
       - "127.0.0.1:${BOREAL_CONSOLE_PORT:-7400}:${BOREAL_CONSOLE_PORT:-7400}"
     volumes:

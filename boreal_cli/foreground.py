@@ -76,6 +76,10 @@ def _check_can_start(options: UpOptions, at: ServicePorts) -> None:
     for name, port in wanted.items():
         if port and ([*wanted.values()].count(port) > 1 or not ports.is_free(port, at.host)):
             raise BadUsage(f"port {port} is taken; choose another --{name}-port")
+    writer = options.postgres_port or cluster.POSTGRES_PORT
+    for port in (options.exposure or Exposure()).ports_by_instance().values():
+        if port in {*wanted.values(), writer, writer + 1} or not ports.is_free(port, at.host):
+            raise BadUsage(f"port {port} is taken; choose other --instance-ports")
 
 
 def _summary(config: ClusterConfig, aws_port: int | None) -> str:

@@ -55,7 +55,7 @@ def _add_while_down(config: ClusterConfig, tier: int, reporter: Reporter) -> str
         config.save()
     (entry,) = set(config.compute) - set(before.compute)
     reporter.notice(f"{entry.name} is part of the cluster; `boreal up` will start it")
-    return config.instance_dsn(entry.name)
+    return config.exposed_dsn(entry.name)
 
 
 async def _add(place: Place, tier: int, capacity: InstanceCapacity | None) -> ClusterSpec:
@@ -94,7 +94,7 @@ async def _await_added(place: Place, spec: ClusterSpec, name: str, reporter: Rep
             config = await refresh(config, agents) if config.fleet.links else config
     for each, extensions in missing_extensions(found).items():
         reporter.notice(lacking(each, extensions))
-    return config.instance_dsn(name)
+    return config.exposed_dsn(name)
 
 
 async def remove_reader(place: Place, name: str, reporter: Reporter) -> None:

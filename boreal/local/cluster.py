@@ -127,6 +127,10 @@ class ClusterConfig:
         """The writer endpoint's host for clients. Only network 0 is exposed."""
         return (not self.network and self.fleet.exposure.advertised_host) or self.hosts.writer
 
+    def exposed_port(self, instance: str) -> int:
+        """The port at `advertised_host` that leads to an instance; 0 if there is none."""
+        return self.fleet.exposure.ports_by_instance().get(instance, 0) if self.is_first else 0
+
     def home_of(self, process: str) -> Path:
         """The directory that a process runs in."""
         return (
@@ -173,6 +177,10 @@ class ClusterConfig:
     def instance_dsn(self, name: str) -> str:
         """The connection string at one instance; BadUsage for an unknown name."""
         return self._dsn_at(HOST, self.instance(name).postgres_port)
+
+    def exposed_dsn(self, name: str) -> str:
+        """`instance_dsn` for users, who may be outside the fleet's container."""
+        return self._dsn_at(HOST, self.exposed_port(name) or self.instance(name).postgres_port)
 
     def _dsn_at(self, host: str, port: int) -> str:
         return connection_string(self.engine, host, port, self.password)

@@ -112,7 +112,7 @@ def ports_of(config: ClusterConfig, name: str) -> tuple[int, ...]:
     return config.instance(name).ports
 
 
-def _option(name: str, value: int | None) -> tuple[str, ...]:
+def _option(name: str, value: int | str | None) -> tuple[str, ...]:
     return () if value is None else (f"--{name}={value}",)
 
 
@@ -139,6 +139,7 @@ def _endpoints_options(config: ClusterConfig) -> tuple[str, ...]:
         f"--metrics-port={config.fleet.endpoints_metrics_port}",
         f"--others={config.data_dir}",
         *(f"--external-host={each}" for each in config.fleet.exposure.external_addresses()),
+        *_option("instance-ports", config.fleet.exposure.instance_ports or None),
     )
 
 
@@ -281,7 +282,8 @@ def _addresses(config: ClusterConfig, entry: InstanceEntry) -> list[str]:
         *(
             f"{host}:{port}"
             for host in hosts
-            for port in (config.postgres_port, config.reader_port)
+            for port in (config.postgres_port, config.reader_port, config.exposed_port(entry.name))
+            if port
         ),
         *(f"{host}:{entry.postgres_port}" for host in dict.fromkeys((*hosts, "localhost", HOST))),
         *(f"{host}:{config.postgres_port}" for host in (*own.custom, own.global_writer)),

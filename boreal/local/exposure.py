@@ -12,7 +12,8 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from boreal.errors import BadUsage
-from boreal.names import HOST
+from boreal.names import HOST, INSTANCE_NAMES, MAX_INSTANCES
+from boreal.port_range import parse_port_range
 
 EVERY_INTERFACE: Final = "0.0.0.0"  # noqa: S104 - only on request
 _HOST_NAME: Final = re.compile(r"[a-z0-9_][a-z0-9_-]{0,62}(\.[a-z0-9_-]{1,63}){0,16}")
@@ -25,8 +26,11 @@ class Exposure:
     listen_host: str = HOST
     advertised_host: str = ""
     """The name in the AWS API's answers and in certificates; empty: the loopback address."""
+    instance_ports: str = ""
+    """FIRST-LAST: the ports of the first cluster's instance endpoints."""
 
     def __post_init__(self) -> None:
+        self.ports_by_instance()
         if self.listen_host not in {HOST, EVERY_INTERFACE}:
             raise BadUsage(f"--host is {HOST} or {EVERY_INTERFACE}, not {self.listen_host[:80]!r}")
         if self.advertised_host and not _HOST_NAME.fullmatch(self.advertised_host):
@@ -39,6 +43,11 @@ class Exposure:
     def is_external(self) -> bool:
         """Whether more than loopback is served."""
         return self.listen_host != HOST
+
+    def ports_by_instance(self) -> dict[str, int]:
+        """`instance_ports` by instance name. BadUsage if they are no valid range."""
+        ports = parse_port_range(self.instance_ports, "--instance-ports", MAX_INSTANCES)
+        return dict(zip(INSTANCE_NAMES, ports, strict=False))
 
     def external_addresses(self) -> list[str]:
         """Where the endpoints listen besides loopback.

@@ -43,6 +43,12 @@ _PORT = click.IntRange(1, 65535)
     help="The writer endpoint's. The reader endpoint and further clusters get the next ones.  "
     f"[default: {cluster.POSTGRES_PORT}, or as before]",
 )
+@click.option(
+    "--instance-ports",
+    default="",
+    metavar="FIRST-LAST",
+    help="Lead to the first cluster's db-1, db-2 and so on.  [default: none]",
+)
 @click.option("--aws-port", type=_PORT, default=7300, show_default=True, help="The AWS API's.")
 @click.option(
     "--health-port", type=_PORT, default=9101, show_default=True, help="HTTP: /ready and /alive."
@@ -58,6 +64,7 @@ def serve(
     host: str,
     advertise: str,
     port: int | None,
+    instance_ports: str,
     aws_port: int,
     health_port: int,
     console_port: int | None,
@@ -79,7 +86,9 @@ def serve(
         capacity=capacity,
         archive_url=archive,
         postgres_port=port,
-        exposure=Exposure(listen_host=host, advertised_host=advertise),
+        exposure=Exposure(
+            listen_host=host, advertised_host=advertise, instance_ports=instance_ports
+        ),
         master_password=master_password(os.environ),
         aws_port=aws_port,
         access_key=access_key(os.environ),

@@ -99,7 +99,7 @@ def _local_address(
 
             resume(config)
             config = cluster.load(config.data_dir)
-        return HOST, config.instance(instance).postgres_port
+        return HOST, config.exposed_port(instance) or config.instance(instance).postgres_port
     if config.secondary and not config.compute:
         where = cluster.where_option(config.data_dir)
         raise BadUsage(

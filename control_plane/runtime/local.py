@@ -336,7 +336,20 @@ def _placement(config: ClusterConfig) -> Placement:
         instance.started = not stopped and not instance.suspended
         instance.restarts = entry.restarts
         instance.log_path = str(processes.log_path(entry.name))
+    if config.fleet.exposure.is_external:
+        _restrict_to_one_address(placement, config)
     return placement
+
+
+def _restrict_to_one_address(placement: Placement, config: ClusterConfig) -> None:
+    """Replace or omit the loopback addresses, which clients elsewhere cannot reach."""
+    # Without a reader, every endpoint leads to the writer.
+    shared = config.advertised_host if len(config.compute) <= 1 and not config.secondary else ""
+    placement.reader_host = shared
+    placement.ClearField("custom_hosts")
+    for name, instance in placement.instances.items():
+        instance.port = config.exposed_port(name)
+        instance.host = config.advertised_host if instance.port else shared
 
 
 def rotate_logs(fleet: Path) -> None:

@@ -85,6 +85,19 @@ def test_only_the_replicator_and_the_warehouse_get_the_stores_credentials() -> N
     assert {name: each for name, each in given.items() if each} == expected
 
 
+def test_the_roots_two_files_differ_only_in_their_network() -> None:
+    published, on_host = (
+        yaml.safe_load((DEPLOY.parent / name).read_text())["services"]["fleet"]
+        for name in ("compose.yaml", "compose.host.yaml")
+    )
+    assert all(port.startswith("127.0.0.1:") for port in published["ports"])  # as macOS needs
+    assert on_host["environment"]["BOREAL_HOST"] == "127.0.0.1"
+    differing = {key for key in published | on_host if published.get(key) != on_host.get(key)}
+    assert differing == {"ports", "network_mode", "extra_hosts", "environment"}
+    missing = dict(published["environment"].items() - on_host["environment"].items())
+    assert missing.keys() == {"BOREAL_ADVERTISE", "BOREAL_INSTANCE_PORTS"}
+
+
 def test_there_are_certificates_for_each() -> None:
     makefile = (DEPLOY.parent / "Makefile").read_text()
     (names,) = re.findall(r"^CONTAINERS := (.+)$", makefile, re.MULTILINE)

@@ -14,11 +14,13 @@ from urllib.request import HTTPCookieProcessor, build_opener
 
 import psycopg
 import pytest
+from botocore.exceptions import ClientError
 
 from boreal.local import aws
 from boreal.local.ports import is_free
 from tests.deploy.docker_engine import compose, docker, logged_crashes, run
 from tests.deploy.image import REPOSITORY
+from tests.deploy.reported_endpoints import CREATE_USER, ReportedEndpoints
 from tests.e2e.mysql.cluster import query as mysql_query
 from tests.support import sql
 from tests.support.aws_account import Account
@@ -26,7 +28,7 @@ from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.timeout(900, func_only=True)
 
-_PORTS = 12
+_PORTS = 16
 
 
 class Stack:
@@ -37,6 +39,7 @@ class Stack:
         starts = range(61_000, 65_000, _PORTS)
         self.port = next(at for at in starts if all(map(is_free, range(at, at + _PORTS))))
         self.project = f"boreal-test-one-{os.getpid()}"
+        self.file = "compose.yaml"
         self.variables = {
             "COMPOSE_PROJECT_NAME": self.project,
             "COMPOSE_HTTP_TIMEOUT": "300",
@@ -44,13 +47,15 @@ class Stack:
             # Not those of the developer's shell or .env.
             **{f"BOREAL_{name}": "" for name in ("ENGINE", "READERS", "CAPACITY", "ADVERTISE")},
             "BOREAL_WRITER_PORT": str(self.port),
-            "BOREAL_LAST_PORT": str(self.port + _PORTS - 3),
+            "BOREAL_LAST_PORT": str(self.port + _PORTS - 7),
+            "BOREAL_INSTANCE_PORTS": f"{self.port + _PORTS - 6}-{self.port + _PORTS - 4}",
+            "BOREAL_HEALTH_PORT": str(self.port + _PORTS - 3),
             "BOREAL_AWS_PORT": str(self.port + _PORTS - 2),
             "BOREAL_CONSOLE_PORT": str(self.port + _PORTS - 1),
         }
 
     def compose(self, *arguments):
-        command = [*compose(), f"--file={REPOSITORY / 'compose.yaml'}", *arguments]
+        command = [*compose(), f"--file={REPOSITORY / self.file}", *arguments]
         return run(command, timeout_s=TIMEOUT_S, environment=self.variables)
 
     def up(self):
@@ -58,6 +63,10 @@ class Stack:
         label = f"--filter=label=com.docker.compose.project={self.project}"
         self.container = docker("ps", "--all", "--quiet", label).strip()
         await_healthy(self.container)
+
+    def reported_endpoints(self, rds, directory):
+        docker("cp", f"{self.container}:/var/lib/boreal/data/tls/ca.crt", str(directory))
+        return ReportedEndpoints(rds, "main", directory / "ca.crt")
 
     def boreal(self, *arguments):
         return docker("exec", self.container, "boreal", *arguments).strip()
@@ -116,6 +125,18 @@ class TestCompose:
             assert query(stack.boreal("dsn", *where), "select id from orders") == [(42,)]
         stack.boreal("drop", "dev", "--yes")
 
+    def test_the_aws_api_reports_only_what_the_host_reaches(self, stack, tmp_path):
+        """After the tour, which adds a reader."""
+        query(stack.boreal("dsn"), CREATE_USER["postgres"])
+        with closing(Account(stack.boreal("aws-env")).client("rds")) as rds:
+            endpoints = stack.reported_endpoints(rds, tmp_path)
+            assert endpoints.instances() == {"main-db-1": "db-1", "main-db-2": "db-2"}
+            assert "ReaderEndpoint" not in endpoints.described
+            with pytest.raises(ClientError, match=r"compose\.host\.yaml"):
+                endpoints.check("db-1", "db-2")
+        dsn = stack.boreal("dsn", "--instance=db-2")
+        assert query(dsn, "select aurora_db_instance_identifier()") == [("db-2",)]
+
     def test_a_cluster_of_the_aws_api_serves_the_host(self, stack):
         names = {"DBClusterIdentifier": "shop", "Engine": "aurora-postgresql"}
         with closing(Account(stack.boreal("aws-env")).client("rds")) as rds:
@@ -125,6 +146,8 @@ class TestCompose:
                 DBInstanceIdentifier="a", WaiterConfig={"Delay": 1, "MaxAttempts": int(TIMEOUT_S)}
             )
             (shop,) = rds.describe_db_clusters(DBClusterIdentifier="shop")["DBClusters"]
+            (only,) = rds.describe_db_instances(DBInstanceIdentifier="a")["DBInstances"]
+        assert only["Endpoint"]["Address"] == shop["ReaderEndpoint"] == shop["Endpoint"]
         assert stack.port < shop["Port"] < int(stack.variables["BOREAL_LAST_PORT"])
         dsn = f"postgresql://ann:a-password@{shop['Endpoint']}:{shop['Port']}/postgres"
         assert query(dsn, "select current_user") == [("ann",)]
@@ -138,9 +161,19 @@ class TestCompose:
         dsn, keys = stack.boreal("dsn"), stack.boreal("aws-env")
         query(dsn, "create table kept as select 7 n")
         docker("rm", "--force", stack.container)
+        stack.file = "compose.host.yaml"  # for the next test
         stack.up()
         assert query(dsn, "select n from kept") == [(7,)]
         assert stack.boreal("aws-env") == keys
+
+    def test_the_hosts_network_has_every_endpoint(self, stack, tmp_path):
+        stack.boreal("wait", "--readers=1")
+        with closing(Account(stack.boreal("aws-env")).client("rds")) as rds:
+            endpoints = stack.reported_endpoints(rds, tmp_path)
+            endpoints.check("db-1", "db-2")
+            assert endpoints.server_at(endpoints.described["ReaderEndpoint"], stack.port)
+
+    def test_it_stops_cleanly(self, stack):
         stack.compose("stop")
         assert state(stack.container, "ExitCode") == "0"
 

@@ -16,6 +16,9 @@ from boreal_cli.main import main
         ("BOREAL_ACCESS_KEY_ID", "AKIAALONE", "BOREAL_SECRET_ACCESS_KEY"),
         ("BOREAL_SECRET_ACCESS_KEY", "lonely", "BOREAL_ACCESS_KEY_ID"),
         ("BOREAL_ADVERTISE", "db:5432", "--advertise"),
+        ("BOREAL_INSTANCE_PORTS", "6001-6017", "--instance-ports"),
+        ("BOREAL_INSTANCE_PORTS", "65535-65536", "--instance-ports"),
+        ("BOREAL_INSTANCE_PORTS", "6002-6001", "--instance-ports"),
         ("BOREAL_HOST", "::", "--host"),
     ],
 )
