@@ -43,7 +43,7 @@ async def instance_logins(place: Place) -> dict[str, Login]:
     """The login at each instance, by name; none if there is no reader to compare. BadUsage."""
     if isinstance(place, ClusterConfig):
         login = Login(engine=place.engine, host=HOST, port=0, password=place.password)
-        logins = {each.name: replace(login, port=each.postgres_port) for each in place.compute}
+        logins = {str(each.name): replace(login, port=each.postgres_port) for each in place.compute}
         return logins if len(logins) > 1 else {}
     from boreal_cli.remote.password import log_in  # loads botocore
 

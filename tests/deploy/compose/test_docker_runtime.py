@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 import pytest
 from psycopg.conninfo import make_conninfo
 
+from tests.deploy.compose.secret import another_current_password
 from tests.deploy.compose.stack import (
     Running,
     add_reader,
@@ -168,9 +169,19 @@ def test_the_image_runs_mysql(cluster: ComposedCluster) -> None:
     assert (found["Engine"], found["Port"]) == ("aurora-mysql", port)
     mysql_query(cluster.dsn_at(port, "mysql"), "create table items as select 7 as n")
     assert mysql_query(cluster.dsn_at(port, "mysql"), "select n from items") == [(7,)]
+<<<<<<< ours
     mysql_query(cluster.dsn_at(port, "mysql"), CREATE_USER["mysql"])
     rds = cluster.account().client("rds")
     ReportedEndpoints(rds, "shop", cluster.secrets / "tls/ca.crt").check("db-1")
+=======
+    shop = "--cluster=shop"
+    cluster.boreal("add-reader", shop)
+    with another_current_password(cluster):
+        assert cluster.boreal("mysql", shop, "-Ne", "select n from items") == "7\n"
+    assert "readers compared: db-2" in cluster.boreal("verify", shop)
+    assert '"process": "db-2"' in cluster.boreal("logs", shop, "db-2")
+    assert '"event"' in cluster.boreal("logs", shop, "endpoints")
+>>>>>>> theirs
     cluster.note_crashes()
     cluster.boreal("drop", "shop", "--yes")
     await_containers(cluster)
