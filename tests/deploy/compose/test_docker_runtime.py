@@ -169,11 +169,9 @@ def test_the_image_runs_mysql(cluster: ComposedCluster) -> None:
     assert (found["Engine"], found["Port"]) == ("aurora-mysql", port)
     mysql_query(cluster.dsn_at(port, "mysql"), "create table items as select 7 as n")
     assert mysql_query(cluster.dsn_at(port, "mysql"), "select n from items") == [(7,)]
-<<<<<<< ours
     mysql_query(cluster.dsn_at(port, "mysql"), CREATE_USER["mysql"])
     rds = cluster.account().client("rds")
     ReportedEndpoints(rds, "shop", cluster.secrets / "tls/ca.crt").check("db-1")
-=======
     shop = "--cluster=shop"
     cluster.boreal("add-reader", shop)
     with another_current_password(cluster):
@@ -181,7 +179,6 @@ def test_the_image_runs_mysql(cluster: ComposedCluster) -> None:
     assert "readers compared: db-2" in cluster.boreal("verify", shop)
     assert '"process": "db-2"' in cluster.boreal("logs", shop, "db-2")
     assert '"event"' in cluster.boreal("logs", shop, "endpoints")
->>>>>>> theirs
     cluster.note_crashes()
     cluster.boreal("drop", "shop", "--yes")
     await_containers(cluster)
