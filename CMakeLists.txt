@@ -28,6 +28,7 @@ boreal_library(boreal_append storage_node/log ${wal_scanner})
 boreal_library(boreal_innodb boreal/engines/mysql/native boreal/engines/mysql/innodb ${wal_scanner})
 boreal_library(boreal_disk_faults lab/faults/native/disk)
 boreal_library(boreal_clock_faults lab/faults/native/clock)
+boreal_library(boreal_network_faults lab/faults/native/network)
 
 set(shared_shim compute_node/engines/shim)
 boreal_library(boreal_shim compute_node/engines/postgres/shim ${shared_shim})

@@ -16,7 +16,7 @@ from boreal.names import ENGINE_TITLES
 from boreal_cli.common import Verbs
 from lab import artifacts, builtin_experiments, cluster_fixture, region_runner, runner
 from lab.deployment_options import AGAINST, DeploymentOptions, deployment_options
-from lab.deployments import containers
+from lab.deployments import container_needs
 from lab.deployments.regions import GlobalDeployment
 from lab.display import Display
 from lab.faults import disk_image
@@ -94,9 +94,10 @@ def run(
     arguments = f" --engine {engine}{options.arguments}" if engine else options.arguments
     suffix = f"-{engine}" if engine else ""
     outcomes = Counter[VerdictStatus]()
+    fixture = click.get_current_context().with_resource(options.fixture(display))
     for experiment, name in zip(experiments, names, strict=True):
         display.log(f"{experiment.name}: {experiment.description}")
-        with options.deployment(experiment, display) as deployment:
+        with fixture(experiment) as deployment:
             for seed in seeds:
                 command = f"{_COMMAND} run {shlex.quote(name)} --seed {seed}{arguments}"
                 result = (
@@ -129,7 +130,7 @@ def list_(against: str, engine: str | None) -> None:
             continue
         if against == "local" and each.needs_disk_image and (lacking := disk_image.unavailable()):
             click.echo(f"{each.name:<28}(needs {lacking})", err=True)
-        elif against == "local" or not containers.unsupported(each):
+        elif against == "local" or not container_needs.unsupported(each):
             click.echo(f"{each.name:<28}{each.description}")
 
 

@@ -7,7 +7,7 @@ import shutil
 import stat
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 from boreal import locks
@@ -22,8 +22,10 @@ from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL
 from boreal_cli.lifecycle import bring_up, take_down
 from boreal_cli.prepare import UpOptions
+from lab import runner
 from lab.backup_check import archive_of
 from lab.deployments import regions_setup
+from lab.deployments.containers import ContainerDeployment
 from lab.deployments.deployment import Deployment
 from lab.deployments.local import LocalDeployment
 from lab.deployments.machine import MachineDeployment
@@ -36,6 +38,7 @@ from lab.faults.disk_image import DiskImage
 from lab.faults.journal import Journal
 from lab.faults_spec import FaultKind
 from lab.regions_spec import RegionsSpec
+from lab.sessions import retrying
 
 _PARENT_DIR = Path("/var/tmp")  # noqa: S108 - each directory in it is made by mkdtemp
 """On a real disk, unlike /tmp on many machines, and accessible to the servers' account."""
@@ -129,15 +132,34 @@ def existing(data_dir: Path, experiment: Experiment, display: Display) -> Iterat
 
 
 @contextmanager
-def in_containers(deployment: Deployment, experiment: Experiment) -> Iterator[Deployment]:
-    """A running cluster in containers, which stays. BadUsage if it has too few readers."""
+def containers(deployment: ContainerDeployment, display: Display) -> Iterator[None]:
+    """Hold a running cluster in containers, which stays, for a series of experiments."""
     with _exclusive(deployment.state_dir):
-        _undo(deployment)
-        with deployment.connected():
-            # Empty while the control plane is starting.
-            if instances := deployment.status()["compute"]:
-                _check_readers(experiment, len(instances), "another instance")
-            yield deployment
+        try:
+            _undo_containers(deployment)
+            with deployment.connected():
+                yield
+        finally:
+            with display.waiting("releasing the containers ..."):
+                deployment.supervisors.close()
+
+
+@contextmanager
+def in_containers(
+    deployment: ContainerDeployment, experiment: Experiment, display: Display
+) -> Iterator[Deployment]:
+    """Prepare held `containers` for one experiment. BadUsage if the cluster does not fit it."""
+    status = runner.healthy_status(deployment)
+    _check_readers(experiment, len(status["compute"]), "another instance")
+    if why := runner.unsupported(experiment, status["engine"]):
+        raise BadUsage(why)
+    # An instance would not start with a setting that this refuses.
+    lookup(status["engine"]).settings.parse(_settings(experiment))
+    with ExitStack() as stack:
+        with display.waiting("preparing the containers ..."):
+            stack.enter_context(deployment.prepared(experiment, status))
+            retrying(deployment.dsn(), lambda _: None)  # a Service lags behind its pods
+        yield deployment
 
 
 @contextmanager
@@ -165,14 +187,18 @@ def undo_leftovers() -> list[Path]:
     return [path for path in found if _discard_if_left(path)]
 
 
-def undo(where: Path | Deployment) -> list[str]:
+def undo(where: Path | ContainerDeployment) -> list[str]:
     """Undo a killed run's faults on this cluster, and return the affected processes."""
     if not isinstance(where, Path):
-        with _exclusive(where.state_dir):
-            return _undo(where)
+        with _exclusive(where.state_dir), closing(where.supervisors):
+            return _undo_containers(where)
     config = cluster.load(where)
     with _exclusive(where):
         return _undo_local(config)
+
+
+def _undo_containers(deployment: ContainerDeployment) -> list[str]:
+    return sorted({*deployment.supervisors.release_recorded(), *_undo(deployment)})
 
 
 def _undo_local(config: ClusterConfig) -> list[str]:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Callable
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, fields
-from functools import wraps
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any
 
@@ -15,8 +15,9 @@ import click
 
 from boreal.errors import BadUsage
 from lab import cluster_fixture
-from lab.deployments import containers
+from lab.deployments import container_needs
 from lab.deployments.compose import Compose
+from lab.deployments.containers import ContainerDeployment
 from lab.deployments.deployment import Deployment
 from lab.deployments.kubernetes import KIND_CONTEXT, KIND_ENDPOINT, Kubernetes
 from lab.deployments.regions import GlobalDeployment
@@ -25,6 +26,8 @@ from lab.experiment import Experiment
 from lab.faults import disk_image
 
 AGAINST = click.Choice(("local", "compose", "kubernetes"))
+Fixture = Callable[[Experiment], AbstractContextManager[Deployment | GlobalDeployment]]
+"""Gives a context in which the experiment has its cluster to itself."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,7 +55,7 @@ class DeploymentOptions:
         return "".join(f" --{name} {shlex.quote(str(it))}" for name, it in given.items() if it)
 
     @property
-    def existing(self) -> Path | Deployment | None:
+    def existing(self) -> Path | ContainerDeployment | None:
         """The existing cluster to use; None: each experiment gets a temporary one."""
         if self.against == "compose":
             return Compose(os.environ.get("COMPOSE_PROJECT_NAME") or "boreal")
@@ -85,6 +88,9 @@ class DeploymentOptions:
                 f"{experiment.name} has a `capacity`, and the lab does not change that of your "
                 f"cluster. Move it to `boreal capacity`, or run it without {option}"
             )
+        if not self.data_dir:
+            container_needs.check(experiment)
+            return
         if experiment.cache_bytes:
             raise BadUsage(
                 f"{experiment.name} has a `cache-size`, and the lab does not change that of your "
@@ -95,21 +101,26 @@ class DeploymentOptions:
                 f"{experiment.name} has `settings`, and the lab does not change those of your "
                 f"cluster. Move them to `boreal settings`, or run it without {option}"
             )
-        if not self.data_dir:
-            containers.check(experiment)
 
-    def deployment(
-        self, experiment: Experiment, display: Display
-    ) -> AbstractContextManager[Deployment | GlobalDeployment]:
-        """A context in which the experiment has the cluster to itself."""
-        if experiment.regions:
-            return cluster_fixture.temporary_regions(experiment, experiment.regions, display)
+    @contextmanager
+    def fixture(self, display: Display) -> Iterator[Fixture]:
+        """Provides the clusters for a series of experiments."""
         existing = self.existing
         if existing is None:
-            return cluster_fixture.temporary(experiment, display)
-        if isinstance(existing, Path):
-            return cluster_fixture.existing(existing, experiment, display)
-        return cluster_fixture.in_containers(existing, experiment)
+            yield partial(_temporary, display=display)
+        elif isinstance(existing, Path):
+            yield partial(cluster_fixture.existing, existing, display=display)
+        else:
+            with cluster_fixture.containers(existing, display):
+                yield partial(cluster_fixture.in_containers, existing, display=display)
+
+
+def _temporary(
+    experiment: Experiment, display: Display
+) -> AbstractContextManager[Deployment | GlobalDeployment]:
+    if experiment.regions:
+        return cluster_fixture.temporary_regions(experiment, experiment.regions, display)
+    return cluster_fixture.temporary(experiment, display)
 
 
 def deployment_options(command: Callable[..., None]) -> Callable[..., None]:

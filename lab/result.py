@@ -47,7 +47,7 @@ class Fault(Span):
     """An injected fault, from its start until it was undone."""
 
     hit: tuple[str, ...]
-    """The affected processes; empty if there was no target."""
+    """The affected processes; empty if there was no target, or the experiment ended first."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

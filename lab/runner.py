@@ -32,11 +32,10 @@ from lab.experiment import (
 )
 from lab.faults.injector import Injector
 from lab.faults.region_injector import RegionInjector
-from lab.faults.schedule import plan
-from lab.faults_spec import Action, FaultKind
+from lab.faults.schedule import ScheduledFault, ends_by_itself, plan, within
+from lab.faults_spec import FaultKind
 from lab.result import Fault, Result, Verdict, VerdictStatus
-from lab.roles import WRITER, by_instance, capacities, roles, spans, unhealthy
-from lab.server_crashes import crashes
+from lab.roles import WRITER, Status, by_instance, capacities, roles, spans, unhealthy
 from lab.sessions import engine_of, once_applied, retrying
 from lab.workloads import KINDS
 from lab.workloads.group import WorkloadGroup, workload
@@ -44,6 +43,8 @@ from lab.workloads.group import WorkloadGroup, workload
 VOCABULARY = Vocabulary(kinds=tuple(KINDS), expectations=EXPECTATIONS)
 _MAX_CONCURRENT_FAULTS = 32
 _DEFAULT_RECOVERY_S = 60.0
+_LATE_FAULTS_S = 60.0
+"""How long the workload goes on for faults that are late."""
 _POLL_S = 0.1
 _ROLES_S = 0.5
 
@@ -76,11 +77,7 @@ def run(
     def lacking() -> str:
         return unhealthy(deployment.status())
 
-    if missing := _await_healthy(lacking, _DEFAULT_RECOVERY_S):
-        raise ProcessFailed(
-            f"the cluster is not healthy, so no fault was injected; it lacks {missing}. Start what "
-            "is missing; on this machine `boreal up` does"
-        )
+    healthy_status(deployment)
     dsn = deployment.dsn()
     if why := unsupported(experiment, engine_of(dsn)):
         raise BadUsage(why)
@@ -88,7 +85,7 @@ def run(
     def clock() -> float:
         return time.monotonic() - began
 
-    crashed_before = crashes(deployment.state_dir)
+    crashed_before = deployment.crashes()
     loads = WorkloadGroup(experiment, seed, lambda _: dsn, deployment.instance_dsns, clock)
     with display.waiting("creating the tables ..."):
         loads.prepare()  # before the clock starts, or a fault could come before the load
@@ -122,7 +119,7 @@ def run(
                 cluster_verdicts[BACKUP_RESTORES] = backup.verdict(dsn, loads.workloads)
         cluster_verdicts |= data_verdicts(experiment, deployment, display)
         if experiment.expects(NO_SERVER_CRASHED):
-            crashed = crashes(deployment.state_dir)
+            crashed = deployment.crashes()
             cluster_verdicts[NO_SERVER_CRASHED] = verdicts.crashes_verdict(crashed_before, crashed)
     return Result(
         name=experiment.name,
@@ -191,18 +188,22 @@ def run_faults(
     display: Display,
     clock: Clock,
 ) -> list[Fault]:
-    """Run the fault schedule for the experiment's duration, then set `over` and undo all faults."""
-    pending = deque(plan(experiment.triggers, experiment.duration_s, seed))
-    under_way: dict[Future[Fault], Action] = {}
+    """Run the fault schedule for the experiment's duration, then set `over` and undo all faults.
+
+    A fault that begins late still lasts as long as planned, and the workload goes on meanwhile.
+    """
+    duration_s = experiment.duration_s
+    pending = deque(within(plan(experiment.triggers, duration_s, seed), duration_s))
+    under_way: dict[Future[Fault], ScheduledFault] = {}
     done: list[Fault] = []
     paused_s = 0.0
     try:
         with ThreadPoolExecutor(_MAX_CONCURRENT_FAULTS) as pool:
             try:
-                with display.load(experiment.duration_s) as show:
+                with display.load(duration_s) as show:
                     # The schedule pauses during a clone, which needs the control plane, and
                     # during an exclusive fault.
-                    while (now_s := clock() - paused_s) < experiment.duration_s:
+                    while (now_s := clock() - paused_s) < duration_s or pending:
                         if not pending or pending[0].at_s > now_s:
                             show(now_s, loads.progress)
                             time.sleep(_POLL_S)
@@ -213,12 +214,15 @@ def run_faults(
                             done.append(fault)
                             loads.history += reads
                         elif due.action.is_exclusive:
-                            wait([each for each, its in under_way.items() if not its.on_fleet])
+                            wait(each for each, its in under_way.items() if not its.action.on_fleet)
                             done.append(injector.execute(due))
                         else:
-                            under_way[pool.submit(injector.execute, due)] = due.action
+                            under_way[pool.submit(injector.execute, due)] = due
                             continue
                         paused_s = clock() - now_s
+                _await_late(
+                    [each for each, its in under_way.items() if ends_by_itself(its, duration_s)]
+                )
             finally:
                 over.set()
         return done + [each.result() for each in under_way]
@@ -226,7 +230,26 @@ def run_faults(
         injector.undo()
 
 
+def _await_late(faults: list[Future[Fault]]) -> None:
+    timeout = LoadAwareTimeout(_LATE_FAULTS_S)
+    while not all(fault.done() for fault in faults) and not timeout.is_over():
+        time.sleep(_POLL_S)
+
+
 # --- checks of the cluster ------------------------------------------------------------------------
+
+
+def healthy_status(deployment: Deployment) -> Status:
+    """The cluster's status, once it is healthy. ProcessFailed if it does not become so."""
+    timeout = LoadAwareTimeout(_DEFAULT_RECOVERY_S)
+    while missing := unhealthy(status := deployment.status()):
+        if timeout.is_over():
+            raise ProcessFailed(
+                f"the cluster is not healthy, so no fault was injected; it lacks {missing}. Start "
+                "what is missing; on this machine `boreal up` does"
+            )
+        time.sleep(_ROLES_S)
+    return status
 
 
 def _await_healthy(lacking: Callable[[], str], within_s: float) -> str:

@@ -1,4 +1,4 @@
-"""Finds crashes of PostgreSQL in a local cluster's logs.
+"""Finds crashes of PostgreSQL in the instances' logs.
 
 Replay on a wrong page often ends in a PANIC. The instance is then rebuilt from storage, and the
 history shows only a short outage.
@@ -16,9 +16,16 @@ _CRASH = re.compile(r" PANIC: |was terminated by signal (6|7|11)\b")
 
 def crashes(data_dir: Path) -> set[str] | None:
     """The log lines that report one, with their instances; None if there are no logs."""
-    paths = list(data_dir.glob("*/logs/postgresql.log*"))
-    found: set[str] = set()
+    by_instance = (crashes_of(logs.parent.name, logs.parent) for logs in data_dir.glob("*/logs"))
+    found = [lines for lines in by_instance if lines is not None]
+    return set().union(*found) if found else None
+
+
+def crashes_of(name: str, directory: Path) -> list[str] | None:
+    """As `crashes`, for the instance `name` in `directory`."""
+    paths = list(directory.glob("logs/postgresql.log*"))
+    found: list[str] = []
     for path in paths:
         with suppress(FileNotFoundError), path.open(errors="replace") as lines:  # rotated
-            found |= {f"{path.parts[-3]}: {line.strip()}" for line in lines if _CRASH.search(line)}
+            found += [f"{name}: {line.strip()}" for line in lines if _CRASH.search(line)]
     return found if paths else None

@@ -44,7 +44,7 @@ def judge(
 
 
 def faults_verdict(faults: Sequence[Fault]) -> dict[str, Verdict]:
-    """`faults-hit`: void if a fault found no target; absent if there were no faults."""
+    """`faults-hit`: void if a fault found no target in time; absent if there were no faults."""
     if not faults:
         return {}
     missed = [fault for fault in faults if not fault.hit]
@@ -53,7 +53,8 @@ def faults_verdict(faults: Sequence[Fault]) -> dict[str, Verdict]:
         holds=VerdictStatus.VOID if missed else VerdictStatus.PASSED,
         summary=f"{len(faults) - len(missed)} of {len(faults)} faults found a target",
         evidence=tuple(
-            f"{fault.title} at {fault.began_s:.1f} s found no target" for fault in missed[:_SHOWN]
+            f"{fault.title} at {fault.began_s:.1f} s found no target, or came too late"
+            for fault in missed[:_SHOWN]
         ),
     )
     return {FAULTS_HIT: verdict}
@@ -117,7 +118,7 @@ def storage_void_verdict(why: str) -> Verdict:
 def crashes_verdict(before: set[str] | None, after: set[str] | None) -> Verdict:
     """`no-server-crashed`, from the crashes that were logged before and after the run."""
     if after is None:
-        summary = "there are no logs of PostgreSQL on this machine"
+        summary = "there are no logs of PostgreSQL"
         return Verdict(expectation=NO_SERVER_CRASHED, holds=VerdictStatus.VOID, summary=summary)
     found = sorted(after - (before or set()))
     summary = f"{len(found)} log lines report a crash"

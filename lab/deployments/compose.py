@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from boreal.errors import BadUsage
 from boreal.names import ENDPOINTS
 from lab.command import run
-from lab.deployments.containers import ContainerDeployment
+from lab.deployments.containers import SQL_PORT, ContainerDeployment
+from lab.deployments.exec_session import ContainerShell
+
+_CONNECT_S = 10.0
 
 
 class Compose(ContainerDeployment):
@@ -26,9 +34,9 @@ class Compose(ContainerDeployment):
         """`docker exec`."""
         return ("docker", "exec", "--interactive", container)
 
-    def end(self, container: str, *, cleanly: bool) -> None:
+    def end(self, shell: ContainerShell, *, cleanly: bool) -> None:
         """The container stays down until `start`."""
-        run("docker", "stop" if cleanly else "kill", container)
+        run("docker", "stop" if cleanly else "kill", shell.container)
 
     def start(self, name: str) -> None:
         """Does nothing if the cluster has been removed."""
@@ -37,4 +45,17 @@ class Compose(ContainerDeployment):
 
     def endpoint(self) -> str:
         """The published port."""
-        return run("docker", "port", self.one_of(ENDPOINTS), "5432").split()[0]
+        return run("docker", "port", self.one_of(ENDPOINTS), str(SQL_PORT)).split()[0]
+
+    @contextmanager
+    def sql_address(self, shell: ContainerShell) -> Iterator[str]:
+        """The container's own address. BadUsage if Docker runs on another or a virtual machine."""
+        host = shell.ask("addresses")[0]
+        try:
+            socket.create_connection((host, SQL_PORT), _CONNECT_S).close()
+        except OSError as error:
+            raise BadUsage(
+                f"a workload connects to each instance, and {shell.name} at {host} is out of "
+                f"reach: {error}. Run the lab on the Docker engine's host, or without --against"
+            ) from error
+        yield f"{host}:{SQL_PORT}"

@@ -1,16 +1,17 @@
-"""The part of a `Deployment` that Docker Compose and Kubernetes share."""
+"""The part of a `Deployment` that Docker Compose and Kubernetes share.
+
+docs/internals/container-faults.md describes how faults get into the containers.
+"""
 
 from __future__ import annotations
 
 import json
 import os
-import select
-import subprocess
-import threading
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from dataclasses import asdict
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
@@ -18,54 +19,37 @@ from urllib.parse import quote
 from psycopg.conninfo import make_conninfo
 
 from boreal.engines import MYSQL
-from boreal.errors import BadUsage, ProcessFailed
+from boreal.errors import BadUsage
 from boreal.local.process_record import ProcessState
-from boreal.names import CONTROL, DATABASE, MASTER_USER, connection_string
+from boreal.names import (
+    CONTROL,
+    DATABASE,
+    ENDPOINTS,
+    MASTER_USER,
+    connection_string,
+    is_storage_node,
+)
 from boreal.rpc.edge import error_from_wire
 from boreal.rpc.generated import common_pb2, compute_pb2
 from lab.command import TIMEOUT_S, run
-from lab.deployments.deployment import VerifyResult
-from lab.experiment import STORAGE_IS_INTACT, Experiment
+from lab.deployments import container_needs
+from lab.deployments.container_needs import CONTAINER_FAULTS, is_instance
+from lab.deployments.deployment import VerifyResult, damage_in
+from lab.deployments.exec_session import ContainerShell, ExecSession
+from lab.deployments.supervisors import Supervisors, concurrently
+from lab.experiment import Experiment
+from lab.faults import bits
 from lab.faults.journal import UndoAction
 from lab.faults.schedule import ScheduledFault
-from lab.faults.targets import Topology
-from lab.faults_spec import FaultKind
+from lab.faults.targets import Topology, choose
+from lab.faults_spec import NETWORK_FAULTS, FaultKind
 from lab.roles import Status, topology_of
-from lab.workloads.ledger import WATCH_OPTION
-from lab.workloads.scan import EVERY_INSTANCE_OPTION
 
-FAULT_KINDS: Final = frozenset(
-    {FaultKind.KILL, FaultKind.FREEZE, FaultKind.RESTART, FaultKind.FAILOVER}
-)
-"""The other faults need a proxy, a preloaded library, or access to the processes' files."""
+SQL_PORT: Final = 5432
+"""In the containers, for both engines."""
 _PROBE_HOST: Final = "aws"
 """This container reaches the control plane, and is never a fault's target."""
 _VERIFY_S = 3600.0
-
-Request = Callable[..., Any]
-
-
-def unsupported(experiment: Experiment) -> list[str]:
-    """The experiment's faults and options that need a local cluster."""
-    options = [
-        name
-        for name in (WATCH_OPTION, EVERY_INSTANCE_OPTION)
-        if any(load.options.get(name) for load in experiment.loads)
-    ]
-    sections = [name for name in ("regions", "settings", "capacity") if getattr(experiment, name)]
-    sections += ["cache-size"] if experiment.cache_bytes else []
-    sections += [STORAGE_IS_INTACT] if experiment.expects(STORAGE_IS_INTACT) else []
-    sections += experiment.own_fleet_features
-    return [*sorted(experiment.fault_kinds - FAULT_KINDS), *options, *sections]
-
-
-def check(experiment: Experiment) -> None:
-    """BadUsage if the experiment cannot run in containers."""
-    if words := unsupported(experiment):
-        raise BadUsage(
-            f"{experiment.name} uses {', '.join(words)}; containers support only the faults "
-            f"{', '.join(sorted(FAULT_KINDS))}. Run it without --against"
-        )
 
 
 class ContainerDeployment(ABC):
@@ -77,7 +61,11 @@ class ContainerDeployment(ABC):
         """`name` identifies the cluster's state directory."""
         state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
         self.state_dir = state / "boreal" / quote(name, safe="")
-        self._ask: Request
+        self.supervisors = Supervisors(self.state_dir / "run" / "supervised", self._open_shells)
+        self._instance_addresses: dict[str, str] = {}
+        self._status_probe: ExecSession
+        self._failover_probe: ExecSession
+        self._engine: str
 
     @abstractmethod
     def containers(self, name: str) -> list[str]:
@@ -88,8 +76,8 @@ class ContainerDeployment(ABC):
         """The prefix that runs a command in the container, with standard input attached."""
 
     @abstractmethod
-    def end(self, container: str, *, cleanly: bool) -> None:
-        """Stop or kill all processes of the container."""
+    def end(self, shell: ContainerShell, *, cleanly: bool) -> None:
+        """Stop or kill all processes of the shell's container."""
 
     @abstractmethod
     def start(self, name: str) -> None:
@@ -99,33 +87,80 @@ class ContainerDeployment(ABC):
     def endpoint(self) -> str:
         """HOST:PORT of the writer endpoint, as seen from this machine."""
 
-    # --- queries ---------------------------------------------------------------------------------
+    @abstractmethod
+    def sql_address(self, shell: ContainerShell) -> AbstractContextManager[str]:
+        """HOST:PORT at which this machine reaches a supervised instance, within the block."""
+
+    # --- preparation -----------------------------------------------------------------------------
 
     @contextmanager
     def connected(self) -> Iterator[None]:
         """Start the probe. BadUsage if the cluster is not running."""
-        with self._probe(_PROBE_HOST) as self._ask:
+        with self._probe(_PROBE_HOST) as self._status_probe:
             yield
+
+    @contextmanager
+    def prepared(self, experiment: Experiment, status: Status) -> Iterator[None]:
+        """Do all that is slow before the workload begins. `status` is the healthy cluster's.
+
+        The supervisors stay for the next experiment, until they are closed.
+        """
+        names, self._engine = topology_of(status).running, status["engine"]
+        for name in (CONTROL, ENDPOINTS):  # one of their pods may have been missing
+            self.supervisors.forget(name)
+        self.supervisors.arrange(container_needs.setups(experiment, names))
+        self.supervisors.shells(container_needs.targets(experiment, CONTAINER_FAULTS, names))
+        with ExitStack() as stack:
+            if FaultKind.FAILOVER in experiment.fault_kinds:
+                self._failover_probe = stack.enter_context(self._probe(_PROBE_HOST))
+                _ask(self._failover_probe, "status")
+            reached = names if container_needs.connects_to_instances(experiment) else ()
+            self._instance_addresses = {
+                shell.name: stack.enter_context(self.sql_address(shell))
+                for shell in self.supervisors.shells(sorted(filter(is_instance, reached)))
+            }
+            yield
+
+    def one_of(self, name: str) -> str:
+        """Any running container of a process. BadUsage if there is none."""
+        if found := self.containers(name):
+            return found[0]
+        raise BadUsage(f"no container of {name} runs; {self.how_to_start} starts the cluster")
+
+    def _probe(self, beside: str) -> closing[ExecSession]:
+        command = (*self.inside(self.one_of(beside)), "python3", "-m", "lab.deployments.probe")
+        return closing(ExecSession(beside, command))
+
+    def _open_shells(self, name: str) -> list[ContainerShell]:
+        return [ContainerShell(name, each, self.inside(each)) for each in self.containers(name)]
+
+    # --- queries ---------------------------------------------------------------------------------
 
     def dsn(self) -> str:
         """Uses the cluster's initial password, unless PGPASSWORD or MYSQL_PWD is set."""
-        host, _, port = self.endpoint().rpartition(":")
-        read = (*self.inside(self.one_of("db-1")), "cat", "/etc/boreal/master-password")
-        if self.status().get("engine") == MYSQL:
-            password = os.environ.get("MYSQL_PWD") or run(*read).strip()
-            return connection_string(MYSQL, host, int(port), quote(password, safe=""))
-        password = os.environ.get("PGPASSWORD") or run(*read).strip()
-        return make_conninfo(
-            host=host, port=port, user=MASTER_USER, password=password, dbname=DATABASE
-        )
+        return self._dsn_at(self.endpoint())
 
     def instance_dsns(self) -> Mapping[str, str]:
-        """Empty: instances publish no ports."""
-        return {}
+        """Empty unless a workload connects to the instances: they publish no ports."""
+        return {name: self._dsn_at(each) for name, each in self._instance_addresses.items()}
+
+    def _dsn_at(self, address: str) -> str:
+        host, _, port = address.rpartition(":")
+        if self._engine == MYSQL:
+            return connection_string(MYSQL, host, int(port), quote(self._password, safe=""))
+        return make_conninfo(
+            host=host, port=port, user=MASTER_USER, password=self._password, dbname=DATABASE
+        )
+
+    @cached_property
+    def _password(self) -> str:
+        if given := os.environ.get("MYSQL_PWD" if self._engine == MYSQL else "PGPASSWORD"):
+            return given
+        return run(*self.inside(self.one_of("db-1")), "cat", "/etc/boreal/master-password").strip()
 
     def status(self) -> Status:
         """A process counts as running if it reports to the control plane; endpoints always do."""
-        status: Status = self._ask("status")
+        status: Status = _ask(self._status_probe, "status")
         for each in (
             status["control"],
             status["endpoints"],
@@ -142,97 +177,101 @@ class ContainerDeployment(ABC):
 
     def fail_over(self, target: str) -> str:
         """Uses a separate probe, so that roles can be sampled meanwhile."""
-        with self._probe(_PROBE_HOST) as ask:
-            return str(ask("failover", target))
+        return str(_ask(self._failover_probe, "failover", target))
 
     def verify(self) -> VerifyResult:
         """Runs in the control plane's container, which is allowed to call instances."""
-        with self._probe(CONTROL, _VERIFY_S) as ask:
-            differing, summary = ask("verify")
+        with self._probe(CONTROL) as probe:
+            differing, summary = _ask(probe, "verify", within_s=_VERIFY_S)
         return differing, summary and compute_pb2.VerifySummary.FromString(bytes.fromhex(summary))
 
     def check_offline(self) -> dict[str, list[str]]:
-        """Not possible: a node's files are out of reach once its container has stopped."""
-        raise BadUsage("the offline check needs a local cluster")
+        """By the nodes' supervisors, with one node stopped at a time."""
+        found = {}
+        for shell in self.supervisors.shells(filter(is_storage_node, self.supervisors.setups)):
+            found[shell.name] = damage_in(shell.ask("check_offline", within_s=_VERIFY_S))
+            shell.await_ready()
+        return found
 
-    def one_of(self, name: str) -> str:
-        """Any running container of a process. BadUsage if there is none."""
-        if found := self.containers(name):
-            return found[0]
-        raise BadUsage(f"no container of {name} runs; {self.how_to_start} starts the cluster")
-
-    @contextmanager
-    def _probe(self, beside: str, within_s: float = TIMEOUT_S) -> Iterator[Request]:
-        command = (*self.inside(self.one_of(beside)), "python3", "-m", "lab.deployments.probe")
-        process = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
-        )
-        one_at_a_time = threading.Lock()
-
-        def ask(*request: str) -> Any:
-            with one_at_a_time:
-                reply = _exchange(process, request, within_s)
-            if "error" in reply:
-                raise error_from_wire(common_pb2.Error.FromString(bytes.fromhex(reply["error"])))
-            return reply["answer"]
-
-        with process:
-            try:
-                yield ask
-            finally:
-                with suppress(subprocess.TimeoutExpired):
-                    process.communicate(timeout=5)  # closes its input
-                process.kill()
+    def crashes(self) -> set[str] | None:
+        """Of the supervised instances."""
+        shells = self.supervisors.shells(filter(is_instance, self.supervisors.setups))
+        found = [lines for shell in shells if (lines := shell.ask("crashes")) is not None]
+        return set().union(*found) if found else None
 
     # --- faults ----------------------------------------------------------------------------------
 
-    def prepare(self, scheduled: ScheduledFault, names: Sequence[str]) -> None:  # noqa: B027
-        """No supported fault needs preparation."""
+    def prepare(self, scheduled: ScheduledFault, names: Sequence[str]) -> None:  # noqa: ARG002
+        """Open a shell in each container that an earlier fault has replaced."""
+        self.supervisors.shells(names)
 
     def inject(self, scheduled: ScheduledFault, names: Sequence[str]) -> tuple[str, ...]:
         """Hit all containers concurrently."""
-        kind = scheduled.action.kind
+        action = scheduled.action
+        if action.kind in NETWORK_FAULTS:
+            return self._add_network_rules(scheduled, names)
 
-        def hit(container: str) -> None:
-            if kind is FaultKind.FREEZE:
-                run(*self.signalling(container, "STOP"))
+        def hit(shell: ContainerShell) -> str | None:
+            if shell.name in self.supervisors.setups:
+                return shell.name if shell.ask("inject", asdict(action), scheduled.seed) else None
+            if action.kind not in CONTAINER_FAULTS:  # it joined the cluster during the experiment
+                return None
+            if action.kind is FaultKind.FREEZE:
+                shell.signal_all("STOP")
             else:
-                self.end(container, cleanly=kind is FaultKind.RESTART)
+                self.end(shell, cleanly=action.kind is FaultKind.RESTART)
+            return shell.name
 
-        with ThreadPoolExecutor() as pool:
-            found = dict(zip(names, pool.map(self.containers, names), strict=True))
-            list(pool.map(hit, [each for its in found.values() for each in its]))
-        return tuple(name for name in names if found[name])
+        found = concurrently(hit, self.supervisors.shells(names))
+        return tuple(name for name in names if name in found)
+
+    def _add_network_rules(
+        self, scheduled: ScheduledFault, names: Sequence[str]
+    ) -> tuple[str, ...]:
+        """Hits nothing if `towards` matches no process."""
+        action = scheduled.action
+        towards = action.towards and choose(action.towards, self.topology(), names, scheduled.seed)
+        if action.towards and not towards:
+            return ()
+        shells = self.supervisors.shells(self.supervisors.setups)
+        concurrently(lambda shell: shell.ask("add_rules", asdict(action), names, towards), shells)
+        return tuple(name for name in names if any(shell.name == name for shell in shells))
 
     def has_recovered(self, name: str) -> bool:  # noqa: ARG002
         """Always False: each check would cost a subprocess."""
         return False
 
     def undo(self, undo_actions: Mapping[str, UndoAction]) -> None:
-        """Resume or start the processes."""
-        for name, undo_action in undo_actions.items():
-            if undo_action is UndoAction.RESUME:
-                for container in self.containers(name):
-                    run(*self.signalling(container, "CONT"))
-            else:
-                self.start(name)
+        """After a killed run, disk, clock and network faults have ended with their supervisors."""
+        concurrently(lambda name: self._undo(name, undo_actions[name]), undo_actions)
+        damaged = [name for name, each in undo_actions.items() if each is UndoAction.SCRUB]
+        for container in self.containers(_PROBE_HOST)[:1] if damaged else ():
+            scrub = (
+                *self.inside(container),
+                "boreal",
+                "--control=control:7000",
+                "storage",
+                "scrub",
+            )
+            bits.scrub(partial(run, *scrub), damaged)
 
-    def signalling(self, container: str, signal: str) -> tuple[str, ...]:
-        """The command that signals every process in the container except its init."""
-        return (*self.inside(container), "bash", "-c", f"kill -{signal} -1")
+    def _undo(self, name: str, undo_action: UndoAction) -> None:
+        supervised = self.supervisors.setups
+        if name in supervised:
+            shells = self.supervisors.shells(
+                supervised if undo_action is UndoAction.REACH else [name]
+            )
+            concurrently(lambda shell: shell.ask("undo", undo_action, name), shells)
+        elif undo_action is UndoAction.RESUME:
+            for shell in self.supervisors.shells([name]):
+                shell.signal_all("CONT")
+        else:
+            self.start(name)
+            self.supervisors.forget(name)
 
 
-def _exchange(process: subprocess.Popen[bytes], request: Sequence[str], within_s: float) -> Any:
-    line = b""
-    if process.stdin and process.stdout:
-        with suppress(BrokenPipeError):
-            os.write(process.stdin.fileno(), json.dumps(request).encode() + b"\n")
-        if select.select([process.stdout], [], [], within_s)[0]:
-            line = process.stdout.readline()
-    if not line.endswith(b"\n"):
-        process.kill()  # a late reply would be mistaken for the next one
-        raise ProcessFailed(
-            "the cluster's containers do not answer. Is their image as new as this command? "
-            "`make image` builds it"
-        )
-    return json.loads(line)
+def _ask(probe: ExecSession, *request: str, within_s: float = TIMEOUT_S) -> Any:
+    reply = json.loads(probe.exchange(json.dumps(request), within_s))
+    if "error" in reply:
+        raise error_from_wire(common_pb2.Error.FromString(bytes.fromhex(reply["error"])))
+    return reply["answer"]

@@ -17,6 +17,12 @@ VerifyResult = tuple[list[str], compute_pb2.VerifySummary | None]
 """Descriptions of the pages that differ, and the totals."""
 
 
+def damage_in(output: str) -> list[str]:
+    """The lines that a storage node's offline check printed; empty if it found no damage."""
+    lines = output.splitlines()
+    return [] if lines[-1:] == ["0 damages"] else lines or ["the check failed"]
+
+
 class Deployment(Protocol):
     """A running cluster. Methods are thread-safe, and raise BorealError."""
 
@@ -47,6 +53,9 @@ class Deployment(Protocol):
 
     def check_offline(self) -> dict[str, list[str]]:
         """Check each storage node's files while it is stopped; the report of each damaged one."""
+
+    def crashes(self) -> set[str] | None:
+        """The lines of PostgreSQL's logs that report a crash; None if there are no logs."""
 
     def prepare(self, scheduled: ScheduledFault, names: Sequence[str]) -> None:
         """Prepare the processes for a fault."""

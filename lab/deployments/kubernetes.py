@@ -3,15 +3,25 @@
 from __future__ import annotations
 
 import re
+import subprocess
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
+from boreal.errors import ProcessFailed
+from boreal.local.ports import free_ports, is_free
+from boreal.names import HOST
+from boreal.waiting import wait_until
 from lab.command import run
-from lab.deployments.containers import ContainerDeployment
+from lab.deployments.containers import SQL_PORT, ContainerDeployment
+from lab.deployments.exec_session import ContainerShell
 
 KIND_CONTEXT: Final = "kind-boreal"
 KIND_ENDPOINT: Final = "127.0.0.1:55432"
 """As in deploy/kind/cluster.yaml."""
-_KILLED = 137
+_FORWARD_TIMEOUT_S = 30.0
+_FORWARD_POLL_S = 1.0
 _RUNNING = (
     "{{range .items}}{{if not .metadata.deletionTimestamp}}{{$name := .metadata.name}}"
     "{{range .status.containerStatuses}}{{if .state.running}}{{$name}} {{end}}{{end}}{{end}}{{end}}"
@@ -38,11 +48,11 @@ class Kubernetes(ContainerDeployment):
         """`kubectl exec`."""
         return (*self._kubectl, "exec", "--stdin", container, "--")
 
-    def end(self, container: str, *, cleanly: bool) -> None:
+    def end(self, shell: ContainerShell, *, cleanly: bool) -> None:
         """Deletes the pod too: within one pod, the restart back-off grows with each crash."""
         if not cleanly:
-            run(*self.signalling(container, "KILL"), also_good=_KILLED)
-        run(*self._kubectl, "delete", "pod", container, f"--wait={str(cleanly).lower()}")
+            shell.send("kill -KILL -1")  # the shell ends with the container, and may not answer
+        run(*self._kubectl, "delete", "pod", shell.container, f"--wait={str(cleanly).lower()}")
 
     def start(self, name: str) -> None:
         """Kubernetes restarts pods by itself."""
@@ -50,3 +60,32 @@ class Kubernetes(ContainerDeployment):
     def endpoint(self) -> str:
         """As given to the constructor."""
         return self._endpoint
+
+    @contextmanager
+    def sql_address(self, shell: ContainerShell) -> Iterator[str]:
+        """A port-forward, which NetworkPolicies do not apply to."""
+        (port,), over = free_ports(1), threading.Event()
+        forwarding = threading.Thread(target=self._forward, args=(shell.container, port, over))
+        forwarding.start()
+        try:
+            wait_until(
+                lambda: not is_free(port, HOST),
+                timeout_s=_FORWARD_TIMEOUT_S,
+                otherwise=lambda: ProcessFailed(
+                    f"`kubectl port-forward {shell.container} {SQL_PORT}` fails; run it to see why"
+                ),
+            )
+            yield f"{HOST}:{port}"
+        finally:
+            over.set()
+            forwarding.join()
+
+    def _forward(self, pod: str, port: int, over: threading.Event) -> None:
+        """kubectl exits whenever the pod refuses or resets a connection, so it is restarted."""
+        command = (*self._kubectl, "port-forward", f"--address={HOST}", pod, f"{port}:{SQL_PORT}")
+        silent = subprocess.DEVNULL
+        while not over.is_set():
+            with subprocess.Popen(command, stdin=silent, stdout=silent, stderr=silent) as kubectl:
+                while kubectl.poll() is None and not over.is_set():
+                    over.wait(_FORWARD_POLL_S)
+                kubectl.kill()

@@ -19,7 +19,7 @@ from boreal_cli.reporter import Silent
 from boreal_cli.starting import Start
 from lab.command import boreal
 from lab.deployments.control_connection import ControlConnection, Request, compare
-from lab.deployments.deployment import VerifyResult
+from lab.deployments.deployment import VerifyResult, damage_in
 from lab.faults import bits, clone, disks, network, signals
 from lab.faults.journal import UndoAction
 from lab.faults.network_rules import NetworkRules
@@ -27,6 +27,7 @@ from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import Topology, choose
 from lab.faults_spec import DISK_FAULTS, INSTANCE_FAULTS, NETWORK_FAULTS, FaultKind
 from lab.roles import Status, topology_of
+from lab.server_crashes import crashes
 
 _T = TypeVar("_T")
 
@@ -98,9 +99,12 @@ class LocalDeployment:
             finally:
                 pid = self._start(name)
             self._await_node(name, pid)
-            lines = output.splitlines()
-            found[name] = [] if lines[-1:] == ["0 damages"] else lines or ["the check failed"]
+            found[name] = damage_in(output)
         return found
+
+    def crashes(self) -> set[str] | None:
+        """From the instances' directories."""
+        return crashes(self.state_dir)
 
     def prepare(self, scheduled: ScheduledFault, names: Sequence[str]) -> None:
         """For a disk fault, restart the nodes with the preloaded library and wait for them."""
@@ -157,7 +161,7 @@ class LocalDeployment:
                 case UndoAction.RESUME:
                     signal_living(self.processes.resume, (name,))
         if damaged := [name for name, each in undo_actions.items() if each is UndoAction.SCRUB]:
-            bits.scrub(self.state_dir, damaged)
+            bits.scrub(partial(boreal, self.state_dir, "storage scrub"), damaged)
 
     def _was_drained(self, name: str) -> bool:
         return is_storage_node(name) and name not in self.config.fleet.storage_names

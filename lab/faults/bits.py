@@ -9,14 +9,13 @@ from __future__ import annotations
 import json
 import os
 import random
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
 
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.types import PAGE_BYTES
 from boreal.waiting import wait_until
-from lab.command import boreal
 
 _MAX_FLIPS_PER_FILE = 4096
 _NEWEST_FILES = 2
@@ -42,17 +41,18 @@ def flip(data_dir: Path, node: str, seed: int) -> None:
                 os.pwrite(file.fileno(), bytes([byte ^ 1 << rng.randrange(8)]), offset)
 
 
-def scrub(data_dir: Path, nodes: Sequence[str]) -> None:
+def scrub(command: Callable[..., str], nodes: Sequence[str]) -> None:
     """Have running nodes scrub their copies. They retry by themselves what they cannot repair yet.
 
-    ProcessFailed if the control plane stays away, which another fault may keep down.
+    `command` runs `boreal storage scrub`, with the arguments of lab.command.run. ProcessFailed if
+    the control plane stays away, which another fault may keep down.
     """
     why = "a node is silent"
 
     def scrubbed() -> bool:
         nonlocal why
         try:
-            report = boreal(data_dir, "storage scrub", "--json", *nodes, also_good=1)
+            report = command("--json", *nodes, also_good=1)
         except ProcessFailed as error:
             why, report = error.message, ""
         return bool(report) and all(each["complete"] for each in json.loads(report)["nodes"])

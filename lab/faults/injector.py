@@ -162,9 +162,13 @@ class Injector:
             return self._clock(), ()
         self._deployment.prepare(scheduled, names)
         began_s = self._clock()
-        # On a busy machine, preparing may last until the experiment is over.
+        # On a busy machine, preparing or injecting may last until the experiment is over.
         hit = () if self._over.is_set() else self._deployment.inject(scheduled, names)
-        self._log(f"{action.kind} {', '.join(hit)}")
+        if self._over.is_set():
+            self._log(f"{action} came too late for the workload")
+            hit = ()
+        else:
+            self._log(f"{action.kind} {', '.join(hit)}")
         left = self._hold(names, action)
         self._deployment.undo(dict.fromkeys(left, _UNDO_ACTIONS[action.kind]))
         self._close(left)

@@ -91,18 +91,22 @@ class Route(NamedTuple):
     callee_port: int
 
 
-async def _relay(
-    cache: RuleCache, route: Route, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+async def relay(
+    cache: RuleCache,
+    there: tuple[str, str],
+    address: tuple[str, int],
+    reader: asyncio.StreamReader,
+    writer: asyncio.StreamWriter,
 ) -> None:
-    """Serve one connection.
+    """Serve one connection. `there` is its caller and its callee, which listens at `address`.
 
     The rules apply to an EOF too: a partitioned process does not learn that its peer died.
     """
-    there, back = (route.caller, route.callee), (route.callee, route.caller)
+    back = there[::-1]
     writers = [writer]
     try:
         await cache.await_path(*there)
-        far_reader, far_writer = await asyncio.open_connection(HOST, route.callee_port)
+        far_reader, far_writer = await asyncio.open_connection(*address)
         writers.append(far_writer)
         async with asyncio.TaskGroup() as ways:
             for way, ends in ((there, (reader, far_writer)), (back, (far_reader, writer))):
@@ -121,7 +125,7 @@ async def serve_routes(routes: Iterable[Route], network_rules: NetworkRules) -> 
     servers = []
     try:
         for route in routes:
-            accept = partial(_relay, cache, route)
+            accept = partial(relay, cache, (route.caller, route.callee), (HOST, route.callee_port))
             servers.append(await asyncio.start_server(accept, route.host, route.port))
         await cache.watch()
     finally:

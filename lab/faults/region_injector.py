@@ -92,8 +92,9 @@ class RegionInjector:
             return self._fault(action, began_s, ())
         self._log(str(replace(action, targets=regions, towards=towards)))
         self._inject(action, regions, towards)
+        hit = () if self._over.is_set() else regions
         self._over.wait(action.for_s)
-        fault = self._fault(action, began_s, regions)
+        fault = self._fault(action, began_s, hit)
         self._log(f"  ended: {action.kind} {', '.join(regions)}")
         self._end(action.kind, regions)
         with self._lock:

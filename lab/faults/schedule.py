@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from lab.faults_spec import MIN_REMAINING_S, Action, Trigger
+from lab.faults_spec import FLEET_CHANGES, MIN_REMAINING_S, Action, FaultKind, Trigger
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,6 +28,27 @@ def plan(triggers: Sequence[Trigger], duration_s: float, seed: int) -> tuple[Sch
         for scheduled in _of(trigger, duration_s, random.Random(f"{seed}/{number}"))  # noqa: S311
     )
     return tuple(sorted(found, key=lambda scheduled: scheduled.at_s))
+
+
+def within(faults: Sequence[ScheduledFault], duration_s: float) -> Sequence[ScheduledFault]:
+    """Shorten the faults that would outlast the duration, unless a later action pauses that."""
+    pauses = (
+        each for each in faults if each.action.is_exclusive or each.action.kind is FaultKind.CLONE
+    )
+    last_pause_s = max((each.at_s for each in pauses), default=-1.0)
+
+    def shortened(scheduled: ScheduledFault) -> ScheduledFault:
+        for_s = min(scheduled.action.for_s, duration_s - scheduled.at_s)
+        return replace(scheduled, action=replace(scheduled.action, for_s=for_s))
+
+    return [shortened(each) if each.at_s > last_pause_s else each for each in faults]
+
+
+def ends_by_itself(scheduled: ScheduledFault, duration_s: float) -> bool:
+    """Whether the fault is over within the duration if it begins on time."""
+    action = scheduled.action
+    may_wait = bool(action.awaits) or action.kind in FLEET_CHANGES
+    return not may_wait and action.for_s <= duration_s - scheduled.at_s
 
 
 def _of(trigger: Trigger, duration_s: float, rng: random.Random) -> Iterator[ScheduledFault]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
@@ -23,12 +24,20 @@ def inject(kind: FaultKind, data_dir: Path, name: str, seed: int = 0) -> None:
 
     `LocalProcesses.resume` undoes a freeze.
     """
+    inject_into(kind, data_dir / name, lambda: LocalProcesses(data_dir).status(name).pid, seed)
+
+
+def inject_into(
+    kind: FaultKind, directory: Path, agent_pid: Callable[[], int | None], seed: int
+) -> None:
+    """As `inject`, for the instance in `directory`."""
+    name = directory.name
     if kind in (FaultKind.KILL_AGENT, FaultKind.FREEZE_AGENT):
         number = signal.SIGKILL if kind is FaultKind.KILL_AGENT else signal.SIGSTOP
-        process_tree.send(_agent(data_dir, name), number)
+        process_tree.send(_agent(name, agent_pid()), number)
         return
     server, *children = wait_until(
-        lambda: postgres_processes(data_dir, name) or _mysqld(data_dir, name),
+        lambda: postgres_processes(directory.parent, name) or _mysqld(name, agent_pid()),
         timeout_s=_START_TIMEOUT_S,
         otherwise=lambda: BadUsage(f"no database server is running in {name}"),
     )
@@ -53,15 +62,14 @@ def postgres_processes(data_dir: Path, name: str) -> list[psutil.Process]:
     return [postmaster, *children] if children else []
 
 
-def _mysqld(data_dir: Path, name: str) -> list[psutil.Process]:
+def _mysqld(name: str, agent_pid: int | None) -> list[psutil.Process]:
     try:
-        return [each for each in _agent(data_dir, name).children() if each.name() == "mysqld"]
+        return [each for each in _agent(name, agent_pid).children() if each.name() == "mysqld"]
     except (BadUsage, psutil.Error):  # the instance is restarting
         return []
 
 
-def _agent(data_dir: Path, name: str) -> psutil.Process:
-    pid = LocalProcesses(data_dir).status(name).pid
+def _agent(name: str, pid: int | None) -> psutil.Process:
     try:
         if pid is not None:
             return psutil.Process(pid)

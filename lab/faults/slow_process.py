@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 
 import psutil
@@ -19,15 +19,22 @@ def hold(
     processes: LocalProcesses, names: Sequence[str], action: Action, over: threading.Event
 ) -> None:
     """Slow the processes and their children for the action's duration, or until `over`."""
+    alternate(lambda: list(_members(processes, names)), action, over)
+
+
+def alternate(
+    list_members: Callable[[], list[psutil.Process]], action: Action, over: threading.Event
+) -> None:
+    """As `hold`, for the processes that `list_members` returns in each turn."""
     end_s = time.monotonic() + action.for_s
-    members = list(_members(processes, names))
+    members = list_members()
     while (began_s := time.monotonic()) < end_s and not over.is_set():
         stopped = members
         try:
             for process in stopped:
                 process_tree.send(process, signal.SIGSTOP)
             # Listed while they are stopped, because that can take longer than they may run.
-            members = list(_members(processes, names))
+            members = list_members()
             over.wait(began_s + action.stopped_s - time.monotonic())
         finally:
             for process in stopped:

@@ -164,8 +164,8 @@ def test_flipped_bits_are_real_and_are_repaired(cluster: LocalCluster, tmp_path:
 @pytest.mark.parametrize(
     ("arguments", "why"),
     [
-        ("disks-ail --against=compose", "containers support only"),
-        ("agent-frozen --against=compose", "freeze-agent, watch-instances"),
+        ("node-replaced --against=compose", "uses replace, and the lab creates no containers"),
+        ("chaos --against=kubernetes", "uses clone"),
         ("zone-lost --against=compose --data-dir=x", "is for local clusters"),
         ("zone-lost --against=kubernetes --context=x", "go together"),
         ("zone-lost --engine=oracle", "is not one of"),

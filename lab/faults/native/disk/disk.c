@@ -2,7 +2,8 @@
  * LD_PRELOAD library that injects disk faults into a storage node.
  *
  * LAB_DISK is the node's directory. LAB_DISK_FAULT is slow, failing or full. The fault is
- * active only while the file LAB_DISK_WHILE exists.
+ * active only while the file LAB_DISK_WHILE exists. Without LAB_DISK_FAULT, that file is a
+ * symbolic link to the name of the fault, which can thus change without a restart.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -29,6 +30,16 @@ begin(void)
 	flag = getenv("LAB_DISK_WHILE");
 }
 
+static int
+is_active(const char *what)
+{
+	char linked[16] = "";
+
+	if (fault)
+		return !strcmp(fault, what) && !access(flag, F_OK);
+	return readlink(flag, linked, sizeof linked - 1) > 0 && !strcmp(linked, what);
+}
+
 /* Whether `fd` is a file of the node, and this fault is active. */
 static int
 has_fault(int fd, const char *what)
@@ -37,7 +48,7 @@ has_fault(int fd, const char *what)
 	int saved = errno;
 	ssize_t length = -1;
 
-	if (directory && fault && flag && !strcmp(fault, what) && !access(flag, F_OK))
+	if (directory && flag && is_active(what))
 	{
 		snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
 		length = readlink(link, path, sizeof path - 1);
