@@ -23,6 +23,7 @@ from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import compute_pb2_grpc, logins_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
+from boreal.takeover import allow_takeover
 from boreal.types import InstanceName
 from compute_node.agent import Agent
 from compute_node.cluster_power import await_start, await_stop
@@ -237,4 +238,5 @@ def main(
 
 
 if __name__ == "__main__":
+    allow_takeover()
     main()

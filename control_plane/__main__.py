@@ -16,6 +16,7 @@ from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.regions import DEFAULT_REGION, check_region
 from boreal.rpc.options import identity_options, take_identity
+from boreal.takeover import allow_takeover
 from control_plane.fleet.replacement import REPLACE_AFTER_S
 from control_plane.ha.etcd import STATE_HELP, EtcdAddress
 from control_plane.ha.state_export import export_state
@@ -184,4 +185,5 @@ def main(
 
 
 if __name__ == "__main__":
+    allow_takeover()
     main()

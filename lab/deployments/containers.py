@@ -64,7 +64,7 @@ class ContainerDeployment(ABC):
         self.supervisors = Supervisors(self.state_dir / "run" / "supervised", self._open_shells)
         self._instance_addresses: dict[str, str] = {}
         self._status_probe: ExecSession
-        self._failover_probe: ExecSession
+        self._command_probe: ExecSession
         self._engine: str
 
     @abstractmethod
@@ -95,8 +95,8 @@ class ContainerDeployment(ABC):
 
     @contextmanager
     def connected(self) -> Iterator[None]:
-        """Start the probe. BadUsage if the cluster is not running."""
-        with self._probe(_PROBE_HOST) as self._status_probe:
+        """Start the probes. BadUsage if the cluster is not running."""
+        with self._probe() as self._status_probe, self._probe() as self._command_probe:
             yield
 
     @contextmanager
@@ -110,10 +110,8 @@ class ContainerDeployment(ABC):
             self.supervisors.forget(name)
         self.supervisors.arrange(container_needs.setups(experiment, names))
         self.supervisors.shells(container_needs.targets(experiment, CONTAINER_FAULTS, names))
+        _ask(self._command_probe, "status")  # so that it is connected
         with ExitStack() as stack:
-            if FaultKind.FAILOVER in experiment.fault_kinds:
-                self._failover_probe = stack.enter_context(self._probe(_PROBE_HOST))
-                _ask(self._failover_probe, "status")
             reached = names if container_needs.connects_to_instances(experiment) else ()
             self._instance_addresses = {
                 shell.name: stack.enter_context(self.sql_address(shell))
@@ -127,9 +125,9 @@ class ContainerDeployment(ABC):
             return found[0]
         raise BadUsage(f"no container of {name} runs; {self.how_to_start} starts the cluster")
 
-    def _probe(self, beside: str) -> closing[ExecSession]:
-        command = (*self.inside(self.one_of(beside)), "python3", "-m", "lab.deployments.probe")
-        return closing(ExecSession(beside, command))
+    def _probe(self) -> closing[ExecSession]:
+        command = (*self.inside(self.one_of(_PROBE_HOST)), "python3", "-m", "lab.deployments.probe")
+        return closing(ExecSession(_PROBE_HOST, command))
 
     def _open_shells(self, name: str) -> list[ContainerShell]:
         return [ContainerShell(name, each, self.inside(each)) for each in self.containers(name)]
@@ -177,12 +175,11 @@ class ContainerDeployment(ABC):
 
     def fail_over(self, target: str) -> str:
         """Uses a separate probe, so that roles can be sampled meanwhile."""
-        return str(_ask(self._failover_probe, "failover", target))
+        return str(_ask(self._command_probe, "failover", target))
 
     def verify(self) -> VerifyResult:
-        """Runs in the control plane's container, which is allowed to call instances."""
-        with self._probe(CONTROL) as probe:
-            differing, summary = _ask(probe, "verify", within_s=_VERIFY_S)
+        """As `boreal verify`."""
+        differing, summary = _ask(self._command_probe, "verify", within_s=_VERIFY_S)
         return differing, summary and compute_pb2.VerifySummary.FromString(bytes.fromhex(summary))
 
     def check_offline(self) -> dict[str, list[str]]:

@@ -1,6 +1,6 @@
 """`python -m lab.deployments.probe`: queries a containerized cluster from inside a container.
 
-There it has a certificate, and reaches the instances and the leading control plane. It answers each
+There it has a certificate, and reaches the leading control plane. It answers each
 line of JSON with one, and exits at the end of its input, also if its runner is killed.
 """
 
@@ -10,7 +10,6 @@ import asyncio
 import json
 import os
 import sys
-from dataclasses import replace
 from pathlib import Path
 
 from boreal.client.control import ControlClient, RemoteCluster, connect
@@ -26,10 +25,7 @@ async def _answer(place: RemoteCluster, remote: ControlClient, request: list[str
         case ["failover", target]:
             return (await remote.failover(target)).writer
         case ["verify"]:
-            instances = (await remote.cluster_status()).instances
-            agents = {each.status.instance: each.address for each in instances}
-            async with connect(replace(place, agent_addresses=agents)) as with_agents:
-                differing, summary = await compare(with_agents)
+            differing, summary = await compare(remote)
             return differing, summary and summary.SerializeToString().hex()
         case _:
             return status.to_json(await status.gather_by(place, remote))

@@ -1,4 +1,4 @@
-description: Each kind of fault that containers can suffer, once.
+description: Each kind of fault that needs no supervisor, once.
 cluster: {readers: 1}
 duration: 20s
 workloads:
