@@ -246,7 +246,7 @@ def _check_instance_change(instance: InstanceSpec, before: InstanceSpec) -> None
     if any(getattr(instance, name) != getattr(before, name) for name in fixed):
         raise BadUsage(
             f"{before.name} was not started by the control plane; change, restart or stop it "
-            "where it was started"
+            "where it was started. With Compose: in its file, by `docker restart` or `docker stop`"
         )
 
 

@@ -58,6 +58,7 @@ REGION_FLOWS = {
     ("endpoints", "replicator", 7400),  # the tunnel begins
     ("replicator", "endpoints", 5432),  # and ends
     ("replicator", "replicator", 7500),
+    ("aws", "endpoints", 5434),  # boreal psql --global
 }
 """Those that the component `global` adds."""
 

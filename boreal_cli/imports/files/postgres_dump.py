@@ -124,7 +124,8 @@ class PostgresDump:
         if lacking := sorted(plan.extensions - self._capabilities.extensions):
             yield refused(
                 "extensions that the instances lack, or that need a superuser; remove them from "
-                "the dump, or run a PostgreSQL that has them (`boreal up --postgres`)",
+                "the dump, or run a PostgreSQL that has them (`boreal up --postgres`, or another "
+                "image)",
                 lacking,
             )
 

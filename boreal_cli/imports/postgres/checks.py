@@ -154,7 +154,7 @@ def check_contents(source: Session, capabilities: Capabilities) -> Iterator[Find
     if lacking := [name for name in installed if name not in capabilities.extensions]:
         yield refused(
             "extensions that the instances lack, or that need a superuser; drop them, or run a "
-            "PostgreSQL that has them (`boreal up --postgres`)",
+            "PostgreSQL that has them (`boreal up --postgres`, or another image)",
             lacking,
         )
     if lacking := [
@@ -165,6 +165,6 @@ def check_contents(source: Session, capabilities: Capabilities) -> Iterator[Find
     ]:
         yield refused(
             "collations that the instances lack; install the locale, or run a PostgreSQL with ICU "
-            "(`boreal up --postgres`)",
+            "(`boreal up --postgres`, or another image)",
             lacking,
         )

@@ -67,6 +67,24 @@ spec:
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
+  name: global-aws
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/component: aws
+  policyTypes: [Egress]
+  egress:
+    # For `boreal psql --global` in its pod.
+    - to:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/component: endpoints
+      ports:
+        - {port: 5434, protocol: TCP}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
   name: global-endpoints
 spec:
   podSelector:

@@ -9,6 +9,7 @@ from click.testing import CliRunner
 from boreal_cli.main import main
 from tests.deploy.compose.secret import another_current_password
 from tests.deploy.compose.stack import whole
+from tests.support.ports import free_ports
 
 
 def test_psql_reaches_an_instance(running):
@@ -32,6 +33,16 @@ def test_a_certificate_alone_gives_no_password(running):
     assert "aws.env" in refused.output
     file = {"BOREAL_PASSWORD_FILE": str(cluster.secrets / "master-password")}
     assert runner.invoke(main, words, env=file).output.strip() == cluster.dsn
+
+
+def test_a_clone_without_a_runtime_keeps_the_port_that_it_was_given(running):
+    cluster = running.cluster
+    (port,) = free_ports(1)
+    assert "RUNTIME=docker" in cluster.boreal("clone", "bare", f"--port={port}")
+    try:
+        assert f"@127.0.0.1:{port}/" in cluster.boreal("dsn", "--cluster=bare")
+    finally:
+        cluster.boreal("drop", "bare", "--yes")
 
 
 def test_logs_are_those_of_the_container(running):
