@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
@@ -38,6 +39,7 @@ _DEAD_PEER = {
     MYSQL: "tcp_user_timeout=2000",
 }
 """A connection through an endpoint pod that lost power gets no reset: the client must notice."""
+_KUBECTL_LOG = re.compile(r"^[IWE]\d{4} .* \w+\.go:\d+\] .*\n", re.MULTILINE)
 _AWS_PORT = 7300
 _INSTALL_S = 1500.0
 
@@ -47,7 +49,7 @@ _powered_off: set[str] = set()
 
 def kubectl(*arguments: str, check: bool = True, timeout_s: float = TIMEOUT_S) -> str:
     """Run kubectl in Boreal's namespace, and return its output."""
-    return run([*KUBECTL, *arguments], timeout_s=timeout_s, check=check)
+    return _KUBECTL_LOG.sub("", run([*KUBECTL, *arguments], timeout_s=timeout_s, check=check))
 
 
 def objects(kind: str, *arguments: str) -> dict[str, Object]:
