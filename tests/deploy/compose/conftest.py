@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from lab.workloads.ledger_run import LedgerRun
+from tests.deploy.compose.builds import with_builds
 from tests.deploy.compose.stack import (
     Running,
 )
@@ -39,7 +40,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.fixture(scope="package")
 def running(image: str) -> Iterator[Running]:
     with ExitStack() as stack:
-        cluster = stack.enter_context(composed_cluster(image))
+        cluster = stack.enter_context(composed_cluster(stack.enter_context(with_builds(image))))
         # Not the default table, which an experiment creates anew.
         ledger = LedgerRun(
             cluster.dsn, "background", clients=_CLIENTS, rate=5, timeout_s=_CLIENT_TIMEOUT_S
