@@ -439,7 +439,7 @@ class ClusterSpec(_message.Message):
     @_builtins.property
     def build(self) -> Global___EngineBuild:
         """Set by the control plane, which ignores what a client sends. The build that it runs; during an
-        upgrade, the former one. Unset where the container image decides.
+        upgrade, the former one.
         """
 
     @_builtins.property
