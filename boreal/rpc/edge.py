@@ -54,9 +54,9 @@ class Keepalive:
 
 
 DEFAULT_KEEPALIVE = Keepalive()
-FAILOVER_KEEPALIVE = Keepalive(unacknowledged_ms=1000)
+FAILOVER_KEEPALIVE = Keepalive(ask_after_ms=1200, unacknowledged_ms=700)
 """For a client on which a failover depends: a machine that loses power sends no TCP reset. Its
-requests must be small and safe to repeat.
+requests must be small and safe to repeat. The ping is for a long poll, which sends nothing else.
 """
 
 _log = logs.Log()

@@ -396,9 +396,14 @@ class VolumeClient:
     async def adopt(self, lineage: Lineage) -> dict[NodeName, SegmentPosition]:
         """Recovery step 4: a write quorum adopts `lineage`, which ends with this client's epoch."""
         self._check_epoch(lineage.last.epoch)
-        return await self._group.quorum(
+        adopted = await self._group.quorum(
             "Adopt", lambda node: node.adopt(self._on, lineage), self.rule.write
         )
+        # The others may have lost power with the former writer, and would delay the first reads.
+        for name in self._group.clients.keys() - adopted.keys():
+            for path in (self.page_reads, self.range_reads, self.bulk_reads):
+                path.avoid(name)
+        return adopted
 
     def _check_epoch(self, epoch: Epoch) -> None:
         """Recovery must run under the caller's own epoch.

@@ -7,7 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
-from itertools import pairwise, takewhile
+from itertools import takewhile
 from typing import Self
 
 from lab.sessions import SqlError, connect
@@ -51,14 +51,14 @@ class Prober:
     def errors(self) -> list[str]:
         return [each.error for each in self._ended() if each.error]
 
-    def outage_s(self, since_s: float) -> float:
-        """The time from `since_s` to the last success that was slow or followed a failure."""
-        recoveries = (
-            attempt.ended_s - since_s
-            for previous, attempt in pairwise(self._ended())
-            if not attempt.error and (previous.error or attempt.ended_s - attempt.began_s > _SLOW_S)
-        )
-        return max(recoveries, default=0.0)
+    def outage_s(self) -> float:
+        """From the first slow or failed attempt, until one succeeded after which none failed."""
+        attempts = self._ended()
+        hit = [each for each in attempts if each.error or each.ended_s - each.began_s > _SLOW_S]
+        if not hit:
+            return 0.0
+        last_s = max((each.began_s for each in hit if each.error), default=hit[0].began_s)
+        return min(each.ended_s for each in attempts if each.began_s > last_s) - hit[0].began_s
 
     def _ended(self) -> list[Attempt]:
         return list(takewhile(lambda each: each.ended_s, self._attempts))

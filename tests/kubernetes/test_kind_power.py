@@ -64,7 +64,7 @@ def cut_power(node, clusters):
                 stall_s = ledgers[engine].longest_stall_s(cut_s)
                 print(
                     f"  {engine}: longest write stall {stall_s:.1f} s,"
-                    f" new connections back after {prober.outage_s(cut_s):.1f} s"
+                    f" new connections back after {prober.outage_s():.1f} s"
                 )
                 for error, count in Counter(prober.errors()).items():
                     print(f"    {count} failed: {error}")

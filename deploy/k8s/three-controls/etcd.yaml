@@ -122,9 +122,10 @@ spec:
             # Each change stores a cluster's whole state.
             - --auto-compaction-mode=revision
             - --auto-compaction-retention=100
-            # Zones are a millisecond apart: a second without its leader is enough to elect another.
-            - --heartbeat-interval=200
-            - --election-timeout=1000
+            # Zones are a millisecond apart: half a second without its leader is enough to elect
+            # another. That one extends the control plane's lease by this timeout, too.
+            - --heartbeat-interval=100
+            - --election-timeout=500
             # The members' log is synced at once; the database behind it may follow. An idle member
             # sleeps longer.
             - --backend-batch-interval=1s
