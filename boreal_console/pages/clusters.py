@@ -88,7 +88,8 @@ def _row(tab: Tab, entry: CatalogEntry, lines: tuple[bool, ...]) -> list[Child]:
     first = actions.restore(fleet, spec.name) if spec.snapshot else actions.clone(fleet, spec.name)
     drop = offer(actions.drop(fleet, spec.name), "small") if spec.name != FIRST else None
     host = placement.reader_host if primary_region_of(entry) else placement.writer_host
-    endpoint = f"{host}:{placement.port}" if host and placement.port else UNKNOWN
+    host, port = (host, placement.port) if host else (placement.writer_host, placement.reader_port)
+    endpoint = f"{host}:{port}" if port else UNKNOWN
     return [
         _name(tab, entry, lines),
         phase(entry),

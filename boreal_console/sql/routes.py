@@ -124,8 +124,9 @@ def _address(fleet: Fleet, entry: CatalogEntry, given: str) -> tuple[str, int]:
     placement = entry.state.placement
     if not given and placement.port:
         host = placement.reader_host if primary_region_of(entry) else placement.writer_host
-        if isinstance(fleet.setup.place, ClusterConfig) and not primary_region_of(entry):
-            host = Hosts(placement.loopback_network).writer  # an advertised name may not resolve
+        if isinstance(fleet.setup.place, ClusterConfig):  # an advertised name may not resolve
+            hosts = Hosts(placement.loopback_network)
+            host = hosts.reader if primary_region_of(entry) else hosts.writer
         return host, placement.port
     try:
         url = urlsplit(f"//{given or fleet.setup.place.control_address}")
