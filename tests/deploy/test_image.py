@@ -1,0 +1,71 @@
+"""Goal: deploy/prune.py removes nothing that Boreal uses, and the image stays small.
+
+Method: in a container without a network, every module is imported, every binary is linked, and the
+programs are run. What is loaded by name is compared with the source.
+"""
+
+import re
+
+import pytest
+
+from aws_api.wire.model import service
+from deploy.prune import AWS_MODELS, UNUSED_WIDGETS
+from tests.deploy.docker_engine import docker
+from tests.deploy.image import REPOSITORY
+
+pytestmark = pytest.mark.timeout(900, func_only=True)
+
+_MAX_MB = 800
+
+
+def inside(image, program, *arguments):
+    return docker("run", "--rm", "--network=none", f"--entrypoint={program}", image, *arguments)
+
+
+def test_every_module_imports(image):
+    packages = [each.parent for each in REPOSITORY.glob("*/__init__.py")]
+    modules = [
+        ".".join(file.relative_to(REPOSITORY).with_suffix("").parts).removesuffix(".__init__")
+        for package in packages
+        if package.name not in {"bench", "tests"}
+        for file in package.rglob("*.py")
+    ]
+    assert "warehouse.iceberg.parquet" in modules
+    inside(image, "python3", "-c", "import sys; list(map(__import__, sys.argv[1:]))", *modules)
+
+
+def test_every_binary_finds_its_libraries(image):
+    # A wheel's own libraries, in NAME.libs, find each other through the module that loads them.
+    binaries = r"-type f \( -name '*.so*' -o -path '*/bin/*' \) ! -path '*.libs/*'"
+    said = inside(image, "sh", "-c", f"find /opt/boreal {binaries} -exec ldd {{}} + 2>&1; true")
+    reports = re.split(r"\n(?=/)", said)
+    assert any("bin/mysqld:" in report and "libstdc++" in report for report in reports)
+    assert [report for report in reports if "not found" in report] == []
+
+
+def test_the_engines_clients_run(image):
+    postgres = "psql,pg_dump,pg_dumpall,pg_restore,pgbench"
+    script = f"""
+        for each in /opt/boreal/{{postgresql/bin/{{{postgres}}},mysql/bin/{{mysql,mysqldump}}}}; do
+            $each --version
+        done
+        /opt/boreal/mysql/bin/mysql_tzinfo_to_sql /opt/boreal/postgresql/share/zoneinfo/UTC UTC
+    """
+    inside(image, "bash", "-ec", script)
+
+
+def test_it_stays_small(image):
+    size_mb, _ = inside(image, "du", "-s", "--apparent-size", "-B1000000", "/opt/boreal").split()
+    assert int(size_mb) < _MAX_MB, "remove what does not run, in deploy/prune.py"
+
+
+def test_each_service_of_the_aws_api_keeps_its_model():
+    source = (REPOSITORY / "aws_api" / "services.py").read_text()
+    served = re.findall(r'^ +"([a-z-]+)": ', source, re.MULTILINE)
+    assert "rds" in served
+    assert {service(name).model.service_name for name in served} <= AWS_MODELS
+
+
+def test_the_console_uses_no_pruned_widget():
+    source = "".join(each.read_text() for each in (REPOSITORY / "boreal_console").rglob("*.py"))
+    assert [widget for widget in UNUSED_WIDGETS if f"ui.{widget}" in source] == []
