@@ -6,7 +6,7 @@ import asyncio
 import os
 import signal
 import sys
-from collections.abc import Coroutine, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -72,9 +72,7 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> bool:
     )
     try:
         async with metrics, local_call.serving(service.follow, config.host, config.port):
-            await _run_until(
-                agent, signalled.wait(), *([await_stop(config)] if config.follow_power else [])
-            )
+            await _run_until(agent, signalled)
             await finish_monitoring()
     finally:
         agent.logins.close()
@@ -82,9 +80,12 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> bool:
     return not signalled.is_set()
 
 
-async def _run_until(agent: Agent, *conditions: Coroutine[Any, Any, object]) -> None:
-    """Run the agent, and stop it cleanly at the first of the conditions."""
-    waits = [asyncio.create_task(each) for each in conditions]
+async def _run_until(agent: Agent, signalled: asyncio.Event) -> None:
+    """Run the agent, and stop it cleanly on a signal or when it follows its cluster's stop."""
+    waits: list[asyncio.Task[object]] = [asyncio.create_task(signalled.wait())]
+    if (config := agent.engine.config).follow_power:
+        stop = await_stop(config, lambda: agent.takes_clients and not agent.pause.is_active)
+        waits.append(asyncio.create_task(stop))
     for wait in waits:
         wait.add_done_callback(lambda _: agent.request_stop())
     try:

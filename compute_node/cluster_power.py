@@ -38,14 +38,26 @@ async def await_start(config: ComputeConfig) -> None:
         await _await_turn(config, _runs, is_turn)
 
 
-async def await_stop(config: ComputeConfig) -> None:
-    """Return once the cluster is paused or stopped, and it is this instance's turn to stop."""
+async def await_stop(config: ComputeConfig, admits_clients: Callable[[], bool]) -> None:
+    """Return once the cluster is paused or stopped, and it is this instance's turn to stop.
+
+    If it `admits_clients` then, a crash has interrupted the pause, and the cluster is resumed.
+    """
 
     def is_turn(entry: CatalogEntry) -> bool:
         alive = {each.name for each in entry.state.instances if each.alive}
         return entry.state.writer != config.name or alive <= {config.name}
 
-    await _await_turn(config, lambda entry: not _runs(entry), is_turn)
+    while True:
+        entry = await _await_turn(config, lambda entry: not _runs(entry), is_turn)
+        if entry.spec.power == ClusterSpec.STOPPED or not admits_clients():
+            return
+        try:
+            async with open_channel(config.control, bulk=False) as channel:
+                await CatalogClient(channel).resume(entry.spec)
+        except BorealError as error:
+            _log.debug("cannot undo an interrupted pause", why=error.message)
+            await asyncio.sleep(_RETRY_S)
 
 
 def _runs(entry: CatalogEntry) -> bool:
@@ -56,14 +68,14 @@ async def _await_turn(
     config: ComputeConfig,
     is_due: Callable[[CatalogEntry], bool],
     is_turn: Callable[[CatalogEntry], bool],
-) -> None:
+) -> CatalogEntry:
     while True:
         await _until(config, is_due)
         with suppress(TimeoutError):
             async with asyncio.timeout(stretched_s(_TURN_S)):
                 await _until(config, lambda entry: is_turn(entry) or not is_due(entry))
-        if is_due(await _until(config, lambda _: True)):
-            return
+        if is_due(current := await _until(config, lambda _: True)):
+            return current
 
 
 async def _until(config: ComputeConfig, done: Callable[[CatalogEntry], bool]) -> CatalogEntry:

@@ -30,9 +30,14 @@ class PausePreparation:
         """During a preparation: set once the control plane has answered its announcement."""
 
     @property
+    def is_active(self) -> bool:
+        """Whether an endpoint process is pausing the instance now."""
+        return self._answered is not None
+
+    @property
     def is_announced(self) -> bool:
         """The value of ComputeStatus.pausing."""
-        return self._announces and self._answered is not None
+        return self._announces and self.is_active
 
     @property
     def limit_s(self) -> float | None:

@@ -52,7 +52,10 @@ def _runtime(name: str | None, launch: Path | None) -> Runtime:
 def _first_range(text: str, runtime: Runtime) -> CapacityRange:
     if runtime.name == "local":
         raise BadUsage("--capacity is for containers; a local fleet has `boreal up --capacity`")
-    return CapacityRange.parse(text)
+    wanted = CapacityRange.parse(text)
+    if not (wanted.min_acu or runtime.name or runtime.stopped_by_agents):
+        raise BadUsage("--capacity needs a MIN above 0: nothing here would pause the instances")
+    return wanted
 
 
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})

@@ -39,7 +39,7 @@ from boreal.settings_store import SettingsStore
 from boreal.types import VolumeId
 from control_plane.catalog.capacity import with_option
 from control_plane.catalog.service import CatalogService
-from control_plane.catalog.store import STORE, Catalog
+from control_plane.catalog.store import STORE, Catalog, Entry
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator, OtherClusters
 from control_plane.cluster.liveness import (
@@ -238,9 +238,7 @@ async def _serve_catalog(
             if config.engine not in {None, stored := catalog.get(FIRST).spec.engine}:
                 _log.warning("--engine is ignored: the first cluster exists", engine=stored)
 
-            first = catalog.get(FIRST)
-            if changed := with_option(first.spec, config.capacity):
-                first.save(changed)
+            _apply_capacity(catalog.get(FIRST), config.capacity, joins=bool(config.secondary_of))
 
             def reconcile_soon(name: str) -> None:
                 if entry := catalog.find(name):
@@ -333,3 +331,12 @@ def add_services(
     diagnostics_pb2_grpc.add_DiagnosticsServicer_to_server(diagnostics, server)
     add_health(server)
     return replication, regions, storage, copies
+
+
+def _apply_capacity(first: Entry, option: CapacityRange | None, *, joins: bool) -> None:
+    """Store the range of --capacity. `joins`: the first cluster is to join a global cluster."""
+    if changed := with_option(first.spec, option):
+        if changed.pause_after_s and (joins or first.service.state.current.membership.is_member):
+            _log.warning("--capacity has a MIN of 0, but a member of a global cluster never pauses")
+            changed.pause_after_s = 0
+        first.save(changed)

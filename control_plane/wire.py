@@ -100,6 +100,7 @@ def instance(
         tier=status.tier,
         takes_clients=status.takes_clients,
         handover=status.handover,
+        pausing=status.pausing,
         cut_off=status.cut_off,
         pid=request.pid,
         volume=status.volume.volume_id,

@@ -91,6 +91,15 @@ class CatalogClient:
                     raise
         raise NotNow(f"other clients keep changing the cluster {name}; try again")
 
+    async def resume(self, cluster: ClusterSpec) -> None:
+        """Set a paused cluster to RUNNING, but never a stopped one."""
+
+        def set_running(spec: ClusterSpec) -> None:
+            if spec.power == ClusterSpec.PAUSED:
+                spec.power = ClusterSpec.RUNNING
+
+        await self.update(cluster.name, set_running, uid=cluster.uid)
+
     async def delete(
         self, name: str, *, uid: str = "", final_snapshot: ClusterSpec | None = None
     ) -> None:

@@ -36,6 +36,7 @@ class InstanceReport:
     tier: int = 0
     takes_clients: bool = False
     handover: str = ""
+    pausing: bool = False
     cut_off: bool = False
     pid: int = 0
     """Of the agent."""
@@ -138,6 +139,7 @@ class InstanceReports:
             tier=report.tier,
             replay=report.replay,
             takes_clients=report.takes_clients,
+            pausing=report.pausing,
             cut_off=report.cut_off,
             slowdown=silence.slowdown,
             elsewhere=report.volume not in {"", volume},

@@ -62,6 +62,8 @@ class InstanceView:
     replay: Lsn
     takes_clients: bool
     """For a reader: it has caught up."""
+    pausing: bool = False
+    """It is about to be stopped. A promotion that the stop interrupts empties unlogged tables."""
     cut_off: bool = False
     """It reports that fewer than a write quorum of storage nodes answer it."""
     slowdown: float = 1.0
@@ -78,6 +80,7 @@ class InstanceView:
             self.incarnation is not None
             and not self.lost
             and not self.elsewhere
+            and not self.pausing
             and self.state not in {InstanceState.CREATING, InstanceState.STOPPING}
         )
 

@@ -31,6 +31,8 @@ _ACTIVITY_TIMEOUT_S: Final = 5.0
 _PREPARE_TIMEOUT_S: Final = 120.0
 """An instance admits clients again after this long, in case this process hangs."""
 _STOP_TIMEOUT_S: Final = 100.0
+_READERS_TIMEOUT_S: Final = 60.0
+"""An instance that does not serve this long after the first one did is down, not resuming."""
 
 _log = logs.Log()
 
@@ -50,6 +52,7 @@ class AutoPause:
         self._activity: Mapping[str, compute_pb2.Activity] = {}
         """Of each running instance, at the last check."""
         self._pause_unfinished = False
+        self._readers_due: float | None = None
         self._last_failure = ""
         self._wakeup = asyncio.Event()
         router.on_waiting = self._wakeup.set
@@ -80,6 +83,8 @@ class AutoPause:
                 with self._logged("cannot pause the cluster"):
                     await self._pause(spec)
                 used_at, interval_s = clock(), _MIN_INTERVAL_S
+            if self._router.resumes and spec.power == ClusterSpec.RUNNING:
+                interval_s = min(interval_s, _READERS_TIMEOUT_S / 10)
             with suppress(TimeoutError):
                 async with asyncio.timeout(interval_s):
                     await self._wakeup.wait()
@@ -89,8 +94,13 @@ class AutoPause:
         spec, router = self._entry.spec, self._router
         if spec.power != ClusterSpec.RUNNING:
             router.resumes = spec.power == ClusterSpec.PAUSED
-        elif len(router.routes) >= len(spec.instances) and not self._pause_unfinished:
-            router.resumes = False
+            self._readers_due = None
+        elif router.resumes and not self._pause_unfinished:
+            now = asyncio.get_running_loop().time()
+            if router.routes and self._readers_due is None:
+                self._readers_due = now + _READERS_TIMEOUT_S
+            if len(router.routes) >= len(spec.instances) or now > (self._readers_due or now):
+                router.resumes, self._readers_due = False, None
 
     def _has_waiting(self) -> bool:
         return any(self._router.waiting.values())
@@ -147,12 +157,8 @@ class AutoPause:
         return self._activity != before or any(each.busy for each in self._activity.values())
 
     async def _resume(self) -> None:
-        def set_running(spec: ClusterSpec) -> None:
-            if spec.power == ClusterSpec.PAUSED:  # never from STOPPED
-                spec.power = ClusterSpec.RUNNING
-
         spec = self._entry.spec
-        await self._catalog.update(spec.name, set_running, uid=spec.uid)
+        await self._catalog.resume(spec)
         self._pause_unfinished = False
         _log.info("resumed", cluster=spec.name)
 
