@@ -291,9 +291,9 @@ class ReadPath:
         self.failures += 1
         _log.warning("a node did not serve a read", node=name, why=f"{error.code}: {error}")
 
-    def avoid(self, name: NodeName) -> None:
-        """Ask a node last for a while, as after a failure."""
-        self._health[name] = self.health(name).failed(self._clock())
+    def set_avoided(self, name: NodeName, *, avoided: bool) -> None:
+        """Ask a node last for a while, as after a failure, or end that."""
+        self._health[name] = self.health(name).failed(self._clock() if avoided else _NEVER)
 
     def ended(self, name: NodeName) -> None:
         """Record an end that says nothing about the node."""

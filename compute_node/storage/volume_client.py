@@ -396,14 +396,18 @@ class VolumeClient:
     async def adopt(self, lineage: Lineage) -> dict[NodeName, SegmentPosition]:
         """Recovery step 4: a write quorum adopts `lineage`, which ends with this client's epoch."""
         self._check_epoch(lineage.last.epoch)
-        adopted = await self._group.quorum(
-            "Adopt", lambda node: node.adopt(self._on, lineage), self.rule.write
-        )
-        # The others may have lost power with the former writer, and would delay the first reads.
-        for name in self._group.clients.keys() - adopted.keys():
-            for path in (self.page_reads, self.range_reads, self.bulk_reads):
-                path.avoid(name)
-        return adopted
+        paths = (self.page_reads, self.range_reads, self.bulk_reads)
+
+        async def adopt(node: StorageClient) -> SegmentPosition:
+            # It may have lost power with the former writer, and would then delay the first reads.
+            for path in paths:
+                path.set_avoided(node.name, avoided=True)
+            position = await node.adopt(self._on, lineage)
+            for path in paths:
+                path.set_avoided(node.name, avoided=False)
+            return position
+
+        return await self._group.quorum("Adopt", adopt, self.rule.write)
 
     def _check_epoch(self, epoch: Epoch) -> None:
         """Recovery must run under the caller's own epoch.

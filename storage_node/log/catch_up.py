@@ -41,6 +41,8 @@ MAX_PULL_BYTES = 64 * 1024 * 1024
 """Per volume and tick, so that other volumes are not starved."""
 _PULLS = 4
 """How many volumes catch up at a time."""
+_MAX_PARTIAL_POLLS = 6
+"""In a row, so that a volume that keeps pulling does not starve those that need all answers."""
 _JOINING_CHECK_SECONDS = 1.0
 """The poll interval of a joining copy that lacked nothing at the last poll."""
 
@@ -164,7 +166,7 @@ class CatchUp:
         self._on_advance = on_advance
         self._watches: dict[VolumeId, _Watch] = {}
         self._awake = asyncio.Event()
-        self._polled_all = True
+        self._partial_polls = 0
 
     def wake(self) -> None:
         """Poll at once, because a lineage was adopted or a volume created."""
@@ -230,11 +232,13 @@ class CatchUp:
             }
 
         def is_enough(found: _Reports) -> bool:
+            if self._partial_polls >= _MAX_PARTIAL_POLLS:
+                return False
             is_outdated = self._awake.is_set() and any(found.values())
             return is_outdated or bool(pullable(found))
 
         poll = await self._peers.poll(due, is_enough)
-        self._polled_all = poll.complete
+        self._partial_polls = 0 if poll.complete else self._partial_polls + 1
         return poll.positions if poll.complete else pullable(poll.positions)
 
     def _needs_step(self, volume: VolumeId, segment: Segment, positions: Positions) -> bool:
@@ -275,7 +279,7 @@ class CatchUp:
                 watch.avoid.clear()
         except (BorealError, OSError) as error:
             watch.avoid.add(step.peer)
-            if watch.avoid.issuperset(positions) and self._polled_all:
+            if watch.avoid.issuperset(positions) and not self._partial_polls:
                 watch.avoid.clear()
             _log.warning("catching up failed", volume=volume, step=str(step), why=str(error))
 

@@ -5,16 +5,19 @@ Method: a socket filter drops all that arrives, so the kernel neither acknowledg
 
 import asyncio
 import ctypes
+import signal
 import socket
 import struct
 from contextlib import asynccontextmanager
 
+import pytest
+
 from boreal.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL
-from boreal.rpc.edge import open_channel
+from boreal.rpc.edge import FAILOVER_KEEPALIVE, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from compute_node.heartbeat import Heartbeats
 from control_plane.runtime.kubernetes_readiness import withdraw_silent_endpoints
-from tests.integration.rpc.test_silence import proxy_to
+from tests.integration.rpc.test_silence import proxy_to, server_process
 from tests.support.endpoints_process import control_plane
 from tests.support.waiting import TIMEOUT_S
 
@@ -72,6 +75,18 @@ async def test_heartbeats_reach_the_next_leader_before_an_ordinary_call_fails():
             heartbeats.report_now()
             await second.heard.wait()
             assert call.cancel(), "the ordinary call has failed already"
+
+
+async def test_a_peer_that_is_only_slow_keeps_its_calls():
+    with server_process() as (address, process):
+        async with open_channel(address, keepalive=FAILOVER_KEEPALIVE) as channel:
+            stub = control_pb2_grpc.ControlStub(channel)
+            call = stub.WatchRouting(control_pb2.WatchRoutingRequest())
+            await call.read()
+            process.send_signal(signal.SIGSTOP)
+            dead_after_ms = FAILOVER_KEEPALIVE.ask_after_ms + FAILOVER_KEEPALIVE.unacknowledged_ms
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(call.read(), 2 * dead_after_ms / 1000)
 
 
 def endpoint_pod(name, cluster, listener):
