@@ -115,7 +115,7 @@ class ContainerShell(ExecSession):
         self._run(
             "take_over",
             "cannot be prepared for faults: its service is down, /tmp is read-only, or another "
-            "experiment uses it. If none does, run `boreal experiment undo` with these options",
+            "experiment has used it. See its log, and try again",
         )
 
     def ask(self, method: str, *arguments: object, within_s: float = TIMEOUT_S) -> Any:

@@ -105,9 +105,7 @@ class Supervisor:
                 self._slowing.close()
                 self.service.resume()
             case UndoAction.RESTORE:
-                self.stop()
-                WallClock(self._directory).shift(0)
-                self.service.start()
+                self._restore()
             case _:
                 self.service.start()
 
@@ -154,6 +152,15 @@ class Supervisor:
             service.stop()
         else:
             service.kill()
+
+    def _restore(self) -> None:
+        """A node whose writes have failed is restarted, as after the repair of its disk."""
+        WallClock(self._directory).shift(0)
+        link = self._disk_fault
+        if link.is_symlink() and link.readlink().name != DISK_FAULTS[FaultKind.SLOW_DISK]:
+            self.stop()
+            self.service.start()
+        link.unlink(missing_ok=True)
 
     def _running_pid(self) -> int | None:
         self.service.restart_if_exited()
