@@ -93,7 +93,7 @@ shim.install(engine); plugin.install(engine)'; \
         /opt/boreal/bin/python3 -m boreal.local.install_builds /opt/boreal/engine $ENGINE_VERSIONS
 ENV PATH=/opt/boreal/bin:$PATH \
     PYTHONUNBUFFERED=1 \
-    XDG_CACHE_HOME=/var/lib/boreal/data/cache \
+    XDG_CACHE_HOME=/var/lib/boreal/data/engine/cache \
     BOREAL_HOST=0.0.0.0 \
     BOREAL_DATA_DIR=/var/lib/boreal/data \
     BOREAL_ENGINE_DIR=/opt/boreal/engine \
