@@ -16,5 +16,5 @@ def test_main_moves_to_another_build_and_back(dsn, client):
     for version in (OLDER, BUNDLED_VERSION):
         print(kind.boreal("upgrade", f"--to={version}", "--allow-downgrade"))
         assert kind.query(dsn, "show server_version") == [(version,)]
-        assert {row["engine"]["version"] for row in kind.status()["compute"]} == {version}
+        assert {row["postgres"]["version"] for row in kind.status()["compute"]} == {version}
         client.progress()

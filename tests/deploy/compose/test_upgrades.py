@@ -16,7 +16,7 @@ from tests.support.waiting import until
 
 
 def versions(stack):
-    return {row["engine"]["version"] for row in stack.status()["compute"]}
+    return {row["postgres"]["version"] for row in stack.status()["compute"]}
 
 
 def test_a_build_that_does_not_start_is_rolled_back(running):
@@ -57,6 +57,6 @@ def test_the_docker_runtime_replaces_the_containers_of_a_clone(cluster):
     try:
         print(cluster.boreal("upgrade", "--cluster=aged", f"--to={OLDER}", "--allow-downgrade"))
         (row,) = json.loads(cluster.boreal("status", "--cluster=aged", "--json"))["compute"]
-        assert (row["name"], row["engine"]["version"]) == ("db-1", OLDER)
+        assert (row["name"], row["postgres"]["version"]) == ("db-1", OLDER)
     finally:
         cluster.boreal("drop", "aged", "--yes")
