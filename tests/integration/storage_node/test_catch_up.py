@@ -200,7 +200,7 @@ async def test_a_poll_with_enough_answers_leaves_out_a_frozen_peer(nodes, monkey
         fleet.members.add(name=name).addresses.log = node.address
         async with log_client(node.address) as client:
             await client.create(1, START)
-    membership.learn(NodeName("sn-3"), fleet)
+    membership.learn(fleet.members.add(name="sn-3").name, fleet)
     volume, peers = client.volume, peers_module.Peers(membership)
     try:
         assert set(await peers.positions(volume)) == {A, B}
