@@ -14,7 +14,6 @@ from urllib.parse import urlsplit
 import pytest
 from psycopg.conninfo import make_conninfo
 
-from tests.deploy.compose.secret import another_current_password
 from tests.deploy.compose.stack import (
     Running,
     add_reader,
@@ -162,7 +161,7 @@ def test_the_control_plane_is_killed_at_each_step(cluster: ComposedCluster) -> N
     assert cluster.runtime_containers() == {}
 
 
-def test_the_image_runs_mysql(cluster: ComposedCluster) -> None:
+def test_the_image_runs_mysql(cluster: ComposedCluster, tmp_path, monkeypatch) -> None:
     (dsn, *_) = re.findall(r"mysql://\S+", cluster.boreal("create", "shop", "--engine=mysql"))
     port = urlsplit(dsn).port
     found = described(cluster.account().client("rds"), "shop")
@@ -174,11 +173,14 @@ def test_the_image_runs_mysql(cluster: ComposedCluster) -> None:
     ReportedEndpoints(rds, "shop", cluster.secrets / "tls/ca.crt").check("db-1")
     shop = "--cluster=shop"
     cluster.boreal("add-reader", shop)
-    with another_current_password(cluster):
-        assert cluster.boreal("mysql", shop, "-Ne", "select n from items") == "7\n"
     assert "readers compared: db-2" in cluster.boreal("verify", shop)
     assert '"process": "db-2"' in cluster.boreal("logs", shop, "db-2")
     assert '"event"' in cluster.boreal("logs", shop, "endpoints")
+    # The secret's password is now rejected, so the command goes on to the file's.
+    mysql_query(cluster.dsn_at(port, "mysql"), "alter user current_user() identified by 'changed'")
+    (tmp_path / "password").write_text("changed")
+    monkeypatch.setenv("BOREAL_PASSWORD_FILE", str(tmp_path / "password"))
+    assert cluster.boreal("mysql", shop, "-Ne", "select n from items") == "7\n"
     cluster.note_crashes()
     cluster.boreal("drop", "shop", "--yes")
     await_containers(cluster)

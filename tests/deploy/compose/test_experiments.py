@@ -50,7 +50,10 @@ def test_the_faults_of_a_killed_lab_are_undone(running, tmp_path, monkeypatch):
     with subprocess.Popen(command, cwd=tmp_path) as lab:
         try:
             until(lambda: not cluster.node("sn-2")["alive"], "sn-2 to fall silent")
-            until(lambda: "No space left" in docker("logs", f"{cluster.prefix}sn-1"), "sn-1 to report its disk")
+            until(
+                lambda: "No space left" in docker("logs", f"{cluster.prefix}sn-1"),
+                "sn-1 to report its disk",
+            )
         finally:
             lab.kill()
     until(lambda: not _is_supervised(cluster, "sn-1"), "the supervisor to end by itself")

@@ -3,11 +3,11 @@
 Method: `boreal --control` on the shared stack. test_docker_runtime.py has a further MySQL cluster.
 """
 
+import psycopg
 import pytest
 from click.testing import CliRunner
 
 from boreal_cli.main import main
-from tests.deploy.compose.secret import another_current_password
 from tests.deploy.compose.stack import whole
 from tests.support.ports import free_ports
 
@@ -18,10 +18,18 @@ def test_psql_reaches_an_instance(running):
     assert running.cluster.boreal("psql", "--instance=db-3", "-Atc", statement) == "db-3\n"
 
 
-def test_dsn_has_the_password_that_the_server_takes(running):
+def test_dsn_has_the_password_that_the_server_takes(running, tmp_path, monkeypatch):
+    """The secret's is tried first, and rejected. A rotation would lock out the later tests."""
     cluster = running.cluster
-    with another_current_password(cluster):
-        assert cluster.boreal("dsn", "--reader").strip() == cluster.reader_dsn
+    (tmp_path / "password").write_text("an@other/one\n")
+    monkeypatch.setenv("BOREAL_PASSWORD_FILE", str(tmp_path / "password"))
+    assert cluster.boreal("dsn", "--reader").strip() == cluster.reader_dsn
+    with psycopg.connect(cluster.dsn, autocommit=True) as session:
+        session.execute("alter user boreal password 'an@other/one'")
+        try:
+            assert ":an%40other%2Fone@" in cluster.boreal("dsn")
+        finally:
+            session.execute(f"alter user boreal password '{session.info.password}'")
 
 
 def test_a_certificate_alone_gives_no_password(running):
