@@ -33,6 +33,18 @@ class _JsonHandler(logging.Handler):
             sys.stderr.flush()
 
 
+def _is_reportable(record: logging.LogRecord) -> bool:
+    """False for uvloop's traceback when TLS writes to a connection that has just closed.
+
+    The connection's owner learns of the loss as usual. uvloop keeps quiet only about an OSError,
+    and raises a RuntimeError for this one (SSLProtocol._fatal_error, sslproto.pyx).
+    """
+    error = record.exc_info[1] if record.exc_info else None
+    is_closed = isinstance(error, RuntimeError) and str(error).endswith("the handler is closed")
+    return not (is_closed and str(record.msg).startswith("Fatal error on SSL protocol"))
+
+
+logging.getLogger("asyncio").addFilter(_is_reportable)
 _handler = _JsonHandler()
 _logger = logging.getLogger("boreal")
 _logger.addHandler(_handler)

@@ -6,7 +6,6 @@ Also the base image that the Dockerfile asks for, made by debootstrap where no r
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import subprocess
 import tempfile
@@ -24,10 +23,6 @@ _START_S = 60.0
 _PULL_S = 120.0
 _BOOTSTRAP_S = 900.0
 _DEBIAN = "python3,python3-venv,python3-pip,ca-certificates"
-_CUT_CONNECTION = re.compile(
-    r'Traceback.*\n  File "uvloop/sslproto.*\n(  File "uvloop/.*\n)+Runtime.*handler is closed'
-)
-"""uvloop logs this when TLS writes to a connection that has just closed, and tests cut many."""
 
 
 def docker(*arguments: str, timeout_s: float = TIMEOUT_S, check: bool = True) -> str:
@@ -64,7 +59,7 @@ def logged_crashes(*containers: str) -> set[str]:
         f"{name}: {incident.text}"
         for name in containers
         for incident in find_incidents(Path(name), docker("logs", name, check=False))
-        if incident.kind in {"traceback", "panic"} and not _CUT_CONNECTION.match(incident.text)
+        if incident.kind in {"traceback", "panic"}
     }
 
 
