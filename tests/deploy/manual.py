@@ -44,7 +44,8 @@ def run_commands(
     for old, new in (replace or {}).items():
         assert old in script, f"the example no longer contains {old!r}"
         script = script.replace(old, new)
-    cluster.note_crashes()  # a command may remove containers, and their logs with them
+    if re.search(r"compose-up|boreal drop", script):
+        cluster.note_crashes()  # these remove containers, and their logs with them
     with tempfile.TemporaryDirectory() as checkout:
         Path(checkout, "deploy").mkdir()
         Path(checkout, "deploy", "secrets").symlink_to(cluster.secrets)

@@ -49,9 +49,8 @@ def test_zero_etl(running):
 
 
 def test_break_it(running):
-    for command in example("docker kill sn-3 sn-4"):
-        run_commands(running.cluster, [command])
-        running.progress()
+    run_commands(running.cluster, example("docker kill sn-3 sn-4"))
+    running.progress()
     whole(running.cluster)
 
 
