@@ -39,7 +39,7 @@ MAX_MESSAGE_BYTES = 8 * 1024 * 1024
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Keepalive:
-    """HTTP/2 keepalive for a connection with a call in progress."""
+    """The timeouts by which a connection detects a dead peer."""
 
     ask_after_ms: int = 10_000
     """The idle time before a ping."""
@@ -328,6 +328,8 @@ def open_channel(
     identity = identity or _process.identity
     address = f"ipv4:{address}" if "," in address else address_for(address)
     options = connection_options(keepalive, bulk=bulk)
+    # The peer of an unused connection may lose power, and return at another address.
+    options.append(("grpc.keepalive_permit_without_calls", 1))
     if identity is None:
         return aio.insecure_channel(address, options=options)
     options.append(("grpc.ssl_target_name_override", PEER_NAME))

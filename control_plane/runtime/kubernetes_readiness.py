@@ -18,7 +18,7 @@ from boreal.errors import BorealError
 from boreal.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL, Object, is_ready, label
 from boreal.observability import logs
 
-_TIMEOUT_S: Final = 0.4
+_TIMEOUT_S: Final = 0.3
 """Also the interval. The pod's kernel answers, so a busy process does not delay it."""
 _FAILURES: Final = 3
 _RETRY_S: Final = 5.0

@@ -18,7 +18,14 @@ from boreal.errors import (
 )
 from boreal.load_aware_timeout import stretched_s
 from boreal.quorum import SegmentState
-from boreal.rpc.edge import FAILOVER_KEEPALIVE, calling, lineage_from_wire, open_channel, volume_ref
+from boreal.rpc.edge import (
+    FAILOVER_KEEPALIVE,
+    Keepalive,
+    calling,
+    lineage_from_wire,
+    open_channel,
+    volume_ref,
+)
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.rpc.generated.common_pb2 import VolumeRef
 from boreal.types import Epoch, Lsn, NodeName, VolumeId
@@ -32,6 +39,8 @@ _SILENT_SECONDS = 2.0
 _RECHECK_SECONDS = 0.1
 _UNUSED_SECONDS = 120.0
 """Longer than any call: closing a connection cancels the tasks that are in one."""
+_KEEPALIVE = Keepalive(unacknowledged_ms=FAILOVER_KEEPALIVE.unacknowledged_ms)
+"""Without the frequent pings: there are no long polls."""
 _ANY_EPOCH = Epoch((1 << 63) - 1)
 
 Positions = dict[NodeName, storage_pb2.Position]
@@ -231,9 +240,7 @@ class Peers:
         if peer is None:
             raise Unreachable(f"{name} shares no protection group with this node")
         if peer.log_address not in self._channels:
-            self._channels[peer.log_address] = open_channel(
-                peer.log_address, keepalive=FAILOVER_KEEPALIVE
-            )
+            self._channels[peer.log_address] = open_channel(peer.log_address, keepalive=_KEEPALIVE)
         self._used_at[peer.log_address] = time.monotonic()
         return self._channels[peer.log_address]
 

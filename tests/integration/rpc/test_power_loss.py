@@ -10,6 +10,7 @@ import socket
 import struct
 from contextlib import asynccontextmanager
 
+import grpc
 import pytest
 
 from boreal.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL
@@ -19,7 +20,7 @@ from compute_node.heartbeat import Heartbeats
 from control_plane.runtime.kubernetes_readiness import withdraw_silent_endpoints
 from tests.integration.rpc.test_silence import proxy_to, server_process
 from tests.support.endpoints_process import control_plane
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 _SO_ATTACH_FILTER = 26
 _BPF_RETURN = 0x06
@@ -75,6 +76,19 @@ async def test_heartbeats_reach_the_next_leader_before_an_ordinary_call_fails():
             heartbeats.report_now()
             await second.heard.wait()
             assert call.cancel(), "the ordinary call has failed already"
+
+
+async def test_an_unused_connection_to_a_dead_peer_is_closed():
+    async with (
+        control_plane(Leader()) as (server, _),
+        proxy_to(server) as (address, proxy),
+        open_channel(address, keepalive=FAILOVER_KEEPALIVE, bulk=False) as channel,
+    ):
+        with pytest.raises(grpc.RpcError):
+            await channel.unary_unary("/no/call")(b"", wait_for_ready=True)
+        await asyncio.sleep(0.2)  # unacknowledged data would close it without any ping
+        drop_packets(proxy.accepted[-1])
+        await until_async(lambda: channel.get_state() is not grpc.ChannelConnectivity.READY)
 
 
 async def test_a_peer_that_is_only_slow_keeps_its_calls():
