@@ -74,6 +74,7 @@ class ReportedEndpoints:
         token = self._rds.generate_db_auth_token(host, port, _USER)
         address = self._dial(host, port)
         log_in = self._mysql if self._is_mysql else self._postgres
+        seen = set()
 
         def connected():
             try:
@@ -81,6 +82,9 @@ class ReportedEndpoints:
             except (psycopg.OperationalError, pymysql.OperationalError, ConnectionError) as error:
                 if "certificate" in str(error):
                     raise
+                if str(error) not in seen:  # for the report of a failed test
+                    seen.add(str(error))
+                    print(error)
                 return None
 
         return until(connected, f"a login at {host}:{port}")

@@ -31,6 +31,8 @@ def test_an_endpoint_waits_while_a_foreign_service_has_its_name(k8s):
     k8s.api.apply("v1", "Service", "boreal-custom-1", spec={"clusterIP": "None"})
     # The runtime lists the Services again after it has created one.
     k8s.kubectl("delete", "service/db-1")
+    k8s.update("main", lambda spec: spec.tags.update(wakes="the reconciler"))
+    k8s.update("main", lambda spec: spec.tags.pop("wakes"))
     until(lambda: "db-1" in k8s.api.objects(f"{CORE}/services"))
     rds.create_db_cluster_endpoint(**name, DBClusterIdentifier="main", EndpointType="ANY")
     until(lambda: "boreal-custom-1 already" in k8s.entries()["main"].state.error)
