@@ -14,7 +14,7 @@ import grpc
 import pytest
 
 from boreal.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL
-from boreal.rpc.edge import FAILOVER_KEEPALIVE, open_channel
+from boreal.rpc.edge import FAILOVER_KEEPALIVE, Keepalive, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from compute_node.heartbeat import Heartbeats
 from control_plane.runtime.kubernetes_readiness import withdraw_silent_endpoints
@@ -63,7 +63,7 @@ async def test_heartbeats_reach_the_next_leader_before_an_ordinary_call_fails():
         control_plane(first) as (before, _),
         control_plane(second) as (after, _),
         proxy_to(before) as (address, proxy),
-        open_channel(address) as ordinary,
+        open_channel(address, keepalive=Keepalive(unacknowledged_ms=9000)) as ordinary,
     ):
         await ordinary.channel_ready()
         heartbeats = Heartbeats(address, Agent())
