@@ -52,6 +52,7 @@ def test_main_moves_to_another_build_and_back_by_the_aws_api(running):
     running.progress()
 
 
+@pytest.mark.long
 def test_the_docker_runtime_replaces_the_containers_of_a_clone(cluster):
     cluster.boreal("clone", "aged")
     try:
