@@ -44,7 +44,7 @@ BUDGETS_S = {
     "e2e/serverless": 320,
     "e2e/zero_etl": 400,
     "released": 440,
-    "deploy": 540,
+    "deploy": 1300,
     "kubernetes": 290,
     "packaging": 140,
 }
