@@ -35,7 +35,7 @@ WITH_RUNTIME = BOREAL_DOCKER_GID=$$(stat -L -c %g /var/run/docker.sock) \
                $(COMPOSE) --file deploy/docker-compose.runtime.yml
 RUNTIME_CONTAINERS = docker ps --all --quiet --filter label=boreal.project=$(PROJECT)
 REMOTE = $(BIN)/boreal --tls-dir $(SECRETS)/tls/boreal --control 127.0.0.1:$${BOREAL_CONTROL_PORT:-7000}
-COMPOSE_UP = $(if $(RUNTIME),$(WITH_RUNTIME),$(COMPOSE)) up --detach
+COMPOSE_UP = $(if $(RUNTIME),$(WITH_RUNTIME),$(COMPOSE) --file deploy/docker-compose.no-runtime.yml) up --detach
 # $(call ENGINE_OF,CLUSTER) asks the control plane, which may still be starting.
 ENGINE_OF = for _ in $$(seq 120); do $(REMOTE) clusters --json 2>/dev/null && break; sleep 0.5; done | \
             $(BIN)/python -c 'import json, sys; \

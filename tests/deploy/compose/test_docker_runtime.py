@@ -28,6 +28,10 @@ from tests.e2e.mysql.cluster import query as mysql_query
 from tests.support.waiting import TIMEOUT_S, until
 
 
+def test_opting_in_recreates_only_the_control_plane(cluster: ComposedCluster) -> None:
+    assert cluster.inspect("db-1")["Created"] < cluster.inspect("control")["Created"]
+
+
 @pytest.mark.long
 def test_auroras_first_commands_create_a_cluster(cluster: ComposedCluster) -> None:
     account = cluster.account()
