@@ -33,7 +33,17 @@ def recreate_empty(*pods):
     until(lambda: kind.names("pods") >= set(pods), "the new pods")
 
 
-def test_the_writers_node_is_drained(client):
+def try_eviction(pod, directory):
+    """The API server's answer to a dry run. `kubectl drain` would retry until its timeout."""
+    body = directory / "eviction.json"
+    body.write_text(
+        json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}})
+    )
+    path = f"/api/v1/namespaces/boreal/pods/{pod}/eviction?dryRun=All"
+    return kubectl("create", f"--raw={path}", f"--filename={body}", check=False)
+
+
+def test_the_writers_node_is_drained(client, tmp_path):
     writer = kind.status()["writer"]
     node = kind.placement()[writer]
     other = next(each for each in kind.workers() if each != node)
@@ -41,10 +51,8 @@ def test_the_writers_node_is_drained(client):
         kubectl(*DRAIN, node, "--timeout=200s")
         assert pods_on(node, "") == []
         client.progress(5)
-        trial = kubectl(*DRAIN, other, "--dry-run=server", "--timeout=3s", check=False)
-        refusals = [line for line in trial.splitlines() if "disruption budget" in line]
         for pod in pods_on(other, "sn-", "control-", "etcd-"):
-            assert any(pod in line for line in refusals), trial
+            assert "disruption budget" in try_eviction(pod, tmp_path), pod
     finally:
         kubectl("uncordon", node)
     kubectl("delete", "pod", writer)  # back to its zone
