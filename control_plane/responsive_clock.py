@@ -50,6 +50,11 @@ class ResponsiveClock:
         self._elapsed_s, self._answered_at = self(), self._clock()
         self._allowed_s = _INTERVAL_S + _PROMPT_S if took_s <= _PROMPT_S else _SLOW_STEP_S
 
+    def stop(self) -> None:
+        """Stand still for good. A stopping server hears no heartbeats, which can last seconds."""
+        stopped_at = self._clock()
+        self._clock = lambda: stopped_at
+
     def attach(self, server: aio.Server) -> None:
         """Give a server that has not started the address that `run` calls."""
         listen(server, self._address)

@@ -277,6 +277,7 @@ async def _serve_catalog(
                 await first_of(stopping.wait(), copies.contradicted.wait())
                 supervising.cancel()
                 await copies.flush()
+                responsive.stop()
                 await stop_server(server, _GRACE_S)
     return copies.contradiction
 

@@ -29,3 +29,13 @@ def test_a_prompt_control_plane_keeps_the_real_time(latency_s):
 @pytest.mark.parametrize("latency_s", [0.3, 3, 30])
 def test_a_slow_control_plane_waits_for_many_of_its_own_round_trips(latency_s):
     assert 10 < ControlPlane(latency_s).seconds_until_lost() / (0.5 + latency_s) < 25
+
+
+def test_no_silence_is_counted_while_the_server_stops():
+    now_s = 0.0
+    clock = ResponsiveClock(lambda: now_s)
+    clock.stop()
+    for _ in range(100):
+        now_s += 0.1
+        clock.answered(0.0)  # a refused call ends promptly
+    assert clock() == 0
