@@ -19,12 +19,12 @@ from boreal.local.data_dir import delete_files
 from boreal.local.fleet import ENGINE
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
-from boreal.names import CONTROL
+from boreal.names import CONTROL, INSTANCE_NAMES
 from boreal_cli.lifecycle import bring_up, take_down
 from boreal_cli.prepare import UpOptions
 from lab import runner
 from lab.backup_check import archive_of
-from lab.deployments import regions_setup
+from lab.deployments import container_needs, regions_setup
 from lab.deployments.containers import ContainerDeployment
 from lab.deployments.deployment import Deployment
 from lab.deployments.local import LocalDeployment
@@ -38,6 +38,7 @@ from lab.faults.disk_image import DiskImage
 from lab.faults.journal import Journal
 from lab.faults_spec import FaultKind
 from lab.regions_spec import RegionsSpec
+from lab.roles import topology_of
 from lab.sessions import retrying
 
 _PARENT_DIR = Path("/var/tmp")  # noqa: S108 - each directory in it is made by mkdtemp
@@ -158,6 +159,8 @@ def in_containers(
     with ExitStack() as stack:
         with display.waiting("preparing the containers ..."):
             stack.enter_context(deployment.prepared(experiment, status))
+            if container_needs.names_an_instance(experiment):
+                _promote_first_instance(deployment)
             retrying(deployment.dsn(), lambda _: None)  # a Service lags behind its pods
         yield deployment
 
@@ -171,6 +174,12 @@ def _local(
             network.begin(deployment.config)
     with deployment.connected():
         yield deployment
+
+
+def _promote_first_instance(deployment: Deployment) -> None:
+    """The restarts for the supervisors may have moved the writer."""
+    if INSTANCE_NAMES[0] in topology_of(runner.healthy_status(deployment)).readers:
+        deployment.fail_over(INSTANCE_NAMES[0])
 
 
 def _check_readers(experiment: Experiment, instances: int, remedy: str) -> None:

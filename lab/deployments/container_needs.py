@@ -49,6 +49,12 @@ def connects_to_instances(experiment: Experiment) -> bool:
     return any(load.options.get(option) for load in experiment.loads for option in options)
 
 
+def names_an_instance(experiment: Experiment) -> bool:
+    """Whether a fault's target is one such as db-1, which is the writer of a new cluster."""
+    actions = (action for trigger in experiment.triggers for action in trigger.choices)
+    return any(is_instance(word) for action in actions for word in action.targets)
+
+
 def targets(
     experiment: Experiment, kinds: Collection[FaultKind], names: Collection[str]
 ) -> set[str]:

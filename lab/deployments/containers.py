@@ -19,7 +19,7 @@ from urllib.parse import quote
 from psycopg.conninfo import make_conninfo
 
 from boreal.engines import MYSQL
-from boreal.errors import BadUsage
+from boreal.errors import BadUsage, ProcessFailed
 from boreal.local.process_record import ProcessState
 from boreal.names import (
     CONTROL,
@@ -31,6 +31,7 @@ from boreal.names import (
 )
 from boreal.rpc.edge import error_from_wire
 from boreal.rpc.generated import common_pb2, compute_pb2
+from boreal.waiting import wait_until
 from lab.command import TIMEOUT_S, run
 from lab.deployments import container_needs
 from lab.deployments.container_needs import CONTAINER_FAULTS, is_instance
@@ -50,6 +51,7 @@ SQL_PORT: Final = 5432
 _PROBE_HOST: Final = "aws"
 """This container reaches the control plane, and is never a fault's target."""
 _VERIFY_S = 3600.0
+_CONTROL_TIMEOUT_S = 30.0
 
 
 class ContainerDeployment(ABC):
@@ -110,7 +112,7 @@ class ContainerDeployment(ABC):
             self.supervisors.forget(name)
         self.supervisors.arrange(container_needs.setups(experiment, names))
         self.supervisors.shells(container_needs.targets(experiment, CONTAINER_FAULTS, names))
-        _ask(self._command_probe, "status")  # so that it is connected
+        self._connect_command_probe()
         with ExitStack() as stack:
             reached = names if container_needs.connects_to_instances(experiment) else ()
             self._instance_addresses = {
@@ -128,6 +130,15 @@ class ContainerDeployment(ABC):
     def _probe(self) -> closing[ExecSession]:
         command = (*self.inside(self.one_of(_PROBE_HOST)), "python3", "-m", "lab.deployments.probe")
         return closing(ExecSession(_PROBE_HOST, command))
+
+    def _connect_command_probe(self) -> None:
+        """While it was idle, the control plane may have moved to other pods."""
+        wait_until(
+            lambda: _ask(self._command_probe, "status")["control"]["answers"],
+            timeout_s=_CONTROL_TIMEOUT_S,
+            otherwise=lambda: ProcessFailed("the control plane does not answer; see its log"),
+            poll_s=0.2,
+        )
 
     def _open_shells(self, name: str) -> list[ContainerShell]:
         return [ContainerShell(name, each, self.inside(each)) for each in self.containers(name)]
@@ -179,6 +190,7 @@ class ContainerDeployment(ABC):
 
     def verify(self) -> VerifyResult:
         """As `boreal verify`."""
+        self._connect_command_probe()
         differing, summary = _ask(self._command_probe, "verify", within_s=_VERIFY_S)
         return differing, summary and compute_pb2.VerifySummary.FromString(bytes.fromhex(summary))
 

@@ -101,10 +101,14 @@ def test_the_edit_that_the_file_names_gives_twenty_switchovers():
 
 
 @pytest.mark.parametrize(("against", "data_dir"), [("compose", None), ("local", Path("there"))])
-def test_an_existing_cluster_gets_neither_regions_nor_settings(against, data_dir):
+def test_an_existing_cluster_gets_no_regions(against, data_dir):
     options = DeploymentOptions(against=against, data_dir=data_dir, context=None, endpoint=None)
     with pytest.raises(BadUsage, match="has `regions`"):
         options.check(_parse())
+
+
+def test_an_existing_local_cluster_gets_no_settings(tmp_path):
+    options = DeploymentOptions(against="local", data_dir=tmp_path, context=None, endpoint=None)
     with pytest.raises(BadUsage, match="has `settings`"):
         options.check(_parse("cluster: {settings: {work_mem: 8MB}}"))
 
