@@ -19,7 +19,7 @@ from tests.deploy.docker_engine import docker, need_base_image, run
 
 REPOSITORY = Path(__file__).parents[2]
 _WHEELS = REPOSITORY / "deploy" / "wheels"
-_BUILD_S = 900.0
+_BUILD_S = 1500.0
 
 
 def make_command(*arguments: str) -> list[str]:
