@@ -26,9 +26,9 @@ from boreal.engines.postgres.installation import client_program
 from boreal.names import HOST, connection_string
 from tests.deploy.docker_engine import compose, docker, logged_crashes, run
 from tests.deploy.image import REPOSITORY, make_command
-from tests.e2e.local import BOREAL
 from tests.support import sql
 from tests.support.aws_account import Account
+from tests.support.command import BOREAL, run_boreal
 from tests.support.ports import free_ports
 from tests.support.services import unavailable
 from tests.support.waiting import TIMEOUT_S, until
@@ -215,16 +215,9 @@ class ComposedCluster:
 
     def boreal(self, *arguments: str, timeout_s: float = TIMEOUT_S) -> str:
         """`boreal --control ...`; its standard output."""
-        done = subprocess.run(
-            [BOREAL, f"--tls-dir={self.secrets}/tls/boreal", "--control", self.control, *arguments],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=timeout_s,
-            check=False,
-            cwd="/",
-            env=os.environ | self.account().variables,
-        )
+        where = (f"--tls-dir={self.secrets}/tls/boreal", "--control", self.control)
+        variables = self.account().variables
+        done = run_boreal(*where, *arguments, variables=variables, timeout_s=timeout_s)
         if done.returncode != 0:
             raise AssertionError(f"boreal {' '.join(arguments)}: {done.stdout}{done.stderr}")
         return done.stdout

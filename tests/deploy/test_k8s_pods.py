@@ -21,8 +21,8 @@ from boreal.names import HOST
 from tests.deploy.manifests import Pod
 from tests.deploy.monitored import check_monitoring, token_of_a_new_user
 from tests.deploy.pods_in_docker import PodsInDocker, pods_in_docker
-from tests.e2e.local import BOREAL
 from tests.support.aws_account import Account
+from tests.support.command import BOREAL
 from tests.support.services import needs_root
 from tests.support.waiting import TIMEOUT_S, until
 

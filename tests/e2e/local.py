@@ -6,7 +6,6 @@ import asyncio
 import json
 import shutil
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, contextmanager
@@ -26,10 +25,10 @@ from boreal.rpc.generated import compute_pb2
 from boreal_cli import status
 from boreal_cli.pausing import resumed
 from tests.support import sql
+from tests.support.command import run_boreal
 from tests.support.incidents import expect, fleet_logs
 from tests.support.waiting import TIMEOUT_S, until
 
-BOREAL = str(Path(sys.executable).with_name("boreal"))
 NODES = tuple(f"sn-{n}" for n in range(1, 7))
 
 
@@ -46,9 +45,8 @@ def _provoked_by(verb: str, arguments: list[str]) -> tuple[str, ...]:
 class LocalCluster:
     """One cluster in a directory of its own."""
 
-    def __init__(self, directory: Path, program: str | Path = BOREAL) -> None:
+    def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.program = program
         self.port = ports.free_ports(1)[0]
 
     def boreal(self, *arguments: str, timeout_s: float = TIMEOUT_S, check: bool = True) -> str:
@@ -56,18 +54,13 @@ class LocalCluster:
         verb, *rest = arguments
         expect(*_provoked_by(verb, rest))
         fleet_logs.open_new()
-        done = subprocess.run(
-            [self.program, *verb.split(), f"--data-dir={self.directory}", *rest],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            timeout=timeout_s,
-            check=False,
-        )
+        done = self._run([*verb.split(), f"--data-dir={self.directory}", *rest], timeout_s)
         if check and done.returncode != 0:
             raise AssertionError(f"boreal {' '.join(arguments)} failed:\n{done.stdout}")
         return done.stdout
+
+    def _run(self, arguments, timeout_s):
+        return run_boreal(*arguments, merged=True, timeout_s=timeout_s)
 
     def up(self, *options: str) -> None:
         """Start it, or what is missing of it."""

@@ -2,26 +2,19 @@
 
 from __future__ import annotations
 
-import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.e2e.local import BOREAL, LocalCluster
-from tests.support.waiting import TIMEOUT_S
+from tests.e2e.local import LocalCluster
+from tests.support.command import run_boreal
 
 NODE = "sn-2"
 
 
 def verify(cluster: LocalCluster, *arguments: str) -> tuple[int, str]:
-    done = subprocess.run(
-        [BOREAL, "verify", f"--data-dir={cluster.directory}", *arguments],
-        capture_output=True,
-        text=True,
-        timeout=TIMEOUT_S,
-        check=False,
-    )
+    done = run_boreal("verify", f"--data-dir={cluster.directory}", *arguments)
     return done.returncode, done.stdout + done.stderr
 
 

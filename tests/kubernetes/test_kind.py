@@ -14,7 +14,6 @@ import pytest
 from lab.workloads.ledger_run import LedgerRun
 from tests.deploy.docker_engine import run
 from tests.deploy.image import REPOSITORY
-from tests.e2e.local import BOREAL
 from tests.kubernetes.kind import (
     CONTEXT,
     applied,
@@ -27,6 +26,7 @@ from tests.kubernetes.kind import (
     node_port,
     query,
 )
+from tests.support.command import BOREAL
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(1800)]

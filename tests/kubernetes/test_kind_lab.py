@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from tests.e2e.local import BOREAL
 from tests.kubernetes import kind
+from tests.support.command import BOREAL
 from tests.support.lab.container_faults import FAULTS_FILE, check_effects
 
 pytestmark = pytest.mark.kubernetes

@@ -8,7 +8,7 @@ import subprocess
 import psutil
 import pytest
 
-from tests.e2e.local import BOREAL
+from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S
 
 

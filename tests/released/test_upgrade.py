@@ -55,6 +55,25 @@ def install_release(directory):
     return directory / "bin" / "boreal"
 
 
+class ReleasedCluster(LocalCluster):
+    """A cluster that the release's `boreal` runs."""
+
+    def __init__(self, directory, program):
+        super().__init__(directory)
+        self._program = program
+
+    def _run(self, arguments, timeout_s):
+        return subprocess.run(
+            [self._program, *arguments],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=timeout_s,
+            check=False,
+        )
+
+
 def clone_and_mysql(main):
     return (
         LocalCluster(directory_of(main.directory, "dev")),
@@ -134,7 +153,7 @@ def upgraded(tmp_path_factory):
     scratch = tmp_path_factory.mktemp("release")
     program = install_release(scratch)
     with fleet_directory() as directory:
-        old = LocalCluster(directory, program)
+        old = ReleasedCluster(directory, program)
         expect("traceback", matching="_schedule_rpc_coro")  # the release may print it as it stops
         old.up("--readers=1", f"--archive={(scratch / 'archive').as_uri()}", "--archive-timeout=1s")
         early = fill_databases(old)

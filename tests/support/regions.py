@@ -6,7 +6,6 @@ import asyncio
 import itertools
 import os
 import socket
-import subprocess
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -25,10 +24,11 @@ from boreal_cli import clusters
 from boreal_cli.lifecycle import kill_all
 from boreal_cli.regions import current, links
 from boreal_cli.reporter import Silent
-from tests.e2e.local import BOREAL, LocalCluster, fleet_directory
+from tests.e2e.local import LocalCluster, fleet_directory
 from tests.e2e.mysql.cluster import MysqlCluster
+from tests.support.command import run_boreal
 from tests.support.incidents import expect, fleet_logs
-from tests.support.waiting import TIMEOUT_S, until
+from tests.support.waiting import until
 
 EAST, WEST, EUROPE = "us-east-2", "us-west-2", "eu-west-1"
 GLOBAL = "main-global"
@@ -85,21 +85,8 @@ class RegionalCluster(LocalCluster):
 
     def global_(self, verb, *arguments, check=True):
         """Run `boreal global VERB` in this region; return what it printed."""
-        done = subprocess.run(
-            [
-                BOREAL,
-                "global",
-                verb,
-                f"--data-dir={self.config.fleet.directory}",
-                *map(str, arguments),
-            ],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            timeout=TIMEOUT_S,
-            check=False,
-        )
+        where = f"--data-dir={self.config.fleet.directory}"
+        done = run_boreal("global", verb, where, *arguments, merged=True)
         assert done.returncode == 0 or not check, f"boreal global {verb} failed:\n{done.stdout}"
         return done.stdout
 

@@ -11,7 +11,7 @@ import pytest
 from tests.deploy.compose.stack import whole
 from tests.deploy.docker_engine import docker
 from tests.deploy.image import REPOSITORY
-from tests.e2e.local import BOREAL
+from tests.support.command import BOREAL
 from tests.support.lab.container_faults import FAULTS_FILE, check_effects
 from tests.support.waiting import until
 

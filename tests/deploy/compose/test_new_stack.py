@@ -15,7 +15,7 @@ from tests.deploy.compose.stack import (
     Running,
 )
 from tests.deploy.docker_engine import docker, run
-from tests.e2e.local import BOREAL
+from tests.support.command import BOREAL
 from tests.support.waiting import until
 
 

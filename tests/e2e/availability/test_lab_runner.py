@@ -20,8 +20,9 @@ from boreal.local.processes import LocalProcesses
 from boreal.rpc.via import VARIABLE
 from lab.__main__ import main
 from lab.history import CLONE, END, WATCH, from_lines
-from tests.e2e.local import BOREAL, LocalCluster
+from tests.e2e.local import LocalCluster
 from tests.e2e.verifying import verify
+from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S, until
 
 READERS = 1

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
 import tempfile
 import time
 from contextlib import contextmanager
@@ -13,8 +11,8 @@ from pathlib import Path
 
 from boreal.client.backups import restore_spec
 from boreal.local.cluster import directory_of
-from tests.e2e.local import BOREAL
-from tests.support.waiting import TIMEOUT_S, until
+from tests.support.command import run_boreal
+from tests.support.waiting import until
 
 
 @contextmanager
@@ -59,16 +57,8 @@ def await_restorable(fleet, unix_us=None, name=""):
 
 def run_command(fleet, verb, *arguments, **variables):
     """Run a `boreal` command that may fail, with further environment variables."""
-    return subprocess.run(
-        [BOREAL, verb, f"--data-dir={fleet.directory}", *map(str, arguments)],
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        timeout=TIMEOUT_S,
-        check=False,
-        env=os.environ | variables,
-    )
+    where = f"--data-dir={fleet.directory}"
+    return run_boreal(verb, where, *arguments, variables=variables, merged=True)
 
 
 def refused(fleet, *arguments, code=2):

@@ -17,7 +17,8 @@ from tests.e2e.backups.helpers import (
     backups_named,
     refused,
 )
-from tests.e2e.local import BOREAL, LocalCluster, fleet_directory
+from tests.e2e.local import LocalCluster, fleet_directory
+from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S, until
 
 

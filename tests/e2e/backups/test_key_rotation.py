@@ -16,7 +16,8 @@ from boreal.rpc.identity import Identity
 from boreal_cli.backups.defaults import default_retention
 from tests.e2e.backups.helpers import archive_directory, await_restorable, cluster_of, refused
 from tests.e2e.disks import whole
-from tests.e2e.local import BOREAL, NODES, local_cluster
+from tests.e2e.local import NODES, local_cluster
+from tests.support.command import BOREAL
 from tests.support.waiting import until
 
 

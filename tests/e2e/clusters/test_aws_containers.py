@@ -19,9 +19,9 @@ from psycopg import sql
 from aws_api.records import Records
 from aws_api.secrets import store
 from boreal.names import MASTER_USER
-from tests.e2e.local import BOREAL
 from tests.e2e.rds import available, described
 from tests.support.aws_account import Account
+from tests.support.command import BOREAL
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, until
 

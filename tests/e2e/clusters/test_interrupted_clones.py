@@ -15,7 +15,8 @@ import pytest
 from boreal.local.cluster import directory_of
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.clones import names, volumes
-from tests.e2e.local import BOREAL, LocalCluster
+from tests.e2e.local import LocalCluster
+from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S, until
 
 COMMAND = "the command"

@@ -10,7 +10,7 @@ import pytest
 
 from boreal.engines import MYSQL, POSTGRES
 from lab.faults import disk_image
-from tests.e2e.local import BOREAL
+from tests.support.command import BOREAL
 from tests.support.services import only_if
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.parametrize("engine", [POSTGRES, MYSQL])]

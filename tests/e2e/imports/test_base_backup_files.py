@@ -21,7 +21,7 @@ import pytest
 
 from boreal.errors import BadUsage, CorruptData
 from tests.e2e.imports.postgres_files import DATABASE, assert_imports, changed, check, client, fill
-from tests.e2e.local import BOREAL
+from tests.support.command import BOREAL
 from tests.support.stock_postgres import stock_postgres
 from tests.support.waiting import until
 

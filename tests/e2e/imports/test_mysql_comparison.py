@@ -24,8 +24,8 @@ from tests.e2e.imports.mysql_source import (
     url_of,
     writing,
 )
-from tests.e2e.local import BOREAL
 from tests.e2e.mysql.cluster import rows
+from tests.support.command import BOREAL
 from tests.support.mysql_server import stock_mysql
 from tests.support.waiting import until
 

@@ -29,7 +29,8 @@ from tests.e2e.imports.postgres_source import (
     imported,
     running_source,
 )
-from tests.e2e.local import BOREAL, LocalCluster
+from tests.e2e.local import LocalCluster
+from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S, until
 
 SHOP = '''

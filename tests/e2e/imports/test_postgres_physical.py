@@ -26,7 +26,8 @@ from tests.e2e.imports.postgres_source import (
     running_source,
 )
 from tests.e2e.imports.test_postgres import CHANGES, SHOP, schema_of, writing
-from tests.e2e.local import BOREAL, LocalCluster
+from tests.e2e.local import LocalCluster
+from tests.support.command import BOREAL
 from tests.support.incidents import expect
 from tests.support.waiting import TIMEOUT_S, until
 

@@ -9,7 +9,7 @@ import tempfile
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.e2e.local import BOREAL
+from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S
 
 

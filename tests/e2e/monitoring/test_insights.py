@@ -13,10 +13,10 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.e2e.local import BOREAL
 from tests.e2e.monitoring import workload
 from tests.e2e.monitoring.samples import await_samples, top
 from tests.released.json_fields import check_fields
+from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S, until
 
 WINDOW_S = 6

@@ -14,8 +14,9 @@ import pytest
 
 from boreal.rpc.generated.catalog_pb2 import ClusterState
 from boreal.testing import Cluster
-from tests.e2e.local import BOREAL, LocalCluster
+from tests.e2e.local import LocalCluster
 from tests.e2e.mysql.cluster import connect, rows
+from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S, until
 
 

@@ -12,8 +12,8 @@ import pytest
 from boreal.engines import MYSQL
 from boreal.local.regions import linked_fleets
 from boreal_cli import lifecycle
-from tests.e2e.local import BOREAL
 from tests.released.json_fields import check_fields
+from tests.support.command import BOREAL
 from tests.support.ports import free_ports
 from tests.support.regions import EAST, EUROPE, WEST
 from tests.support.waiting import until

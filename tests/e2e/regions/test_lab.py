@@ -10,7 +10,7 @@ import json
 import subprocess
 
 from lab.history import END, SNAPSHOT, from_lines
-from tests.e2e.local import BOREAL
+from tests.support.command import BOREAL
 
 _PARTITION = """\
 regions:

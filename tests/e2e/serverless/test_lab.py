@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import subprocess
 
-from tests.e2e.local import BOREAL
+from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S
 
 _EXPERIMENT = """\

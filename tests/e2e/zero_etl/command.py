@@ -1,26 +1,13 @@
 """The `boreal` command's verbs for zero-ETL, with their exit codes and both outputs."""
 
 import json
-import subprocess
 
-from tests.e2e.local import BOREAL
-from tests.support.waiting import TIMEOUT_S
-
-
-def words(fleet, verb, *arguments):
-    return [BOREAL, *verb.split(), f"--data-dir={fleet.directory}", *arguments]
+from tests.support.command import run_boreal
 
 
 def run(fleet, verb, *arguments, stdin="", exit_code=0):
     """`exit_code` None accepts any."""
-    done = subprocess.run(
-        words(fleet, verb, *arguments),
-        input=stdin,
-        capture_output=True,
-        text=True,
-        timeout=TIMEOUT_S,
-        check=False,
-    )
+    done = run_boreal(*verb.split(), f"--data-dir={fleet.directory}", *arguments, stdin=stdin)
     assert exit_code in (None, done.returncode), done.stdout + done.stderr
     return done
 

@@ -10,9 +10,9 @@ import subprocess
 
 import pytest
 
-from tests.e2e.local import BOREAL
-from tests.e2e.zero_etl.command import rows, run, status, words
+from tests.e2e.zero_etl.command import rows, run, status
 from tests.e2e.zero_etl.replicated import emptied
+from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S, until
 
 NAME = "commands"
@@ -79,7 +79,8 @@ def test_ctrl_c_cancels_the_statement(fleet, account):
         found = client.list_statements(Status=state)["Statements"]
         return any(each["QueryString"] == endless for each in found)
 
-    command = ["env", "--default-signal=INT", *words(fleet, "warehouse sql", *THERE, endless)]
+    words = (BOREAL, "warehouse", "sql", f"--data-dir={fleet.directory}", *THERE, endless)
+    command = ["env", "--default-signal=INT", *words]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as running:
         try:
             until(lambda: listed("STARTED"), "the statement to run")
