@@ -36,7 +36,7 @@ from boreal.names import (
     is_storage_node,
 )
 from boreal_cli.aws import serve, serve_if_used
-from boreal_cli.backups.fleet import check_archive, renew_replicator
+from boreal_cli.backups.fleet import await_replicator_tasks, check_archive, renew_replicator
 from boreal_cli.capacity import set_capacity
 from boreal_cli.interrupt import on_interrupt
 from boreal_cli.key_rotation import restart_with_key
@@ -158,6 +158,7 @@ def _stop_all(data_dir: Path, processes: LocalProcesses, reporter: Reporter) -> 
     where = where_option(data_dir)
     again = f"interrupted: some processes may still run; `boreal down{where}` goes on stopping them"
     with on_interrupt(lambda: again):
+        await_replicator_tasks(data_dir, processes, reporter)
         # The control plane first, or its reconciler could start an instance that is not listed.
         leading = [name for name in _FIRST_TO_STOP if name in processes.names()]
         _stop_in_order(processes, leading, reporter)

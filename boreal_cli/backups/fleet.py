@@ -1,4 +1,4 @@
-"""What `boreal up` and `boreal delete` do about backups."""
+"""What `boreal up`, `down` and `delete` do about backups."""
 
 from __future__ import annotations
 
@@ -7,20 +7,25 @@ import os
 from pathlib import Path
 from typing import Final
 
-from boreal.errors import BorealError
-from boreal.load_aware_timeout import stretched_s
+from boreal.client.control import command_identity
+from boreal.errors import BorealError, NotNow, UnknownOutcome, Unreachable
+from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.local import environment, process_record
-from boreal.local.cluster import ClusterConfig, where_option
+from boreal.local.cluster import ClusterConfig, load, where_option
 from boreal.local.command_lines import command_line
 from boreal.local.fleet import MASTER_KEY
-from boreal.local.processes import LocalProcesses
+from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.local.replicator import has_local_archive
-from boreal.names import REPLICATOR
+from boreal.names import CONTROL, HOST, REPLICATOR
+from boreal.rpc import health
 from boreal_cli.prepare import UpOptions
 from boreal_cli.printable import printable
 from boreal_cli.reporter import Reporter
 
 _CHECK_S: Final = 8.0
+_READY_S: Final = 5.0
+_POLL_S: Final = 0.1
+_RUNS_OR_IS_RESTARTED: Final = (ProcessState.RUNNING, ProcessState.DEAD)
 _PROBE: Final = "write-check"
 
 
@@ -57,6 +62,34 @@ async def _write_probe(url: str, state_dir: Path) -> None:
     store = Store(url, request_s=stretched_s(_CHECK_S), state_dir=state_dir)
     await store.put(_PROBE, b"")
     await store.delete([_PROBE])
+
+
+def await_replicator_tasks(data_dir: Path, processes: LocalProcesses, reporter: Reporter) -> None:
+    """Before the control plane stops: let a replicator that is starting get its tasks.
+
+    Without them it would not upload the last commits.
+    """
+    states = [processes.status(name).state for name in (CONTROL, REPLICATOR)]
+    if states[0] is not ProcessState.RUNNING or states[1] not in _RUNS_OR_IS_RESTARTED:
+        return
+    try:
+        asyncio.run(_await_ready(load(data_dir)))
+    except BorealError as error:
+        reporter.notice(
+            f"the last commits may reach the archive only at the next start: {error.message}"
+        )
+
+
+async def _await_ready(config: ClusterConfig) -> None:
+    address, timeout = f"{HOST}:{config.fleet.replicator_port}", LoadAwareTimeout(_READY_S)
+    identity = command_identity(config)
+    while True:
+        try:
+            return await health.check(address, ready=True, within_s=_READY_S, identity=identity)
+        except (NotNow, Unreachable, UnknownOutcome) as error:
+            if timeout.is_over():
+                raise NotNow("the replicator is not ready") from error
+        await asyncio.sleep(_POLL_S)
 
 
 def backups_lost_with(config: ClusterConfig) -> list[str]:

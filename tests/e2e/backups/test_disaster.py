@@ -343,11 +343,14 @@ def test_the_new_fleet_is_backed_up_and_its_replicator_keeps_its_credentials(new
     assert fleet.entry().spec.backup_retention_days == 1
 
 
+@pytest.mark.expects("restart")
 def test_down_archives_the_last_commit(new_fleet):
+    """Also with a replicator that has yet to start, and to get its tasks."""
     new_fleet.up("--archive-timeout=1h", "--retention=1")
     until(lambda: windows(new_fleet), "the backup")
     new_fleet.query("create table last (n int)")
     written = datetime.now(UTC)
+    LocalProcesses(new_fleet.directory).kill("replicator")
     assert "stopped db-1" in new_fleet.boreal("down").partition("stopped replicator")[0]
     (main,) = backups_named(new_fleet, "main")
     assert datetime.fromisoformat(main["windows"][-1]["to"]) > written
