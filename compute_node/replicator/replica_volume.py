@@ -138,7 +138,7 @@ class ReplicaVolume:
 
         `runs` is read once, at the pace of the slowest node. If it raises, nothing is kept.
         """
-        await self.storage.import_pages(lsn, runs, every_node=True, large=True)
+        await self.storage.import_pages(lsn, runs, every_node=True)
 
     async def append(self, at: Lsn, data: bytes, lineage: Lineage) -> None:
         """Add WAL of any length at `end`. `lineage` covers it, and continues the one before.

@@ -366,14 +366,14 @@ class VolumeClient:
         return {name: made for name, made in answers.items() if made is not None}
 
     async def import_pages(
-        self, lsn: Lsn, runs: Runs, *, every_node: bool = False, large: bool = False
+        self, lsn: Lsn, runs: Runs, *, every_node: bool = False
     ) -> dict[NodeName, int]:
         """Import a new volume's pages as of `lsn`; return how many each node took.
 
         Waits for all page nodes, because a node without the base pages can never serve a page.
-        A `large` import is compressed here, once, if all of them say that they can take that.
+        The pages are compressed here, once, if all of them say that they can take that.
         """
-        states = await self.index_states(within_s=self._limits.changes.call_s) if large else {}
+        states = await self.index_states(within_s=self._limits.changes.call_s)
         calls = {
             name: client.begin_import()
             for name, client in self.with_pages.items()
