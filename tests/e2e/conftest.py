@@ -34,12 +34,23 @@ def cluster(
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Modules that want the same engine and as many readers follow each other."""
+    """Tests with fleets of their own run first: an idle shared fleet takes a tenth of a core.
+
+    Then modules that want as many readers follow each other.
+    """
     here = Path(__file__).parent
     places = [at for at, item in enumerate(items) if here in item.path.parents]
-    ours = sorted((items[at] for at in places), key=lambda item: (item.path.parent, _readers(item)))
+    ours = sorted(
+        (items[at] for at in places),
+        key=lambda item: (item.path.parent, _shares_a_fleet(item), _readers(item)),
+    )
     for at, item in zip(places, ours, strict=True):
         items[at] = item
+
+
+def _shares_a_fleet(item: pytest.Item) -> bool:
+    definitions = item._fixtureinfo.name2fixturedefs.values()
+    return any(overrides[-1].scope == "package" for overrides in definitions)
 
 
 def _readers(item: pytest.Item) -> int:

@@ -36,8 +36,6 @@ from tests.e2e.roles import await_new_life, await_replay, settled
 from tests.support import false_holes
 from tests.support.waiting import TIMEOUT_S, until
 
-READERS = 3
-"""Only orders this module, which has a fleet of its own, after all others."""
 READER = "db-2"
 SETTINGS = ("shared_buffers=1MB", "autovacuum=off", "pg_prewarm.autoprewarm=off")
 SCANS = ("seqscan", "indexscan", "bitmapscan", "indexonlyscan")
@@ -47,8 +45,7 @@ CACHE_BYTES = 16 << 20
 
 
 @pytest.fixture(scope="module")
-def cluster(shared_cluster):
-    shared_cluster.discard()  # idle, it would still take CPU time
+def cluster():
     with local_cluster("--readers=1", *(f"--setting={each}" for each in SETTINGS)) as cluster:
         settled(cluster)
         yield cluster

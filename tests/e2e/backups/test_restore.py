@@ -175,7 +175,8 @@ def test_a_restored_volume_is_rebuilt_and_passes_the_offline_check(fleet, archiv
     fleet.boreal("create", name, "--retention=0")
     aged = cluster_of(fleet, name)
     for number in range(2):
-        aged.query(f"create table aged{number} as select generate_series(1, 400000) as n")
+        aged.query(f"create table aged{number} as select generate_series(1, 4000) as n")
+        aged.query("select pg_logical_emit_message(true, 'a segment', repeat('x', 1 << 24))")
         aged.boreal("kill", aged.writer_name())
     aged.query("checkpoint")
     aged.take_bundle()
