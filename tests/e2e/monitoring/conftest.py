@@ -41,7 +41,7 @@ def mysql(fleet, account):
 
 
 @pytest.fixture(params=["postgres", "mysql"])
-def database(request):
+def database(request, fleet):
     return request.getfixturevalue(request.param)
 
 
