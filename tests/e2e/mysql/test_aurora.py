@@ -64,9 +64,12 @@ def test_the_driver_follows_a_failover(cluster, planned):
 
     Otherwise the wrapper (3.1.0) may connect its monitor to the reader just before the promotion
     restarts that server. It never replaces that connection, and so never finds the new writer.
+    So the monitor must be idle too: it queries the writer as it starts, and then every 30 s.
     """
+    idle = "select min(time) > 1 from information_schema.processlist where user = 'boreal'"
     with driver(cluster) as session:
         former = who(session)
+        until(lambda: cluster.query(f"{idle} and id <> connection_id()") == [(1,)], "the monitor")
         cluster.boreal("failover") if planned else cluster.boreal("kill", former)
         until(lambda: cluster.writer_name() != former, "the promotion")
         with pytest.raises(FailoverSuccessError):
