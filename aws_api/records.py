@@ -135,6 +135,7 @@ class Records:
         self._file = sqlite3.connect(path, isolation_level=None)
         (version,) = self._file.execute("pragma user_version").fetchone()
         if version not in range(FORMAT + 1):
+            self._file.close()
             raise BadUsage(
                 f"{path} has format {version}, and this version of Boreal knows {FORMAT}"
             )

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from boreal.load_aware_timeout import LoadAwareTimeout
+from boreal.syscalls import pidfd_open
 
 _T = TypeVar("_T")
 
@@ -36,7 +37,7 @@ def wait_until(
 async def process_end(pid: int) -> None:
     """Return once the process has ended; its parent still has to reap it (pidfd_open(2))."""
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = pidfd_open(pid)
     except ProcessLookupError:
         return
     loop, ended = asyncio.get_running_loop(), asyncio.Event()
@@ -51,7 +52,7 @@ async def process_end(pid: int) -> None:
 def ends_within(pid: int, timeout_s: float) -> bool:
     """Wait for its end; whether it came."""
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = pidfd_open(pid)
     except ProcessLookupError:
         return True
     try:

@@ -15,6 +15,7 @@ import psutil
 
 from boreal.errors import ProcessFailed
 from boreal.observability import logs
+from boreal.syscalls import pidfd_open
 
 _CHECK_S = 1.0
 _FROZEN_CHECKS = 5
@@ -45,7 +46,7 @@ class ServerProcess:
         )
         self.pid = self._process.pid
         self._exited = asyncio.Event()
-        descriptor = os.pidfd_open(self.pid)
+        descriptor = pidfd_open(self.pid)
         asyncio.get_running_loop().add_reader(descriptor, self._on_exit, descriptor)
 
     def _on_exit(self, descriptor: int) -> None:

@@ -15,6 +15,7 @@ from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.process_record import ProcessState, look
 from boreal.names import DATABASES, ENGINE_TITLES, HOST, MASTER_USER
+from boreal.syscalls import memfd_create
 from boreal_cli.common import cluster_option, remote_place
 from boreal_cli.login import Login
 from boreal_cli.regions import current
@@ -141,7 +142,7 @@ def _exec_mysql_client(
         f"[mysql]\ndatabase={DATABASES[MYSQL]}\n"
         "[mysqldump]\nloose-set-gtid-purged=OFF\n"  # the master user could not load the dump
     )
-    file = os.memfd_create("my.cnf", flags=0)  # inherited by the program
+    file = memfd_create("my.cnf", inheritable=True)
     os.fchmod(file, 0o600)  # a file that others may write is ignored
     os.write(file, options.encode())
     defaults = f"--defaults-file=/proc/self/fd/{file}"

@@ -21,6 +21,7 @@ from boreal.errors import BorealError
 from boreal.local.environment import store_variables_of
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.observability import logs
+from boreal.syscalls import pidfd_open
 
 _POLL_S: Final = 1.0
 """How soon a process that a command started is found. The kernel reports the end of a known one."""
@@ -131,7 +132,7 @@ class Supervisor:
     def _open_pidfd(self, key: tuple[Path, str], pid: int) -> None:
         """A pidfd becomes readable when the process ends, whichever process is its parent."""
         try:
-            self._pidfds[key] = os.pidfd_open(pid)
+            self._pidfds[key] = pidfd_open(pid)
         except ProcessLookupError:
             self._news.set()
         else:

@@ -17,6 +17,7 @@ from boreal.encryption import VolumeCipher
 from boreal.engines.interface import LogFormat, Record
 from boreal.engines.native_redo import SegmentFiles
 from boreal.errors import CorruptData, CorruptWal
+from boreal.syscalls import memfd_create
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.config import VolumeLayout
 from storage_node.disk import Pread
@@ -77,7 +78,7 @@ class _EncryptedSegment:
     def bring(self, starts: Sequence[int]) -> None:
         """Decrypt the pages of these records into the memfd, as far as they lie in this segment."""
         if self._memory is None:
-            self.descriptor = os.memfd_create("boreal-log", os.MFD_CLOEXEC)
+            self.descriptor = memfd_create("boreal-log")
             os.ftruncate(self.descriptor, WAL_SEGMENT_BYTES)
             self._memory = mmap.mmap(self.descriptor, WAL_SEGMENT_BYTES)
         memory, present = self._memory, self._there

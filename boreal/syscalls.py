@@ -1,0 +1,29 @@
+"""System calls that `os` lacks in a Python built against an old glibc, such as conda-forge's."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+from typing import Final
+
+_SYS_PIDFD_OPEN: Final = 434
+"""The same on every architecture. glibc has a wrapper only from 2.36."""
+_MFD_CLOEXEC: Final = 1
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+def pidfd_open(pid: int) -> int:
+    """A descriptor that becomes readable when the process ends. ProcessLookupError, OSError."""
+    return _descriptor(_libc.syscall(*map(ctypes.c_long, (_SYS_PIDFD_OPEN, pid, 0))))
+
+
+def memfd_create(name: str, *, inheritable: bool = False) -> int:
+    """A descriptor of a new file that exists only in memory. OSError."""
+    return _descriptor(_libc.memfd_create(name.encode(), 0 if inheritable else _MFD_CLOEXEC))
+
+
+def _descriptor(result: int) -> int:
+    if result < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+    return result
