@@ -89,7 +89,7 @@ class Start:
         missing = [name for name in self._config.names if not self._processes.status(name).alive]
         if WAREHOUSE in missing and not warehouse.is_installed():
             missing.remove(WAREHOUSE)  # the databases must start all the same
-            self._reporter.notice(f"the warehouse was not started: {warehouse.NOT_INSTALLED}")
+            self._reporter.notice(f"the warehouse was not started: {warehouse.not_installed()}")
         self.started += missing
         self._processes.release(*self._config.instance_names)
         own = [name for name in missing if not is_instance(name)]

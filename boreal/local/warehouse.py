@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from boreal.errors import BadUsage
+from boreal.extras import install_command
 from boreal.local import allocation, cluster, process_record
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import command_line
@@ -20,9 +21,6 @@ from boreal.local.tls_files import certify
 from boreal.names import CONTROL, HOST, WAREHOUSE
 from boreal.waiting import wait_until
 
-NOT_INSTALLED: Final = (
-    "zero-ETL needs DuckDB and other packages; install them with: pip install 'boreal[warehouse]'"
-)
 _EXTRA: Final = ("duckdb", "pyarrow", "sqlglot", "pyiceberg")
 _LISTENS_BOUND_S: Final = 20.0
 
@@ -32,10 +30,16 @@ def is_installed() -> bool:
     return all(map(find_spec, _EXTRA))
 
 
+def not_installed() -> str:
+    """The message for a missing extra `warehouse`, with the command that installs it."""
+    command = install_command("warehouse")
+    return f"zero-ETL needs DuckDB and other packages; install them with: {command}"
+
+
 def check_installed() -> None:
     """Raise BadUsage, with the command that installs them, unless `is_installed`."""
     if not is_installed():
-        raise BadUsage(NOT_INSTALLED)
+        raise BadUsage(not_installed())
 
 
 def check_control_plane(fleet: Path) -> None:

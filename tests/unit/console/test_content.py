@@ -44,7 +44,7 @@ def entry(name, source="", *, source_uid="", snapshot=False):
 def test_without_nicegui_the_command_says_what_to_install(monkeypatch, tmp_path):
     monkeypatch.setitem(sys.modules, "nicegui", None)
     done = CliRunner().invoke(main, ["console", f"--data-dir={tmp_path}"])
-    assert (done.exit_code, "boreal[console]" in done.output) == (2, True)
+    assert (done.exit_code, "[console]'" in done.output) == (2, True)
 
 
 def test_a_url_has_what_differs_from_the_defaults():

@@ -1,0 +1,49 @@
+"""The command that adds an extra's packages to this installation of Boreal.
+
+`boreal` on PyPI is another project, so the command names the checkout, URL or wheel that this
+installation came from, as its installer recorded it (PEP 610).
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+import sys
+from pathlib import Path
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+_PROJECT = "boreal"
+
+
+def install_command(extra: str) -> str:
+    """A shell command that installs the extra into the running Python's environment."""
+    from importlib.metadata import distribution  # slow to import, and only needed for an error
+
+    installed = distribution(_PROJECT)
+    origin = json.loads(installed.read_text("direct_url.json") or "{}")
+    return shlex.join((*_installer(installed.read_text("INSTALLER")), *requirement(origin, extra)))
+
+
+def requirement(origin: dict[str, Any], extra: str) -> tuple[str, ...]:
+    """The installer's arguments for the extra, given the contents of direct_url.json. Pure."""
+    if "url" not in origin:  # found by its name, in a directory of wheels or a private index
+        return (f"PATH/OF/THE/WHEEL[{extra}]",)
+    if vcs := origin.get("vcs_info"):
+        return (f"{_PROJECT}[{extra}] @ {vcs['vcs']}+{origin['url']}@{vcs['commit_id']}",)
+    url = urlsplit(origin["url"])
+    if url.scheme != "file":
+        return (f"{_PROJECT}[{extra}] @ {origin['url']}",)
+    editable = ("--editable",) if origin.get("dir_info", {}).get("editable") else ()
+    return (*editable, f"{unquote(url.path)}[{extra}]")
+
+
+def _installer(recorded: str | None) -> tuple[str, ...]:
+    environment = Path(sys.prefix)
+    if (environment / "bin" / "pip").exists():
+        return (str(environment / "bin" / "pip"), "install")
+    if (environment / "pipx_metadata.json").exists():
+        return ("pipx", "runpip", environment.name, "install")
+    if (recorded or "").strip() == "uv":
+        return ("uv", "pip", "install", f"--python={sys.executable}")
+    return (sys.executable, "-m", "pip", "install")
