@@ -1,5 +1,5 @@
-# Boreal's entry points. Each does its own setup: a fresh machine needs only Python 3.11, its venv
-# module and make. Debian's Python is preferred: it is built with profile-guided optimization and
+# Boreal's entry points. Each does its own setup: a fresh machine needs only Python 3.11 to 3.14,
+# its venv module and make. Debian's Python is preferred: it is built with profile-guided optimization and
 # uses a sixth less CPU than pyenv's default build.
 PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip' 2>/dev/null && echo /usr/bin/python3.11 || echo python3)
 SEEDS  ?= 1,2,3,4,5,6,7,8,9,10
@@ -11,10 +11,15 @@ VENV   := .venv
 ORACLE := tests/integration/redo/test_oracle.py
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
+DEV_STAMP := $(VENV)/.installed-dev
 PIP    := $(BIN)/pip --quiet --disable-pip-version-check
 PACKAGES := aws_api boreal boreal_cli boreal_console compute_node control_plane kubernetes_operator lab storage_node warehouse
 C_FILES := $(shell find $(PACKAGES) -name "*.[ch]")
-EXTRAS := dev,console,warehouse$(shell command -v cc >/dev/null || echo ,compiler)
+DEV_EXTRAS := dev $(shell command -v cc >/dev/null || echo compiler)
+# uv installs several times as fast as pip. It gets pip's index and the system's certificates.
+UV_INSTALL = index=$${PIP_INDEX_URL:-$$($(BIN)/pip config get global.index-url 2>/dev/null)}; \
+             [ -z "$$index" ] || export UV_DEFAULT_INDEX="$${UV_DEFAULT_INDEX:-$$index}"; \
+             $(BIN)/uv --quiet --system-certs pip install --python $(BIN)/python --constraint constraints.txt
 PYTEST := $(BIN)/python -m pytest
 RUN_SUITES := $(BIN)/python -m tests.suites
 DOWNLOAD := $(BIN)/python -m boreal.engines.postgres.installation
@@ -46,20 +51,28 @@ DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connec
       "$$($(call ENGINE_OF,$(1)))" 127.0.0.1 $(2) "$$(cat $(SECRETS)/master-password)"
 
 .PHONY: test test-all test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-zero-etl test-fleet test-packaging test-kubernetes
-.PHONY: setup constraints up down global-up global-down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
+.PHONY: install setup constraints up down global-up global-down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
 .PHONY: compose-global-up compose-global-down
 
 # A failed download is not fatal here: `make check` and `boreal up --postgres DIR` work without it.
-setup: $(STAMP)    ## install into .venv, build the C libraries, download PostgreSQL
+install: $(STAMP)  ## install into .venv, build the C libraries, download PostgreSQL
 	@$(DOWNLOAD) || true
+
+setup: install $(DEV_STAMP)  ## that, with the tools for tests, checks and benchmarks
 
 $(STAMP): pyproject.toml constraints.txt CMakeLists.txt build_support/backend.py $(C_FILES)
 	@test -x $(BIN)/pip || $(PYTHON) -m venv --clear $(VENV)
 	@echo "installing into $(VENV) ..."
-	@$(PIP) install --constraint constraints.txt --editable '.[$(EXTRAS)]'
+	@$(PIP) install --constraint constraints.txt uv
+	@$(UV_INSTALL) --reinstall-package boreal --editable '.[aws-cli,console,warehouse]'
 	@# Otherwise all processes of the first cluster would compile bytecode at the same time.
-	@$(BIN)/python -m compileall -q $(PACKAGES)
+	@$(BIN)/python -m compileall -q -j 0 $(PACKAGES)
+	@touch $@
+
+$(DEV_STAMP): $(STAMP)
+	@echo "installing the development tools ..."
+	@$(UV_INSTALL) --compile-bytecode --requirement pyproject.toml $(DEV_EXTRAS:%=--extra=%)
 	@touch $@
 
 constraints:       ## pin the newest versions that pyproject.toml allows
@@ -69,22 +82,22 @@ constraints:       ## pin the newest versions that pyproject.toml allows
 	@build/constraints/bin/pip freeze --exclude boreal >> constraints.txt
 	@rm -rf build/constraints
 
-up: setup          ## start a cluster (ARGS="--port N --data-dir DIR")
+up: install        ## start a cluster (ARGS="--port N --data-dir DIR")
 	@$(BIN)/boreal up $(ARGS)
 
-down: setup        ## stop it
+down: install      ## stop it
 	@$(BIN)/boreal down $(ARGS)
 
 # The regions' directories are beside the default one: /var/lib/boreal-us-east-2 for root.
 GLOBAL_DIR ?= $$($(BIN)/python -c 'from boreal.local import cluster; print(cluster.default_data_dir())')
 
-global-up: setup   ## a global cluster in two regions (DELAY=80ms, ENGINE=mysql)
+global-up: install ## a global cluster in two regions (DELAY=80ms, ENGINE=mysql)
 	@$(BIN)/boreal up --data-dir "$(GLOBAL_DIR)-us-east-2" --region us-east-2 $(ENGINE:%=--engine %) $(ARGS)
 	@$(BIN)/boreal up --data-dir "$(GLOBAL_DIR)-us-west-2" --region us-west-2 \
 		--secondary-of "$(GLOBAL_DIR)-us-east-2" --round-trip $(DELAY)
 	@$(BIN)/boreal global status --data-dir "$(GLOBAL_DIR)-us-east-2"
 
-global-down: setup ## stop both regions; their data stays
+global-down: install ## stop both regions; their data stays
 	@$(BIN)/boreal down --data-dir "$(GLOBAL_DIR)-us-east-2"
 	@$(BIN)/boreal down --data-dir "$(GLOBAL_DIR)-us-west-2"
 
@@ -165,7 +178,7 @@ wheels: setup      ## the packages for building the image without PyPI (Linux, P
 
 # The files are world-readable inside a closed directory, because containers have their own account.
 # The server names are the endpoints' addresses (boreal/loopback.py).
-secrets: setup     ## password, certificates and access keys for the containers, made once
+secrets: install   ## password, certificates and access keys for the containers, made once
 	@test -d $(SECRETS) || mkdir -m 0700 $(SECRETS)
 	@test -e $(SECRETS)/master-password || $(BIN)/python -c 'import secrets; print(secrets.token_hex(16))' > $(SECRETS)/master-password
 	@test -e $(SECRETS)/master.key || $(BIN)/python -c 'import secrets; print(secrets.token_hex(32))' > $(SECRETS)/master.key
@@ -179,7 +192,7 @@ secrets: setup     ## password, certificates and access keys for the containers,
 
 # BUILD=no uses the existing image. DRIVER, CONTEXT and OVERLAY choose another cluster than kind.
 kubernetes: ENGINE_VERSIONS = 16.13
-kubernetes: $(if $(filter no,$(BUILD)),$(STAMP),image)  ## on real kubelets: clusters come and go, nodes die (ARGS="-k clone")
+kubernetes: $(DEV_STAMP) $(if $(filter no,$(BUILD)),,image)  ## on real kubelets: clusters come and go, nodes die (ARGS="-k clone")
 	@BOREAL_TEST_DRIVER="$(DRIVER)" BOREAL_TEST_CONTEXT="$(CONTEXT)" BOREAL_TEST_OVERLAY="$(OVERLAY)" \
 		$(PYTEST) tests/kubernetes -m kubernetes -q -s $(ARGS)
 
@@ -199,7 +212,7 @@ compose-up: compose-start  ## a cluster in containers (ENGINE=mysql, RUNTIME=doc
 	@$(REMOTE) wait --readers 2
 	@$(call DSN,main,$${BOREAL_WRITER_PORT:-54320})
 
-compose-clone: setup  ## a clone of it, in a container of its own (NAME=dev PORT=54330)
+compose-clone: install ## a clone of it, in a container of its own (NAME=dev PORT=54330)
 	@$(REMOTE) clone $(NAME) --port $(PORT)
 	@# With a runtime, the control plane has started the instance.
 	@$(COMPOSE) exec -T control printenv BOREAL_RUNTIME >/dev/null || \

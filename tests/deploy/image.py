@@ -25,7 +25,8 @@ _BUILD_S = 1500.0
 def make_command(*arguments: str) -> list[str]:
     """`make` with the tests' own virtual environment, into which it installs nothing."""
     venv = Path(sys.executable).parents[1]
-    installed = (f"VENV={venv}", "--old-file=setup", f"--old-file={venv}/.installed")
+    done = ("install", "setup", f"{venv}/.installed")
+    installed = (f"VENV={venv}", *(f"--old-file={target}" for target in done))
     # The ARGS of the `make` that runs the tests would be inherited.
     return ["make", "-C", str(REPOSITORY), *installed, "ARGS=", *arguments]
 

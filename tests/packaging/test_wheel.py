@@ -1,11 +1,12 @@
 """`pip install` gives the whole product: from a wheel or a git URL, Boreal starts with contrib.
 
-Each case installs into a fresh venv outside the checkout and runs as an ordinary user, with an
-empty cache and no compiler on PATH. The git URL is therefore built with ziglang, as the image of
-tests/deploy is. Needs PyPI and conda-forge.
+Each case installs into a fresh venv of conda-forge's newest supported Python, and runs as an
+ordinary user, with an empty cache and no compiler on PATH. The git URL is therefore built with
+ziglang, as the image of tests/deploy is. Needs PyPI and conda-forge.
 """
 
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -14,7 +15,9 @@ from pathlib import Path
 
 import pytest
 
+from boreal import conda
 from boreal.accounts import Account
+from boreal.engines.downloads import cached_download
 from tests.support.ports import free_ports
 
 pytestmark = pytest.mark.timeout(1800)
@@ -22,6 +25,7 @@ pytestmark = pytest.mark.timeout(1800)
 ROOT = Path(__file__).parent
 while not (ROOT / "pyproject.toml").exists():
     ROOT = ROOT.parent
+NEWEST_PYTHON = "3.14"
 TOOLS = ("sh", "env", "git", "uname")
 INHERITED = ("PIP_", "SSL_CERT_", "BOREAL_PORTS", "BOREAL_CONDA_CHANNEL", "AWS_EC2_METADATA_")
 
@@ -49,6 +53,12 @@ def copy_of_checkout(home):
             (home / "source" / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, home / "source" / name)
     return home / "source"
+
+
+def conda_python():
+    prefix = cached_download(f"python-{NEWEST_PYTHON}")
+    conda.install([f"python={NEWEST_PYTHON}"], prefix)
+    return prefix / "bin" / "python"
 
 
 def wheel(home):
@@ -79,11 +89,11 @@ def as_ordinary_user(home):
     return {"env": environment, "cwd": home, **account.popen_arguments()}
 
 
-def check_the_extra_warehouse(requirement, user):
+def check_the_extra_warehouse(user):
     create = ("boreal", "integration", "create")
     refused = subprocess.run(create, capture_output=True, text=True, check=False, **user)
-    assert (refused.returncode, "pip install 'boreal[warehouse]'" in refused.stderr) == (2, True)
-    run("pip", "install", "--no-compile", f"{requirement}[warehouse]", **user)
+    assert refused.returncode == 2
+    run(*shlex.split(refused.stderr.partition("install them with: ")[2]), "--no-compile", **user)
     run("boreal", "psql", "--", "-c", "create table t (id int primary key)", **user)
     run(*create, **user)
     assert (
@@ -95,10 +105,7 @@ def check_the_extra_warehouse(requirement, user):
 def test_an_installed_boreal_has_contrib_and_pgvector(home, source):
     requirement = source(home)
     user = as_ordinary_user(home)
-    python = Path(sys.executable).resolve()
-    if python.is_relative_to("/root"):  # pyenv's, which the account cannot reach
-        python = "/usr/bin/python3"
-    run(python, "-m", "venv", "venv", **user)
+    run(conda_python(), "-m", "venv", "venv", **user)
     run("pip", "install", requirement, **user)
     shutil.rmtree(home / "source", ignore_errors=True)
     writer, reader = free_ports(2)
@@ -112,7 +119,7 @@ def test_an_installed_boreal_has_contrib_and_pgvector(home, source):
         )
         assert "32|2|t" in run("boreal", "psql", "--", "-At", "-c", query, **user)
         if source is wheel:
-            check_the_extra_warehouse(requirement, user)
+            check_the_extra_warehouse(user)
     finally:
         run("boreal", "down", **user)
     assert list(home.glob(".cache/boreal/postgresql-16*/bin/postgres"))
