@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import wraps
 from pathlib import Path
@@ -61,6 +61,16 @@ class _Misuse(_Refusal):
 class Verbs(click.Group):
     """Prints Boreal's errors without a traceback, and lists the verbs in the order of use."""
 
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._section_of: dict[click.Command, str] = {}
+
+    def add_section(self, title: str, verbs: Iterable[click.Command]) -> None:
+        """Add verbs that `--help` lists under a title."""
+        for verb in verbs:
+            self.add_command(verb)
+            self._section_of[verb] = title
+
     def invoke(self, ctx: click.Context) -> Any:
         """Run the verb."""
         try:
@@ -83,12 +93,16 @@ class Verbs(click.Group):
         """In the order of their definition."""
         return list(self.commands)
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
         """Each with its whole summary, on as many lines as that takes; click would cut it off."""
-        commands = [(name, self.get_command(ctx, name)) for name in self.list_commands(ctx)]
-        rows = [(name, verb.get_short_help_str(_WHOLE_SUMMARY)) for name, verb in commands if verb]
-        with formatter.section("Commands"):
-            formatter.write_dl(rows)
+        sections: dict[str, list[tuple[str, str]]] = {}
+        width = max(map(len, self.commands), default=0)
+        for name, verb in self.commands.items():
+            row = (name.ljust(width), verb.get_short_help_str(_WHOLE_SUMMARY))
+            sections.setdefault(self._section_of.get(verb, "Commands"), []).append(row)
+        for title, rows in sections.items():
+            with formatter.section(title):
+                formatter.write_dl(rows)
 
 
 class ListByDefault(Verbs):

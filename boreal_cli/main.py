@@ -71,57 +71,32 @@ def main(context: click.Context, control: str | None, tls_dir: Path | None, inse
     context.obj = GlobalOptions(control=control, tls_dir=tls_dir, insecure=insecure)
 
 
-for _verb in (
-    fleet.up,
-    serve.serve,
-    fleet.down,
-    fleet.delete,
-    inspect.status,
-    top,
-    inspect.events,
-    inspect.verify,
-    *sql.CLIENTS,
-    sql.dsn,
-    instances.add_reader,
-    instances.remove_reader,
-    capacity.capacity,
-    instances.failover,
-    instances.wait,
-    clusters.backtrack,
-    clusters.history,
-    clusters.create,
-    clusters.clone,
-    clusters.snapshot,
-    clusters.restore,
-    backups.backups,
-    clusters.clusters,
-    clusters.drop,
-    quota.quota,
-    storage.storage,
-    recover.recover,
-    imports.import_,
-    regions.global_,
-    zero_etl.integration,
-    zero_etl.warehouse,
-    settings.settings,
-    upgrades.engines,
-    upgrades.upgrade,
-    upgrades.maintenance,
-    aws.aws_env,
-    aws.aws_keys,
-    cost.cost,
-    console.console,
-    processes.certificates,
-    master_key.rotate_key,
-    processes.logs,
-    processes.kill,
-    processes.pause,
-    processes.resume,
-    processes.restart,
-    processes.health,
-    experiment,
-):
-    main.add_command(_verb)
+_SECTIONS = {
+    "Start and stop": (fleet.up, serve.serve, fleet.down, fleet.delete, instances.wait),
+    "Connect": (*sql.CLIENTS, sql.dsn, aws.aws_env, console.console),
+    "Observe": (inspect.status, top, inspect.events, processes.logs, cost.cost, inspect.verify),
+    "Instances": (
+        *(instances.add_reader, instances.remove_reader, instances.failover, capacity.capacity),
+        *(settings.settings, upgrades.engines, upgrades.upgrade, upgrades.maintenance),
+    ),
+    "Clusters": (clusters.clusters, clusters.create, clusters.clone, clusters.drop, quota.quota),
+    "History and backups": (
+        *(clusters.history, clusters.backtrack, clusters.snapshot, clusters.restore),
+        backups.backups,
+    ),
+    "Import and replication": (
+        *(imports.import_, regions.global_, zero_etl.integration, zero_etl.warehouse),
+    ),
+    "Inject faults": (
+        *(processes.kill, processes.pause, processes.resume, processes.restart, experiment),
+    ),
+    "Administer the fleet": (
+        *(storage.storage, recover.recover, master_key.rotate_key, processes.certificates),
+        *(aws.aws_keys, processes.health),
+    ),
+}
+for _title, _verbs in _SECTIONS.items():
+    main.add_section(_title, _verbs)
 
 
 if __name__ == "__main__":

@@ -105,7 +105,7 @@ def test_no_cluster_is_an_error_with_a_remedy(tmp_path: Path, arguments: list[st
 
 
 def test_help_tells_every_summary_whole() -> None:
-    _, _, summaries = CliRunner().invoke(main, ["--help"]).output.partition("Commands:")
+    _, _, summaries = CliRunner().invoke(main, ["--help"]).output.partition("Start and stop:")
     text = " ".join(summaries.split())
     assert "..." not in text
     for verb in main.commands.values():
