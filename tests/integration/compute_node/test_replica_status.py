@@ -243,6 +243,12 @@ def test_without_a_file_there_are_no_rows(postgres: PreparedPostgres, told_rows:
         assert row == (NAME,)
 
 
+def test_auroras_version_extends_postgresqls(postgres: PreparedPostgres) -> None:
+    with postgres.connect(user=MASTER) as session:
+        major, minor = divmod(session.info.server_version, 10_000)
+        assert session.execute("select aurora_version()").fetchone() == (f"{major}.{minor}.0",)
+
+
 def test_reading_follows_the_file(postgres: PreparedPostgres, told_rows: Path) -> None:
     with postgres.connect(user=MASTER) as session:
         ReplicaStatusFile(postgres.data, postgres.engine).write(ClusterView(), READER)

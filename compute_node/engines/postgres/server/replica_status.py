@@ -89,6 +89,13 @@ _IDENTIFIER = """
     language sql stable parallel safe
     return pg_catalog.current_setting('cluster_name');
 """
+_VERSION = """
+    create or replace function pg_catalog.aurora_version() returns text
+    language sql stable parallel safe
+    return pg_catalog.textcat(
+        pg_catalog.split_part(pg_catalog.current_setting('server_version'), ' ', 1), '.0');
+"""
+"""Aurora's version is PostgreSQL's with a patch level."""
 _OF_A_DRIVER = "pg_catalog.current_query() ~* 'case when session_id .* then true else false end'"
 _SERVER_ID = f"case when {_OF_A_DRIVER} then coalesce(host, server_id) else server_id end"
 
@@ -121,6 +128,7 @@ def create_functions_sql() -> str:
     """
     functions = (
         _IDENTIFIER,
+        _VERSION,
         _function("aurora_replica_status", _COLUMNS, _json_in(FILE)),
         _function(
             "aurora_global_db_status",
