@@ -17,7 +17,7 @@ from aws_api.wire.errors import AwsError
 from aws_api.wire.message import BODY_BYTES, Request, Response
 from aws_api.wire.model import Service, guess_service, service
 from aws_api.wire.requests import parse
-from aws_api.wire.signature import Caller, IssuedSecrets, is_signed, verify
+from aws_api.wire.signature import Caller, IssuedSecrets, claimed_service, is_signed, verify
 from boreal.errors import BadUsage, Internal
 from boreal.observability import logs
 
@@ -136,14 +136,15 @@ class _Dispatcher:
             request = replace(request, body=await _body(incoming, self._body_s))
             if self._unsigned and not is_signed(request) and (own := await self._unsigned(request)):
                 return to_aiohttp(own)
+            self._check_served(claimed_service(request))
             caller = verify(request, self._secret, self._clock(), self._issued)
             caller = replace(caller, origin=f"{incoming.scheme}://{incoming.host}")
-            target, handler = self._find(caller, request)
+            target = service(caller.service).speaking(request)
             if self._route and (routed := await self._route(request, caller)):
                 return to_aiohttp(routed)
             call = parse(target, request)
             may_have_committed = target.name == _DATA_API
-            result = await handler(call.operation, call.parameters, caller)
+            result = await self._services[caller.service](call.operation, call.parameters, caller)
             answer = responses.answer(target, call.operation, result, request_id)
         except AwsError as error:
             answer = _failure(target, error, request_id)
@@ -157,16 +158,15 @@ class _Dispatcher:
         except BadUsage as error:
             raise AwsError("InvalidAccessKeysFile", error.message, status=403) from error
 
-    def _find(self, caller: Caller, request: Request) -> tuple[Service, Handler]:
-        handler = self._services.get(caller.service)
-        if handler is None:
-            in_query = guess_service(request).has_query_codes
+    def _check_served(self, name: str | None) -> None:
+        """This comes before authentication, because S3's clients sign in another way."""
+        if name is not None and name not in self._services:
+            variable = f"AWS_ENDPOINT_URL_{name[:40].upper().replace('-', '_')}"
             raise AwsError(
-                "SignatureDoesNotMatch" if in_query else "InvalidSignatureException",
-                f"Credential should be scoped to correct service: {', '.join(self._services)}",
-                status=403,
+                "UnsupportedOperation",
+                f"Boreal does not serve {name[:40]}. Send its calls to AWS or to an emulator, with "
+                f"--endpoint-url or {variable}. This endpoint serves {', '.join(self._services)}.",
             )
-        return service(caller.service).speaking(request), handler
 
 
 def to_aiohttp(answer: Response) -> web.Response:

@@ -52,6 +52,14 @@ def is_signed(request: Request) -> bool:
     return "authorization" in request.headers or "X-Amz-Signature" in dict(request.query)
 
 
+def claimed_service(request: Request) -> str | None:
+    """The service in the signature's scope, unverified; None if there is no such signature."""
+    try:
+        return _signature(request).service
+    except SignatureError:
+        return None
+
+
 def verify(
     request: Request,
     secret_of: Callable[[str], str | None],

@@ -69,6 +69,16 @@ async def test_a_call_reaches_its_handler(service: str) -> None:
     assert told["ResponseMetadata"]["RequestId"]
 
 
+@pytest.mark.parametrize(
+    ("service", "method"), [("s3", "list_buckets"), ("ec2", "describe_vpcs"), ("kms", "list_keys")]
+)
+async def test_another_service_is_named_as_not_served(service: str, method: str) -> None:
+    async with serving(Handler()) as url:
+        with client(service, url) as made, pytest.raises(ClientError) as refused:
+            await asyncio.to_thread(getattr(made, method))
+    assert refused.match(f"does not serve {service}.*AWS_ENDPOINT_URL_{service.upper()}")
+
+
 async def test_an_answer_has_the_types_of_boto3() -> None:
     created = datetime(2026, 4, 1, 12, 30, tzinfo=UTC)
     cluster = {
