@@ -41,6 +41,43 @@ submit(const ParseEvent *event, char *text, char *end)
 	*event->flags |= QUERY_REWRITTEN;
 }
 
+static void
+replace_statement(const ParseEvent *event, const char *replacement)
+{
+	char *text = server_malloc(0, strlen(replacement) + 1, 0);
+	char *output = text;
+
+	if (!text)
+		return;
+	append(&output, replacement);
+	submit(event, text, output);
+}
+
+/* --- statements of MySQL 8.0 ----------------------------------------------------------------- */
+
+/* Aurora's version 3 has these, and tools send them to it. The columns have 8.4's names. */
+static void
+replace_removed_show(Lexer after_show, const ParseEvent *event)
+{
+	static const struct
+	{
+		const char *first, *second, *replacement;
+	} removed[] = {
+		{"master", "status", "SHOW BINARY LOG STATUS"},
+		{"master", "logs", "SHOW BINARY LOGS"},
+		{"slave", "hosts", "SHOW REPLICAS"},
+	};
+
+	for (size_t i = 0; i < sizeof removed / sizeof *removed; i++)
+	{
+		Lexer rest = after_show;
+
+		if (accept_keyword(&rest, removed[i].first) && accept_keyword(&rest, removed[i].second) &&
+			next_token(&rest).kind == TOKEN_END)
+			replace_statement(event, removed[i].replacement);
+	}
+}
+
 /* --- SET PASSWORD ---------------------------------------------------------------------------- */
 
 /* SET PASSWORD FOR needs UPDATE on the schema `mysql`, which no user has. ALTER USER does not. */
@@ -339,13 +376,7 @@ is_about_accounts_or_caches(Token first, Lexer after)
 static void
 skip_statement(const ParseEvent *event)
 {
-	char *text = server_malloc(0, sizeof "COMMIT", 0);
-	char *output = text;
-
-	if (!text)
-		return;
-	append(&output, "COMMIT");
-	submit(event, text, output);
+	replace_statement(event, "COMMIT");
 }
 
 void
@@ -369,6 +400,8 @@ rewrite_query(Session *session, const ParseEvent *event)
 	if (is_keyword(first, "set") && accept_keyword(&lexer, "password") &&
 		accept_keyword(&lexer, "for"))
 		replace_set_password(lexer, event);
+	else if (is_keyword(first, "show") && !mentions_status_table(event->query))
+		replace_removed_show(lexer, event);
 	else if (mentions_status_table(event->query))
 	{
 		answer_existence_query(event->query);

@@ -51,6 +51,20 @@ def test_the_variables_and_the_version(master):
     ]
 
 
+@pytest.mark.parametrize(
+    ("removed", "present"),
+    [
+        ("SHOW MASTER STATUS", "show binary log status"),
+        ("show /* mine */ master logs;", "show binary logs"),
+        ("show slave hosts", "show replicas"),
+    ],
+)
+def test_statements_of_version_3_work(master, removed, present):
+    assert run(master, removed) == run(master, present)
+    with pytest.raises(pymysql.ProgrammingError, match="syntax"):
+        run(master, f"{removed.rstrip(';')} now")
+
+
 def test_a_reader_says_so_and_refuses_writes(server):
     try:
         server.start(writer=False)
