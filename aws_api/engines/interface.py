@@ -55,6 +55,8 @@ class Family:
     accepted: re.Pattern[str]
     versions: tuple[str, ...]
     """Those that are listed, oldest first. The last one is the default."""
+    settings: Mapping[str, str] = field(default_factory=dict, hash=False)
+    """Its defaults, where they differ from those of the engine that runs."""
 
     @property
     def default_group(self) -> str:

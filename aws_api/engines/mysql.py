@@ -129,6 +129,8 @@ ENGINE: Final = Engine(
             major="8.0",
             accepted=re.compile(r"8\.0(\.mysql_aurora\.3\.\d\d(\.\d{1,2})?)?", re.ASCII),
             versions=tuple(f"8.0.mysql_aurora.{each}" for each in _VERSION_3),
+            # As on Aurora. After a start, caching_sha2_password needs TLS or a driver's option.
+            settings={"authentication_policy": "*:mysql_native_password"},
         ),
         Family(
             name="aurora-mysql8.4",

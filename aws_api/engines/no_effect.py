@@ -1,4 +1,4 @@
-"""Parameters that Aurora requires for zero-ETL, and Boreal does not. Pure.
+"""Parameters whose value Boreal fixes, or that only Aurora's zero-ETL requires. Pure.
 
 A group stores them, so that one written for AWS works. They never reach a cluster.
 """
@@ -14,13 +14,27 @@ from boreal.errors import BadUsage
 
 _FLAGS: Final = {"off": "0", "false": "0", "on": "1", "true": "1"}
 
+FIXED_IN_MYSQL: Final = {
+    **dict.fromkeys(("gtid-mode", "enforce_gtid_consistency"), "ON"),
+    **dict.fromkeys(("sync_binlog", "innodb_flush_log_at_trx_commit"), "1"),
+    "log_bin_trust_function_creators": "1",
+    "innodb_file_per_table": "1",
+    "lower_case_table_names": "0",
+    "default_storage_engine": "InnoDB",
+    "character_set_filesystem": "binary",
+    # A client chooses these at its login, and a database has its own.
+    **{f"character_set_{each}": "utf8mb4" for each in ("client", "connection", "results")},
+    "character_set_database": "utf8mb4",
+}
+"""The values in force on a writer, under RDS's names."""
+
 
 def _table(*rows: tuple[str, str]) -> dict[str, Parameter]:
     """A row is a name and its allowed values, the default first."""
     return {
         name: Parameter(
             name=name,
-            description="Accepted for zero-ETL on Aurora. It has no effect in Boreal.",
+            description="Accepted, so that groups written for Aurora work. It changes nothing.",
             data_type="boolean" if allowed[0].isdecimal() else "string",
             allowed=allowed,
             default=allowed.partition(",")[0],
@@ -44,6 +58,7 @@ PARAMETERS: Final[Mapping[str, Mapping[str, Parameter]]] = {
         ("binlog_format", "ROW"),
         ("binlog_row_image", "FULL"),
         ("binlog_transaction_compression", "0"),
+        *FIXED_IN_MYSQL.items(),
     ),
 }
 """By the catalog's name of the engine."""
@@ -58,6 +73,6 @@ def check(engine: str, chosen: Mapping[str, str]) -> dict[str, str]:
     """Return the others of `chosen`. Raises BadUsage for a value that does not hold in Boreal."""
     for name in chosen.keys() & PARAMETERS[engine].keys():
         allowed, value = PARAMETERS[engine][name].allowed, chosen[name].lower()
-        if _FLAGS.get(value, value) not in allowed.lower().split(","):
+        if not {value, _FLAGS.get(value)} & {*allowed.lower().split(",")}:
             raise BadUsage(f"with Boreal {name} can only be {allowed.replace(',', ' or ')}")
     return {name: value for name, value in chosen.items() if name not in PARAMETERS[engine]}

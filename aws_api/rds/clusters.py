@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import ExitStack, suppress
 from copy import deepcopy
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -100,8 +101,9 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         return changes | storage_types.changes(present, given, context.clock())
 
     require_monitoring_role(context, dependent(cluster.spec))  # before the group is applied
-    if options.CLUSTER_GROUP in given:
-        await apply_group(context, cluster, given[options.CLUSTER_GROUP])
+    changed = replace(cluster, options={**cluster.options, **given})
+    if options.CLUSTER_GROUP in given or changed.family is not cluster.family:
+        await apply_group(context, changed)
     if upgrade:
         await context.control.catalog.upgrade(upgrade)
     await members.follow_version(context, cluster, given)

@@ -13,7 +13,9 @@ from aws_api.rds.context import RdsContext
 from aws_api.rds.global_database.lookup import member_fields
 from aws_api.rds.options import AUTO_UPGRADE, CLUSTER_GROUP, WINDOW
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance, Snapshot
+from aws_api.rds.validation import CERTIFICATES
 from boreal.errors import BorealError
+from boreal.names import INSTANCE_NAMES
 
 _ZONES: Final = ("a", "b", "c")
 _RESHAPED = {"VpcSecurityGroupIds", "DBSubnetGroupName", CLUSTER_GROUP, "DBParameterGroupName"}
@@ -74,6 +76,7 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         "StatusInfos": _running_version(record, record.state.engine_version),
         "HttpEndpointEnabled": context.has_data_api(record),
         "CrossAccountClone": False,
+        "LocalWriteForwardingStatus": "disabled",
         "DomainMemberships": [],
         "NetworkType": "IPV4",
         "EngineLifecycleSupport": "open-source-rds-extended-support",
@@ -165,6 +168,15 @@ def instance(
         "StorageEncrypted": owner.options["StorageEncrypted"],
         "MultiAZ": False,
         "PubliclyAccessible": False,
+        "AvailabilityZone": _zone(context, record),
+        "CACertificateIdentifier": CERTIFICATES[0],
+        "DBName": owner.database or None,
+        "OptionGroupMemberships": [{"OptionGroupName": _option_group(owner), "Status": "in-sync"}],
+        "PendingModifiedValues": {},
+        "ReadReplicaDBInstanceIdentifiers": [],
+        "AssociatedRoles": [],
+        "DomainMemberships": [],
+        "CustomerOwnedIpEnabled": False,
         AUTO_UPGRADE: auto_upgrade.is_chosen(owner.spec),
         WINDOW: owner.options[WINDOW],
         "StatusInfos": _running_version(owner, next(versions, "")),
@@ -199,6 +211,16 @@ def instance(
             "HostedZoneId": "Z0LOCALHOST",
         }
     return shown
+
+
+def _zone(context: RdsContext, record: Instance) -> str:
+    """The zone of an instance that was created without one: db-1 is in a, db-2 in b, and so on."""
+    name = record.spec.name
+    return zones(context)[INSTANCE_NAMES.index(name) % len(_ZONES) if name in INSTANCE_NAMES else 0]
+
+
+def _option_group(record: Cluster) -> str:
+    return f"default:{record.engine.name}-{record.family.major.replace('.', '-')}"
 
 
 def subnet_group(

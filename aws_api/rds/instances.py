@@ -16,12 +16,14 @@ from aws_api.rds.attributes import (
 )
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches, with_identifier
-from aws_api.rds.parameter_groups import INSTANCE, check_group
+from aws_api.rds.parameter_groups import INSTANCE, apply_instance_group, check_group
 from aws_api.rds.refusals import require_managed, require_monitoring_role, require_runtime
 from aws_api.rds.resources import AVAILABLE, DELETING, SERVERLESS, STOPPED, Cluster, Instance
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
+from boreal.errors import BorealError
 from boreal.names import DEFAULT_TIER, FIRST, LAST_TIER, MAX_INSTANCES
+from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import InstanceSpec
 
 _NAME: Final = "DBInstanceIdentifier"
@@ -33,6 +35,8 @@ _CLUSTER_OPTIONS: Final = frozenset(
     }
 )
 """A call for an instance may repeat the cluster's values of these, but not change them."""
+
+_log = logs.Log()
 
 
 def _accept(context: RdsContext, cluster: Cluster, parameters: Parameters) -> dict[str, Any]:
@@ -49,8 +53,8 @@ def _accept(context: RdsContext, cluster: Cluster, parameters: Parameters) -> di
                 f"The requested DB Instance will be a member of a DB Cluster. Set {name} for the "
                 "DB Cluster.",
             )
-    if "DBParameterGroupName" in given:
-        check_group(context, INSTANCE, given["DBParameterGroupName"], cluster.family)
+    if options.INSTANCE_GROUP in given:
+        check_group(context, INSTANCE, given[options.INSTANCE_GROUP], cluster.family)
     chosen = given.get("DBInstanceClass")
     if chosen is not None and chosen != SERVERLESS and not sizes.of_class(chosen):
         raise AwsError(
@@ -109,12 +113,15 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
         if len(cluster.instances) >= MAX_INSTANCES:
             message = f"A cluster has {MAX_INSTANCES} instances at the most."
             raise AwsError("InstanceQuotaExceededFault", message)
-        new = new_spec(name, cluster.options, _accept(context, cluster, parameters))
+        given = _accept(context, cluster, parameters)
+        new = new_spec(name, cluster.options, given)
         set_options(new, _monitoring(context, cluster, new, parameters))
         new.tags.update(given_tags(parameters))
         set_fields(
             new, transition=Transition("creating", 0 if cluster.is_restoring else context.clock())
         )
+        if group := given.get(options.INSTANCE_GROUP):
+            await apply_instance_group(context, cluster, name, group)
         cluster = await context.update(cluster, lambda spec: spec.instances.append(new))
     created = next(each for each in reversed(cluster.instances) if each.name == name)
     return {"DBInstance": describe.instance(context, created)}
@@ -181,6 +188,9 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
     if resizes:
         require_managed(instance, "InvalidParameterCombination")
         context.check_status(instance.cluster, AVAILABLE)
+    if group := given.get(options.INSTANCE_GROUP):
+        _monitoring(context, instance.cluster, instance.spec, parameters)  # refuse before a change
+        await apply_instance_group(context, instance.cluster, instance.name, group)
 
     def change(spec: InstanceSpec) -> None:
         set_options(spec, given | _monitoring(context, instance.cluster, spec, parameters))
@@ -212,6 +222,10 @@ async def delete(context: RdsContext, parameters: Parameters) -> Result:
         raise AwsError("InvalidDBClusterStateFault", message)
     deleting = InstanceSpec(deleting=True)
     changed = await context.update_instance(instance, lambda spec: spec.MergeFrom(deleting))
+    try:
+        await apply_instance_group(context, instance.cluster, instance.name, None)
+    except BorealError as error:  # such as a setting that can only be raised
+        _log.warning("a deleted instance's parameters stay", name=instance.name, why=error.message)
     return {"DBInstance": describe.instance(context, changed)}
 
 

@@ -17,6 +17,7 @@ SCALING: Final = "ServerlessV2ScalingConfiguration"
 WINDOW: Final = "PreferredMaintenanceWindow"
 AUTO_UPGRADE: Final = "AutoMinorVersionUpgrade"
 CLUSTER_GROUP: Final = "DBClusterParameterGroupName"
+INSTANCE_GROUP: Final = "DBParameterGroupName"
 RETENTION: Final = "BackupRetentionPeriod"
 """A cluster's is `ClusterSpec.backup_retention_days`. A snapshot stores that of its cluster."""
 DEFAULT_RETENTION_DAYS: Final = 1
@@ -28,8 +29,9 @@ CLUSTER: Final = (
     *("CopyTagsToSnapshot", "KmsKeyId", "StorageEncrypted", storage_types.OPTION),
 )
 INSTANCE: Final = (
-    *("DBInstanceClass", "DBParameterGroupName", WINDOW, "PromotionTier"),
+    *("DBInstanceClass", INSTANCE_GROUP, WINDOW, "PromotionTier"),
     *("AvailabilityZone", "CACertificateIdentifier", "CopyTagsToSnapshot", AUTO_UPGRADE),
+    "PubliclyAccessible",
 )
 CROSS_REGION: Final = ("PreSignedUrl", "SourceRegion")
 """They prove the caller's rights in the source's region. Linked regions are one account."""

@@ -1,8 +1,4 @@
-"""Handlers for parameter groups, which set the engine's real settings for whole clusters.
-
-An instance parameter group can be created and attached, but holds no values: every instance must be
-able to take over, so all have the same settings.
-"""
+"""Handlers for parameter groups, which set the engine's real settings for whole clusters."""
 
 from __future__ import annotations
 
@@ -15,9 +11,10 @@ from aws_api import engines
 from aws_api.engines import no_effect
 from aws_api.engines.interface import IMMEDIATE, PENDING_REBOOT, Engine, EngineParameters, Family
 from aws_api.names import plain
+from aws_api.rds import group_settings
 from aws_api.rds.context import Handler, Parameters, RdsContext, Result
-from aws_api.rds.options import CLUSTER_GROUP
-from aws_api.rds.resources import Cluster, Instance
+from aws_api.rds.options import CLUSTER_GROUP, INSTANCE_GROUP
+from aws_api.rds.resources import DELETING, Cluster, Instance
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Group
 from aws_api.wire.errors import AwsError
@@ -51,19 +48,63 @@ CLUSTER: Final = _Kind(
 INSTANCE: Final = _Kind(prefix="parameters", noun="DBParameterGroup", arn="pg", missing=_NOT_FOUND)
 
 
-async def apply_group(context: RdsContext, cluster: Cluster, group: str) -> None:
-    """Give a cluster the settings of a group, and reset those that only other groups set.
+async def apply_group(context: RdsContext, cluster: Cluster) -> None:
+    """Give a cluster the settings of its groups, and reset those that only other groups set.
 
     A secondary has its primary's settings. `apply_first_group` applies its group later.
     """
     if cluster.is_secondary:
         return
-    chosen = _find_or_default(context, CLUSTER, group).values
+    chosen = _settings(context, cluster)
     families = {each.name for each in cluster.engine.families}
     groups = (each for each in context.records.every(Group) if each.family in families)
     of_any_group = {name for each in groups for name in each.values}
-    gone = of_any_group - chosen.keys()
-    await _change_settings(context, cluster.spec.name, chosen, gone)
+    of_any_group |= {name for each in cluster.engine.families for name in each.settings}
+    await _change_settings(context, cluster.spec.name, chosen, of_any_group - chosen.keys())
+
+
+async def apply_instance_group(
+    context: RdsContext, cluster: Cluster, instance: str, group: str | None
+) -> None:
+    """Change the cluster's settings for an instance that is to have this group, or to leave."""
+    former = _instance_groups(cluster)
+    groups = {name: its for name, its in {**former, instance: group}.items() if its}
+    after = _settings(context, cluster, instance_groups=groups.values())
+    changed = filter(None, {former.get(instance), group})
+    names = {name for each in changed for name in _find_or_default(context, INSTANCE, each).values}
+    if not cluster.is_secondary:
+        await _set_or_reset(context, cluster, names, after)
+
+
+def _instance_groups(cluster: Cluster) -> dict[str, str]:
+    """By the identifier of each instance that names one, and is not being deleted."""
+    return {
+        each.name: each.options[INSTANCE_GROUP]
+        for each in cluster.instances
+        if INSTANCE_GROUP in each.options and each.status != DELETING
+    }
+
+
+def _settings(
+    context: RdsContext, cluster: Cluster, *, instance_groups: Collection[str] | None = None
+) -> dict[str, str]:
+    """The settings from the cluster's groups. `instance_groups` replace its instances' own."""
+    group = cluster.options.get(CLUSTER_GROUP, cluster.family.default_group)
+    if instance_groups is None:
+        instance_groups = _instance_groups(cluster).values()
+    return group_settings.merged(
+        cluster.family,
+        _find_or_default(context, CLUSTER, group),
+        (_find_or_default(context, INSTANCE, each) for each in instance_groups),
+    )
+
+
+async def _set_or_reset(
+    context: RdsContext, cluster: Cluster, names: set[str], settings: Mapping[str, str]
+) -> None:
+    """Give each of `names` its value in `settings`, or else its default."""
+    chosen = {name: settings[name] for name in sorted(names) if name in settings}
+    await _change_settings(context, cluster.spec.name, chosen, names - chosen.keys())
 
 
 async def _change_settings(
@@ -85,13 +126,14 @@ async def apply_first_group(context: RdsContext, cluster: Cluster) -> None:
     A secondary gets its group, if it has one, each time that it becomes writable.
     """
     needs_group = context.private(cluster.key).needs_group
+    has_group = CLUSTER_GROUP in cluster.options
+    has_group |= bool(cluster.family.settings or _instance_groups(cluster))
     if cluster.is_secondary:
-        if needs_group != (CLUSTER_GROUP in cluster.options):
+        if needs_group != has_group:
             context.change_private(cluster.key, needs_group=not needs_group)
     elif needs_group:
-        if CLUSTER_GROUP in cluster.options or cluster.spec.HasField("origin"):
-            group = cluster.options.get(CLUSTER_GROUP, cluster.family.default_group)
-            await apply_group(context, cluster, group)
+        if has_group or cluster.spec.HasField("origin"):
+            await apply_group(context, cluster)
         context.change_private(cluster.key, needs_group=cluster.is_restoring)
 
 
@@ -240,12 +282,6 @@ class ParameterGroups:
 
     async def _modify(self, context: RdsContext, parameters: Parameters) -> Result:
         group = _find(context, self._kind, parameters[self._name])
-        if parameters["Parameters"] and self._kind is INSTANCE:
-            raise AwsError(
-                "InvalidParameterCombination",
-                "All instances of a Boreal cluster have the same settings: change them in its "
-                "DBClusterParameterGroup.",
-            )
         chosen, methods = {}, {}
         for each in parameters["Parameters"]:
             name = _name_of(each)
@@ -277,6 +313,8 @@ class ParameterGroups:
         known = sorted(
             [*known, *no_effect.PARAMETERS[_engine_of(group)].values()], key=lambda x: x.name
         )
+        _, family = engines.family_named(group.family)
+        known = [replace(x, default=family.settings.get(x.name, x.default)) for x in known]
         shown = [each.describe(group.values, group.apply_methods) for each in known]
         source = parameters.get("Source")
         return {"Parameters": [each for each in shown if source in {None, each["Source"]}]}
@@ -310,21 +348,22 @@ async def _change(
     methods = {name: how for name, how in {**group.apply_methods, **methods}.items() if how}
     kept = {name: methods[name] for name in values if name in methods}
     context.records.put(replace(group, values=values, apply_methods=kept))
-    changed: list[str] = []
+    owners = (each.cluster if isinstance(each, Instance) else each for each in users)
+    clusters = {each.name: each for each in owners if not each.is_secondary}.values()
+    names, changed = {*chosen, *gone}, []
     try:
-        for name in [x.spec.name for x in users if isinstance(x, Cluster) and not x.is_secondary]:
-            await _change_settings(context, name, chosen, gone)
-            changed.append(name)
-    except BorealError:
+        for cluster in clusters:
+            await _set_or_reset(context, cluster, names, _settings(context, cluster))
+            changed.append(cluster)
+    except (BorealError, AwsError):
         context.records.put(group)
-        for name in changed:
-            await _undo(context, name, group, {*chosen, *gone})
+        for cluster in changed:
+            await _undo(context, cluster, names)
         raise
 
 
-async def _undo(context: RdsContext, cluster: str, group: Group, names: set[str]) -> None:
-    former = {name: value for name, value in group.values.items() if name in names}
+async def _undo(context: RdsContext, cluster: Cluster, names: set[str]) -> None:
     try:
-        await _change_settings(context, cluster, former, names - {*former})
+        await _set_or_reset(context, cluster, names, _settings(context, cluster))
     except BorealError as error:
-        _log.error("cannot undo a change of settings", cluster=cluster, why=error.message)
+        _log.error("cannot undo a change of settings", cluster=cluster.name, why=error.message)

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from aws_api.rds import (
     backups,
+    certificates,
     clusters,
     db_log_files,
     endpoints,
@@ -28,6 +29,7 @@ from aws_api.rds.global_database import role_changes
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, ParameterGroups
 from aws_api.rds.refusals import OF_ANY_REGION, require_own_region
 from aws_api.wire.errors import AwsError
+from aws_api.wire.signature import Caller
 from boreal.errors import BorealError, NotNow, RecoveryNeeded, UnknownOutcome, Unreachable
 from boreal.quotas import CLUSTERS, SNAPSHOTS
 
@@ -68,6 +70,7 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "ListTagsForResource": tagging.list_tags,
     "DescribeDBEngineVersions": offerings.versions,
     "DescribeOrderableDBInstanceOptions": offerings.orderable,
+    "DescribeCertificates": certificates.describe_all,
     "DescribePendingMaintenanceActions": maintenance.describe_all,
     "ApplyPendingMaintenanceAction": maintenance.apply,
     "CreateGlobalCluster": global_calls.create,
@@ -99,7 +102,7 @@ async def handle(
     context: RdsContext,
     operation: str,
     parameters: dict[str, Any],
-    caller: object,
+    caller: Caller | None,
     *,
     handlers: Mapping[str, Handler] = HANDLERS,
 ) -> Mapping[str, Any]:
@@ -109,6 +112,8 @@ async def handle(
         raise AwsError("InvalidAction", f"Boreal has no {operation}.")
     validation.check_sizes(operation, parameters)
     validation.check_counts(operation, parameters, strict=context.strict())
+    # A fleet without links serves every region's name.
+    validation.check_zones((context.region, caller.region if caller else ""), parameters)
     for name, value in parameters.items():
         is_arn = isinstance(value, str) and value.startswith("arn:aws:rds:")
         if is_arn and name != OF_ANY_REGION.get(operation):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from aws_api.rds import storage_types
@@ -34,6 +34,10 @@ _MAX_MEMBERS: Final = 50
 _LONGER_LISTS: Final = {"Parameters": 1000, "SourceIds": 1000}
 _STORE_NO_TEXT: Final = ("Describe", "List", "Download", "Delete", "Remove")
 """These calls must still reach what an earlier release stored under a longer name."""
+CERTIFICATES: Final = ("rds-ca-rsa2048-g1", "rds-ca-rsa4096-g1", "rds-ca-ecc384-g1")
+"""The identifiers of RDS's certificate authorities, the default first."""
+_ZONE_LETTERS: Final = "abcdef"
+"""AWS's regions have up to six zones."""
 MINIMUM: Final = "MinCapacity"
 MAXIMUM: Final = "MaxCapacity"
 PAUSE: Final = "SecondsUntilAutoPause"
@@ -79,6 +83,23 @@ def _check_size(name: str, value: object) -> None:
             raise _invalid(f"{name} has {len(value)} members. It can have {most} at the most.")
         for member in value:
             _check_size(name, member)
+
+
+def check_zones(regions: Sequence[str], parameters: Mapping[str, Any]) -> None:
+    """Raise AwsError for an availability zone that is in none of the regions."""
+    single = parameters.get("AvailabilityZone")
+    known = {region + letter for region in regions if region for letter in _ZONE_LETTERS}
+    for zone in (*parameters.get("AvailabilityZones", ()), *([single] if single else ())):
+        if zone not in known:
+            raise _invalid(f"{zone} is not a zone of {regions[0]}, such as {regions[0]}a.")
+
+
+def check_certificate(given: str) -> str:
+    """Return a CACertificateIdentifier. Raises AwsError for one that RDS does not have."""
+    if given not in CERTIFICATES:
+        message = f"Certificate not found: {given[:100]}. There are {', '.join(CERTIFICATES)}."
+        raise AwsError("CertificateNotFoundFault", message)
+    return given
 
 
 def _check_range(name: str, value: int, least: int, most: int) -> None:
@@ -142,5 +163,6 @@ _CHECKS: Final[Mapping[str, Callable[[Any], Any]]] = {
     "ServerlessV2ScalingConfiguration": _capacity,
     "PreferredBackupWindow": _backup_window,
     "PreferredMaintenanceWindow": _maintenance_window,
+    "CACertificateIdentifier": check_certificate,
     storage_types.OPTION: storage_types.normalize,
 }

@@ -243,7 +243,7 @@ RULES: Final[Mapping[str, Rule]] = {
     **dict.fromkeys(
         (
             *("DescribeDBEngineVersions", "DescribeOrderableDBInstanceOptions", "DescribeEvents"),
-            "DescribeEventCategories",
+            *("DescribeEventCategories", "DescribeCertificates"),
         ),
         anywhere,
     ),

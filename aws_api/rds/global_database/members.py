@@ -29,6 +29,9 @@ _HANDLED: Final = (
     *("DBClusterIdentifier", "Engine", "Port", "Tags", "TagSpecifications"),
     *(NAME, REPLICATION_SOURCE, *options.CROSS_REGION, *monitoring.PARAMETERS),
 )
+_LINKING: Final = (
+    "Each region is a fleet of its own, and shares global clusters only after `boreal global link`."
+)
 _INHERITED: Final = {
     "MasterUsername": "user name",
     "MasterUserPassword": "password",
@@ -43,7 +46,7 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
     _check_no_backtrack(parameters)
     if not parameters.get(NAME):
         return await _create_replica(context, parameters)
-    record = (await lookup.get(context, parameters[NAME])).record
+    record = await _record(context, parameters[NAME])
     if not record.members:
         return await _create_primary(context, record, parameters)
     primary = next(each for each in record.members if each.region == record.primary)
@@ -58,6 +61,13 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
     spec = await _secondary_spec(context, found, parameters)
     with lookup.refusals():
         return await _join(context, record, spec)
+
+
+async def _record(context: RdsContext, given: str) -> GlobalCluster:
+    try:
+        return (await lookup.get(context, given)).record
+    except AwsError as error:
+        raise AwsError(error.code, f"{error.message}. {_LINKING}") from error
 
 
 async def _create_primary(
@@ -90,7 +100,8 @@ async def _create_replica(context: RdsContext, parameters: Parameters) -> Result
         raise AwsError(
             "InvalidParameterValue",
             f"{REPLICATION_SOURCE} must be the ARN of a DB cluster in another region. In one "
-            "region, add a reader with CreateDBInstance.",
+            "region, add a reader with CreateDBInstance. To replicate a server outside Boreal, "
+            "use `boreal import`.",
         )
     source = (await lookup.inventory_of(context, region)).cluster(given)
     membership = source.state.membership
@@ -128,7 +139,7 @@ def _check_no_member_here(context: RdsContext, record: GlobalCluster) -> None:
         raise AwsError(
             "InvalidParameterValue",
             f"There can be one such cluster in each region, and {context.region} has {there}. "
-            "Choose another region with --region.",
+            + ("Choose another region with --region." if context.linked_regions() else _LINKING),
         )
 
 

@@ -97,6 +97,12 @@ _CONNECTIONS = (
     _flag("local_infile", 1, "Allows LOAD DATA LOCAL."),
     _flag("activate_all_roles_on_login", 0, "Activates all of an account's roles at login."),
     _text("init_connect", "", "", "SQL run at the login of accounts without CONNECTION_ADMIN."),
+    _text(
+        "authentication_policy",
+        "*:caching_sha2_password",
+        "*:caching_sha2_password *:mysql_native_password",
+        "The authentication plugin of new accounts that name none.",
+    ),
     _number("default_password_lifetime", 0, 0, 65535, "Days until passwords expire; 0: never."),
     _number("password_history", 0, 0, _U32, "Password changes before one may be reused."),
     _number("password_reuse_interval", 0, 0, _U32, "Days before a password may be reused."),

@@ -15,6 +15,7 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 
 MYSQL = {"Engine": "aurora-mysql"}
 V3, V84 = "8.0.mysql_aurora.3.05.2", "8.4.mysql_aurora.8.4.7"
+NATIVE = {"authentication_policy": "*:mysql_native_password"}
 APP = {"DBClusterIdentifier": "app"}
 INSTANCE = {**APP, "DBInstanceIdentifier": "app-1", "DBInstanceClass": "db.r6g.large"}
 
@@ -90,7 +91,7 @@ def test_groups_reach_only_clusters_of_their_family(rds):
     old = group(rds, "old", "aurora-mysql8.0", time_zone="Europe/Berlin")
     group(rds, "new", "aurora-mysql8.4", long_query_time="2")
     assert rds.create("app", **MYSQL, **old)["EngineVersion"].startswith("8.0.mysql_aurora.3.")
-    assert rds.control.settings == {"app": {"time_zone": "Europe/Berlin"}}
+    assert rds.control.settings == {"app": {"time_zone": "Europe/Berlin", **NATIVE}}
     for cluster, name in (("app", "new"), ("main", "old")):
         asked = {"DBClusterIdentifier": cluster, "DBClusterParameterGroupName": name}
         assert rds.refusal("ModifyDBCluster", **asked).code == "InvalidParameterCombination"
@@ -105,6 +106,19 @@ def test_groups_reach_only_clusters_of_their_family(rds):
 def test_a_group_refuses_bad_parameters(rds, values):
     with pytest.raises(AwsError, match=next(iter(values))):
         group(rds, "bad", "aurora-mysql8.4", **values)
+
+
+def test_a_group_accepts_the_values_in_force(rds):
+    values = {"gtid-mode": "ON", "log_bin_trust_function_creators": "on", "sync_binlog": "1"}
+    rds.create("app", **MYSQL, **group(rds, "usual", "aurora-mysql8.4", **values))
+    assert not rds.control.settings.get("app")
+
+
+def test_version_3_has_its_authentication_plugin_until_it_is_upgraded(rds):
+    rds.create("app", **MYSQL, EngineVersion=V3)
+    assert rds.control.settings["app"] == NATIVE
+    rds("ModifyDBCluster", **APP, EngineVersion=V84, AllowMajorVersionUpgrade=True)
+    assert rds.control.settings["app"] == {}
 
 
 def test_a_major_upgrade_has_the_conditions_of_aws(rds):

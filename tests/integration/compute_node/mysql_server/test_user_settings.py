@@ -10,6 +10,7 @@ from dataclasses import replace
 import pymysql
 import pytest
 
+from aws_api.engines.no_effect import FIXED_IN_MYSQL
 from boreal.capacity import CapacityRange
 from boreal.engines.formulas import is_formula
 from boreal.engines.mysql.parameters import OF_THE_AGENT, PARAMETERS
@@ -21,6 +22,7 @@ from compute_node.server_logs import ROTATE_AT_BYTES
 from tests.support.prepared_mysql import run
 
 _SIZED_BY_THE_SERVER = {"optimizer_switch", "table_open_cache", "table_definition_cache"}
+_SPELLED_DIFFERENTLY = {"authentication_policy"}
 
 
 @pytest.fixture
@@ -39,10 +41,31 @@ def shown(server, *names):
 
 
 def test_the_defaults_are_the_servers(server):
+    exempt = _SIZED_BY_THE_SERVER | _SPELLED_DIFFERENTLY
     variables = {name: each for name, each in PARAMETERS.items() if name not in OF_THE_AGENT}
     for each, value in zip(variables.values(), shown(server, *variables), strict=True):
-        if not is_formula(each.default) and each.name not in _SIZED_BY_THE_SERVER:
+        if not is_formula(each.default) and each.name not in exempt:
             assert str(value).removesuffix(".0") == each.default, each.name
+
+
+def test_the_values_that_groups_accept_are_in_force(server):
+    names = (name.replace("-", "_") for name in FIXED_IN_MYSQL)
+    assert [*map(str, shown(server, *names))] == [*FIXED_IN_MYSQL.values()]
+
+
+async def test_the_authentication_policy_decides_for_new_accounts(server, settings):
+    def plugin_of_a_new_account():
+        with server.admin() as admin:
+            run(admin, "create user fresh identified by 'x'")
+            server.connect("fresh", "x").close()
+            ((plugin,),) = run(admin, "select plugin from mysql.user where user = 'fresh'")
+            run(admin, "drop user fresh")
+        return plugin
+
+    for plugin, chosen in (("mysql_native_password", True), ("caching_sha2_password", False)):
+        settings.take({"authentication_policy": f"*:{plugin}"} if chosen else {})
+        await settings._apply(server)
+        assert plugin_of_a_new_account() == plugin
 
 
 async def test_dynamic_settings_apply_and_reset(server, settings):

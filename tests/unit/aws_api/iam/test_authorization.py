@@ -84,7 +84,7 @@ def test_each_rds_parameter_that_names_a_resource_is_known():
         *("DbClusterIdentifier", "TargetDbClusterIdentifier"),  # members in any region
         # These select among what the call may see anyway, or name no resource of RDS.
         *("BacktrackIdentifier", "ResourceIdentifier", "SourceIdentifier", "SnsTopicArn"),
-        "CACertificateIdentifier",
+        *("CACertificateIdentifier", "CertificateIdentifier"),
         # These are refused.
         "OptionGroupName",
         *("TdeCredentialArn", "DomainAuthSecretArn", "AwsBackupRecoveryPointArn"),

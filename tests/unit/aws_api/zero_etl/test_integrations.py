@@ -177,7 +177,7 @@ def test_no_spelling_of_an_integration_gets_past_a_deny(aws, key):
     assert not aws.allows("rds:ListTagsForResource", anna, ResourceName=arn)
 
 
-@pytest.mark.parametrize("family", ["aurora-postgresql16", "aurora-mysql8.0"])
+@pytest.mark.parametrize("family", ["aurora-postgresql16", "aurora-mysql8.4"])
 def test_auroras_parameters_for_zero_etl_reach_no_cluster(rds, family):
     chosen = {"aurora_enhanced_binlog": "1", "binlog_format": "ROW", "binlog_row_image": "full"}
     engine = "aurora-mysql"
