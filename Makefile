@@ -164,6 +164,7 @@ oracle: setup      ## redo against PostgreSQL, many seeds of random SQL (SEEDS=1
 image: $(STAMP)    ## the image of every process (IMAGE=boreal:dev, ENGINE_VERSIONS=16.13)
 	@$(DOWNLOAD) $(WHEELS)/postgresql
 	@$(BIN)/python -m boreal.engines.mysql.installation $(WHEELS)/mysql
+	@$(BIN)/python -m boreal.local.install_builds --download-only deploy/builds $(ENGINE_VERSIONS)
 	docker build --force-rm --tag $(IMAGE) --build-arg ENGINE_VERSIONS="$(ENGINE_VERSIONS)" --file deploy/Dockerfile .
 
 wheels: setup      ## the packages for building the image without PyPI (Linux, Python 3.11)
@@ -261,4 +262,4 @@ proto: setup       ## regenerate boreal/rpc/generated from proto/
 
 clean:             ## stop the cluster, remove .venv; the downloaded PostgreSQL stays in the cache
 	@test ! -x $(BIN)/boreal || $(BIN)/boreal down
-	rm -rf $(VENV) build $(WHEELS)/postgresql* $(WHEELS)/mysql*
+	rm -rf $(VENV) build $(WHEELS)/postgresql* $(WHEELS)/mysql* deploy/builds/*

@@ -2,7 +2,8 @@
 # runs a whole fleet. `make image` and `docker compose build` build it.
 #
 # Python packages come from deploy/wheels if `make wheels` has filled it, else from PyPI. PostgreSQL
-# and MySQL come from there if `make image` has downloaded them, else from conda-forge.
+# and MySQL come from there and from deploy/builds if `make image` has downloaded them, else from
+# conda-forge.
 
 # --- Boreal's source, with the C apart: a change to Python code then compiles no C -----------------
 FROM python:3.11-slim-bookworm AS source
@@ -77,6 +78,7 @@ RUN groupadd --gid 10001 boreal \
         "$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 COPY --from=libraries /opt/boreal /opt/boreal
 COPY --from=engines /engines /opt/boreal
+COPY deploy/builds/ /opt/boreal/builds/
 COPY --from=source /python /opt/boreal/lib/python3.11/site-packages
 # Further engine versions, for `boreal upgrade`: see docs/upgrades.md.
 ARG ENGINE_VERSIONS=""

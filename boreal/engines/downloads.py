@@ -12,16 +12,17 @@ from boreal.engines.versions import is_version, release_of
 
 def image_home(engine: str, version: str) -> Path:
     """The directory of a build that `boreal.local.install_builds` adds. It need not exist."""
-    return _image_directory() / engine / version
+    return image_builds() / engine / version
 
 
 def image_versions(engine: str) -> list[str]:
     """The versions that the image has besides the bundled one, oldest first."""
-    names = (each.name for each in _image_directory().glob(f"{engine}/*"))
+    names = (each.name for each in image_builds().glob(f"{engine}/*"))
     return sorted(filter(is_version, names), key=release_of)
 
 
-def _image_directory() -> Path:
+def image_builds() -> Path:
+    """The directory of those builds, with a directory for each engine."""
     return Path(os.environ.get("BOREAL_BUILDS_DIR") or Path(sys.prefix, "builds"))
 
 

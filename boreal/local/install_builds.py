@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import click
 
 from boreal.engines import MYSQL
-from boreal.engines.downloads import image_home
+from boreal.engines.downloads import image_builds
 from boreal.engines.mysql import installation as mysql
 from boreal.engines.postgres import installation as postgres
 from boreal.engines.postgres.binaries import find_binaries
@@ -16,8 +17,8 @@ from boreal.errors import BadUsage
 from boreal.local.builds import BUNDLED_VERSIONS, engine_of
 
 
-def install(version: str, engine_dir: Path, *, allow_untested: bool) -> None:
-    """Download a build, and write all that an instance needs to run it read-only. BadUsage."""
+def download(version: str, builds: Path, *, allow_untested: bool) -> Path | None:
+    """Download a build into `builds`, unless it is there; None for the bundled one. BadUsage."""
     if not is_version(version):
         raise BadUsage(f"{version!r} is no version such as 16.13; separate versions by spaces")
     engine = engine_of(version)
@@ -25,23 +26,35 @@ def install(version: str, engine_dir: Path, *, allow_untested: bool) -> None:
     if not allow_untested:
         check_tested(engine, version)
     if version == BUNDLED_VERSIONS[engine]:
-        return
-    if engine == MYSQL:
-        mysql.download(image_home(engine, version), version)
-    else:
-        postgres.download(image_home(engine, version), version)
-        find_binaries(engine_dir, version)
+        return None
+    home = builds / engine / version
+    (mysql if engine == MYSQL else postgres).download(home, version)
+    return home
 
 
 @click.command()
-@click.argument("engine_dir", type=click.Path(path_type=Path, file_okay=False))
+@click.argument("directory", type=click.Path(path_type=Path, file_okay=False))
 @click.argument("versions", nargs=-1)
 @click.option("--allow-untested-version", is_flag=True, help="Also newer ones than were tested.")
-def main(engine_dir: Path, versions: tuple[str, ...], allow_untested_version: bool) -> None:
-    """Install conda-forge's builds of VERSIONS, for instances whose --engine-dir is ENGINE_DIR."""
+@click.option(
+    "--download-only",
+    is_flag=True,
+    help="Before the image's build: download into DIRECTORY, and delete other versions there.",
+)
+def main(
+    directory: Path, versions: tuple[str, ...], allow_untested_version: bool, download_only: bool
+) -> None:
+    """Install conda-forge's builds of VERSIONS, for instances whose --engine-dir is DIRECTORY."""
+    builds = directory.absolute() if download_only else image_builds()
     try:
-        for version in versions:
-            install(version, engine_dir, allow_untested=allow_untested_version)
+        homes = [download(each, builds, allow_untested=allow_untested_version) for each in versions]
+        if download_only:
+            for other in {*filter(Path.is_dir, builds.glob("*/*"))} - {*homes}:
+                shutil.rmtree(other)
+            return
+        for version, home in zip(versions, homes, strict=True):
+            if home and engine_of(version) != MYSQL:
+                find_binaries(directory, version)  # the directory is read-only at run time
     except BadUsage as error:
         raise click.ClickException(error.message) from None
 

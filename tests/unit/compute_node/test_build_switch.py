@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from boreal.errors import BadUsage, Moved
-from boreal.local.install_builds import install
+from boreal.local.install_builds import download
 from boreal.rpc.generated.compute_pb2 import Engine
 from compute_node.build_switch import BuildSwitch
 
@@ -55,4 +55,4 @@ def test_a_missing_build_and_a_chosen_server_cause_no_restart(origin, build):
 )
 def test_an_image_gets_only_tested_minor_versions(tmp_path, version, why):
     with pytest.raises(BadUsage, match=why):
-        install(version, tmp_path, allow_untested=False)
+        download(version, tmp_path, allow_untested=False)
