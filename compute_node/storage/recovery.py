@@ -41,6 +41,7 @@ from compute_node.storage.volume_client import MAX_READ_LOG_BYTES, VolumeClient
 _log = logs.Log()
 
 _RETRY_S = 0.2
+_FIRST_FENCE_S = 0.4
 _POLL_S = 0.05
 _POLLS = 20
 _REBUILT = (BelowLogStart, BeyondLog, LineageNotAdopted, UnknownVolume)
@@ -95,9 +96,18 @@ async def _plan(
 
 
 async def _fence(storage: VolumeClient, epoch: Epoch) -> dict[NodeName, SegmentPosition]:
+    """Ask all nodes again and again, at growing intervals.
+
+    After a zone has lost power, each remaining node is needed. The first call to one may fail, as
+    after it has moved to a new address, and the second must not wait for the dead nodes' deadline.
+    """
+    within_s = _FIRST_FENCE_S
     while True:
         try:
-            return await storage.fence(epoch)
+            async with asyncio.timeout(within_s):
+                return await storage.fence(epoch)
+        except TimeoutError:
+            within_s *= 2
         except QuorumUnavailable as error:
             _log.warning("waiting for storage nodes to fence", reason=error.message)
             await asyncio.sleep(_RETRY_S)

@@ -516,3 +516,16 @@ async def test_a_log_without_any_record_is_corrupt(log: bytes) -> None:
     with pytest.raises(CorruptWal) as raised:
         await end_of(log)
     assert raised.value.details["lsn"] == LOG_START
+
+
+async def test_a_node_that_failed_is_asked_again_while_dead_ones_are_silent() -> None:
+    async with six() as (client, nodes), catching_up(nodes[2:], 2):
+        for node in nodes:
+            node.holds(wal(3).data)
+        nodes[0].hanging = nodes[1].hanging = True
+        away(nodes[2:3])
+        recovery = asyncio.create_task(recover(client, Epoch(2)))
+        await until_async(lambda: "Fence" in nodes[2].calls)
+        back(nodes[2:3])
+        assert (await recovery).lineage.last.epoch == 2
+        nodes[0].hanging = nodes[1].hanging = False
