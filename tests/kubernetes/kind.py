@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import secrets
 import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
@@ -178,7 +179,8 @@ def query(dsn: str, statement: str) -> list[tuple[Any, ...]]:
 def ledger(dsn: str) -> Iterator[LedgerRun]:
     """A client that writes throughout the block. Then every acknowledged commit must be there."""
     query(dsn, "select 1")
-    with LedgerRun(dsn, rate=20, timeout_s=30) as client:
+    # A session through an endpoint pod that lost power may still hold a lock on the last table.
+    with LedgerRun(dsn, f"ledger_{secrets.token_hex(4)}", rate=20, timeout_s=30) as client:
         client.progress(5)
         yield client
         client.progress(5)
