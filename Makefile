@@ -192,7 +192,7 @@ secrets: install   ## password, certificates and access keys for the containers,
 	@chmod -R a+rX $(SECRETS)/tls/*/
 
 # BUILD=no uses the existing image. DRIVER, CONTEXT and OVERLAY choose another cluster than kind.
-kubernetes: ENGINE_VERSIONS = 16.13
+kubernetes: ENGINE_VERSIONS = 16.13 8.4.0
 kubernetes: $(DEV_STAMP) $(if $(filter no,$(BUILD)),,image)  ## on real kubelets: clusters come and go, nodes die (ARGS="-k clone")
 	@BOREAL_TEST_DRIVER="$(DRIVER)" BOREAL_TEST_CONTEXT="$(CONTEXT)" BOREAL_TEST_OVERLAY="$(OVERLAY)" \
 		$(PYTEST) tests/kubernetes -m kubernetes -q -s $(ARGS)

@@ -1,4 +1,4 @@
-"""PostgreSQL builds for tests of upgrades."""
+"""Engine builds for tests of upgrades."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from boreal.engines.postgres.installation import bundled, obtain
 
 OLDER, BROKEN = "16.13", "16.1"
 """For containers. Both are below the bundled version, so neither is ever pending."""
+OLDER_MYSQL = "8.4.0"
 
 
 def older_build():

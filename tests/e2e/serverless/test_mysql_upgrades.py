@@ -12,18 +12,17 @@ from boreal.engines.mysql.installation import BUNDLED_VERSION, obtain
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import local_cluster
 from tests.e2e.mysql.cluster import MysqlCluster
+from tests.support.engine_builds import OLDER_MYSQL
 
 pytestmark = pytest.mark.long
-
-_OLD = "8.4.0"
 
 
 @pytest.mark.expects("restart", "failover")
 def test_there_and_back():
-    options = ("--engine=mysql", "--readers=1", f"--mysql={obtain(_OLD).home}")
+    options = ("--engine=mysql", "--readers=1", f"--mysql={obtain(OLDER_MYSQL).home}")
     with local_cluster(*options, kind=MysqlCluster) as shop:
         shop.boreal("engines", "add", BUNDLED_VERSION)
-        for version in (BUNDLED_VERSION, _OLD):
+        for version in (BUNDLED_VERSION, OLDER_MYSQL):
             with LedgerRun(shop.dsn, clients=2, rate=50, timeout_s=5) as ledger:
                 ledger.progress()
                 shop.boreal("upgrade", f"--to={version}", "--allow-downgrade", timeout_s=600)
