@@ -62,4 +62,4 @@ def _cluster_rows(bill: ClusterBill) -> Iterator[list[Cell | str]]:
 
 
 def _amounts(kind: str, charges: Charges) -> list[str]:
-    return [TITLES[kind], *(f"{amount:,.2f}" for amount in charges.to_json().values())]
+    return [TITLES[kind], *charges.to_text().values()]

@@ -93,9 +93,15 @@ def figure(label: str, value: str, detail: Child = None, tone: str = "") -> Node
     return node(f".figure.{tone}", *parts, role="group", aria_label=label)
 
 
+def prose(selector: str, text: str) -> Node:
+    """Text of our own, in which backticks mark a command."""
+    parts = enumerate(text.split("`"))
+    return node(selector, *(node("code", part) if at % 2 else part for at, part in parts if part))
+
+
 def empty(symbol: str, title: str, explanation: str, *content: Child) -> Node:
     """Stands in for content that does not exist yet, and says how to get some."""
-    return node(".empty", icon(symbol), node("h3", title), node("p", explanation), *content)
+    return node(".empty", icon(symbol), node("h3", title), prose("p", explanation), *content)
 
 
 def notice(message: str, tone: str = BAD, *content: Child) -> Node:

@@ -47,6 +47,8 @@ class Tab:
     def live(self, content: Content, every_s: float, parent: ui.element | None = None) -> None:
         """Add a region that shows `content`, again and again, and after every change."""
         view = self.view(parent or ui.element("div").classes("stack"))
+        if parent is None:
+            view.show([node("p.quiet", "Loading …")])
         self._regions.append(region := _Region(view, content))
         with self._root:
             ui.timer(every_s, region.poll)

@@ -38,6 +38,8 @@ class Charges:
     compute: float
     storage: float
     io: float
+    priced: bool = True
+    """False if `compute` lacks the hours of a class without a price."""
 
     @property
     def total(self) -> float:
@@ -46,7 +48,12 @@ class Charges:
 
     def to_json(self) -> dict[str, float]:
         """Rounded to hundredths."""
-        return {key: round(x, 2) for key, x in {**asdict(self), "total": self.total}.items()}
+        return {key: round(getattr(self, key), 2) for key in ("compute", "storage", "io", "total")}
+
+    def to_text(self) -> dict[str, str]:
+        """The same for people, who would take a partial sum for the price."""
+        texts = {key: f"{amount:,.2f}" for key, amount in self.to_json().items()}
+        return texts if self.priced else texts | {"compute": "unknown", "total": "unknown"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,6 +109,14 @@ class Bill:
         return _added(each.io_optimized for each in self.clusters)
 
     @property
+    def as_configured(self) -> Charges:
+        """With each cluster's own storage type."""
+        return _added(
+            each.standard if each.storage_type == STANDARD else each.io_optimized
+            for each in self.clusters
+        )
+
+    @property
     def omissions(self) -> list[str]:
         """What the amounts lack, in sentences."""
         unpriced = sorted({name for each in self.clusters for name in each.unpriced_classes})
@@ -151,6 +166,7 @@ def _charges(usage: Usage, rates: Rates) -> Charges:
         compute=(usage.acu_s * rates.acu_hour + provisioned) / 3600 / months,
         storage=(usage.volume_bytes or 0) / 2**30 * rates.gib_month,
         io=(usage.read_ios + usage.write_ios) / 1e6 * rates.million_ios / months,
+        priced=all(rates.of_class(name) is not None for name in usage.instance_s),
     )
 
 
@@ -160,4 +176,5 @@ def _added(charges: Iterable[Charges]) -> Charges:
         compute=sum(each.compute for each in parts),
         storage=sum(each.storage for each in parts),
         io=sum(each.io for each in parts),
+        priced=all(each.priced for each in parts),
     )

@@ -58,15 +58,14 @@ def _both(bill: Bill | ClusterBill) -> dict[str, Charges]:
 
 def _figures(bill: Bill) -> Node:
     prices = bill.prices
-    current = sum(_both(each)[each.storage_type].total for each in bill.clusters)
     totals = {
-        "As configured": current,
-        **{f"All {TITLES[kind]}": charges.total for kind, charges in _both(bill).items()},
+        "As configured": bill.as_configured,
+        **{f"All {TITLES[kind]}": charges for kind, charges in _both(bill).items()},
     }
     unit = f"{prices.currency} for {MONTH_HOURS} hours"
     return node(
         ".figures",
-        *(figure(label, f"{total:,.2f}", unit) for label, total in totals.items()),
+        *(figure(label, each.to_text()["total"], unit) for label, each in totals.items()),
         figure("Prices", prices.region, f"as of {prices.date}"),
     )
 
@@ -86,14 +85,15 @@ def _row(bill: ClusterBill, kind: str, most: float) -> list[Child]:
         node("span", style=f"width: {100 * amount / most:.1f}%; background: {color}")
         for amount, color in zip(amounts, _PARTS.values(), strict=True)
     )
+    *texts, total = charges.to_text().values()
     cheaper = badge("cheaper", GOOD) if kind == bill.cheaper else None
     switch = badge("current", IDLE) if kind == bill.storage_type else _switch(bill.name, kind)
     return [
         node("strong", bill.name if kind == STANDARD else ""),
         TITLES[kind],
         node(".bar", *parts, aria_hidden="true"),
-        *(f"{amount:,.2f}" for amount in amounts),
-        node("b", f"{charges.total:,.2f}"),
+        *texts,
+        node("b", total),
         node(".actions", cheaper, switch),
     ]
 

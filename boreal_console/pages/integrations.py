@@ -25,6 +25,7 @@ from boreal_console.nodes import (
     node,
     notice,
     offer,
+    prose,
     table,
 )
 from boreal_console.sql.warehouse import choice_of
@@ -124,7 +125,7 @@ def _tables(integration: Integration) -> list[Node]:
     shown = [table(_HEADINGS, (_row(*each) for each in found[:_MOST_TABLES]))] if found else []
     if (more := len(found) - _MOST_TABLES) > 0:
         text = f"{counted(more, 'more table')}: `boreal integration status` lists all."
-        shown.append(node("p.quiet", text))
+        shown.append(prose("p.quiet", text))
     return shown
 
 

@@ -80,10 +80,11 @@ def _member(
         for x in state.instances
     ]
     offers = []
-    if not (is_primary or record.read_replicas):
+    up = {here, *(each.region for each in owner.members if each.reachable)}
+    if member.region in up and not (is_primary or record.read_replicas):
         # A failover is the way out of a change whose primary or target was lost.
         changes = [actions.fail_over_region]
-        if not owner.change:
+        if record.primary in up and not owner.change:
             changes.append(actions.switch_over_region)
         offers = [offer(each(tab.fleet, record.name, member.region), "small") for each in changes]
     has_lag = not is_primary and state.stage == MemberState.FOLLOWING
@@ -91,7 +92,7 @@ def _member(
         node("strong", member.region),
         name,
         "primary" if is_primary else "secondary",
-        node("div", _badge(state), node(".detail", state.error)),
+        node("div", _badge(state), node(".detail.reason", state.error)),
         node(".chips", *chips) if chips else UNKNOWN,
         f"{number(state.lag_us / 1000)} ms" if has_lag else UNKNOWN,
         size(state.lag_bytes) if has_lag else UNKNOWN,
@@ -115,7 +116,7 @@ def _link(state: LinkState) -> list[Child]:
     condition = badge("up", GOOD) if state.reachable else badge("unreachable", BAD)
     return [
         node("strong", link.region),
-        node("div", condition, node(".detail", state.error)),
+        node("div", condition, node(".detail.reason", state.error)),
         node("code", link.address),
         f"{link.round_trip_ms} ms" if link.round_trip_ms else UNKNOWN,
     ]

@@ -7,16 +7,20 @@ from __future__ import annotations
 
 import shlex
 import sys
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
 from boreal.client.control import RemoteCluster
+from boreal.cost import prices
+from boreal.cost.bill import STANDARD, Bill, Usage, project
 from boreal.errors import BadUsage
 from boreal.local.process_record import ProcessState
 from boreal.names import ZONES
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.rpc.generated.control_pb2 import ClusterStatus
+from boreal.rpc.generated.regions_pb2 import GlobalClusterState
 from boreal_cli.main import main
 from boreal_console import actions
 from boreal_console.charts import bars
@@ -24,6 +28,8 @@ from boreal_console.clone_tree import descendants, tree
 from boreal_console.commands import AwsCommand
 from boreal_console.fleet import Fleet, Setup
 from boreal_console.members import members_of
+from boreal_console.nodes import empty
+from boreal_console.pages import cost, regions
 from boreal_console.selection import Selection
 from boreal_console.sql import execution
 
@@ -149,3 +155,35 @@ def test_results_are_bounded_and_all_rows_are_counted():
     result = outcome.results[-1]
     assert (len(outcome.results), result.count) == (execution.MOST_RESULTS, 2000)
     assert sum(len(row[0]) for row in result.rows) < 1.01 * execution.MOST_CHARACTERS
+
+
+def texts(shown):
+    return [shown.text, *(text for child in shown.children for text in texts(child))]
+
+
+def test_a_missing_price_gives_no_total():
+    usage = Usage(metered_s=3600, instance_s={"db.x2g.large": 3600}, volume_bytes=1 << 30)
+    listed = prices.parse(prices.BUNDLED.read_bytes())
+    bill = Bill(prices=listed, clusters=[project("app", STANDARD, usage, listed)], unmetered=[])
+    assert texts(cost._figures(bill)).count("unknown") == 3
+    assert texts(cost._bills(bill)).count("unknown") == 4
+
+
+def test_an_empty_state_shows_its_command_as_code():
+    explanation = empty("public", "None", "Run `boreal <up>` first.").children[2]
+    parts = [(each.tag, each.text) for each in explanation.children]
+    assert parts == [("span", "Run "), ("code", "boreal <up>"), ("span", " first.")]
+
+
+@pytest.mark.parametrize(
+    ("primary_is_up", "secondary_is_up", "offered"),
+    [(True, True, ["Fail over", "Switch over"]), (False, True, ["Fail over"]), (True, False, [])],
+)
+def test_only_changes_of_primary_that_can_work_are_offered(primary_is_up, secondary_is_up, offered):
+    up = {"east": primary_is_up, "west": secondary_is_up}
+    state = GlobalClusterState(
+        record={"name": "g", "primary": "east", "members": [{"region": each} for each in up]},
+        members=[{"region": region, "reachable": is_up} for region, is_up in up.items()],
+    )
+    shown = texts(regions._global_cluster(SimpleNamespace(fleet=remote_fleet()), "north", state))
+    assert [each for each in shown if each.endswith(" over")] == offered

@@ -67,6 +67,7 @@ def test_other_sizes_are_scaled_and_other_families_are_named():
     shown = "\n".join(map(painted, lines(Bill(prices=PRICES, clusters=[bill], unmetered=[]), 100)))
     assert "lacks them: db.x2g.large" in shown
     assert "cheaper" not in shown
+    assert shown.count("unknown") == 4  # compute and total, of both storage types
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
