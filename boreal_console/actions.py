@@ -13,7 +13,7 @@ from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
 from boreal.names import ENGINE_TITLES, FIRST, check_name
 from boreal.rpc.generated.catalog_pb2 import EngineBuild
-from boreal_console.commands import Action, Command, Field, ManualCommand, boreal
+from boreal_console.commands import Action, AwsCommand, Command, Field, ManualCommand, boreal
 from boreal_console.fleet import Fleet
 
 _TIME_HINT: Final = "5 mins ago, 14:05, 2026-12-20 14:05:07, or an LSN"
@@ -117,6 +117,18 @@ def fail_over_region(fleet: Fleet, name: str, region: str) -> Action:
         "afterwards; the former primary keeps them as a snapshot when it comes back.",
         command=lambda _: boreal(fleet.setup, "global failover", *arguments),
         destructive=True,
+    )
+
+
+def start(cluster: str, identifier: str) -> Action:
+    """Start a stopped cluster, which the AWS API knows by `identifier`."""
+    return Action(
+        label="Start",
+        title=f"Start {cluster}",
+        effect="Starts its instances on the data that it had when it was stopped.",
+        command=lambda _: AwsCommand(
+            "rds", "start_db_cluster", {"DBClusterIdentifier": identifier}
+        ),
     )
 
 

@@ -87,6 +87,9 @@ def _row(tab: Tab, entry: CatalogEntry, lines: tuple[bool, ...]) -> list[Child]:
     spec, placement, fleet = entry.spec, entry.state.placement, tab.fleet
     first = actions.restore(fleet, spec.name) if spec.snapshot else actions.clone(fleet, spec.name)
     drop = offer(actions.drop(fleet, spec.name), "small") if spec.name != FIRST else None
+    start = None
+    if entry.state.phase == ClusterState.STOPPED and not spec.snapshot:
+        start = offer(actions.start(spec.name, identifier_of(spec)), "small")
     host = placement.reader_host if primary_region_of(entry) else placement.writer_host
     host, port = (host, placement.port) if host else (placement.writer_host, placement.reader_port)
     endpoint = f"{host}:{port}" if port else UNKNOWN
@@ -97,7 +100,7 @@ def _row(tab: Tab, entry: CatalogEntry, lines: tuple[bool, ...]) -> list[Child]:
         _instances(entry),
         node("code", endpoint),
         local_time(spec.created_unix_ms / 1000, "%Y-%m-%d %H:%M") if spec.created_unix_ms else "",
-        node(".actions", drop, offer(first, "small")),
+        node(".actions", start, drop, offer(first, "small")),
     ]
 
 

@@ -124,7 +124,10 @@ class _Peer:
             async with asyncio.timeout(_DIAGNOSIS_S):
                 accepted = await self._handshake()
         except ConnectionRefusedError:
-            why = f"nothing listens there: it is down, has no links, or is elsewhere; {one_sided}"
+            why = (
+                "nothing listens there: start that region if it is down, and check the address; "
+                f"if this link is new, note that {one_sided}"
+            )
         except ssl.SSLCertVerificationError as error:
             why = (
                 f"the certificate there is not of that region ({error.verify_message}); check the "

@@ -254,6 +254,27 @@ async def test_the_pages_of_snapshots_cost_and_storage(page):
     await expect(group(page, "Up")).to_contain_text("6 of 6")
 
 
+async def test_a_stopped_cluster_is_started(page, fleet, postgres):
+    named = {"DBClusterIdentifier": "console-stopped"}
+
+    def await_available():
+        def status():
+            return postgres.rds.describe_db_clusters(**named)["DBClusters"][0]["Status"]
+
+        until(lambda: status() == "available", "the clone to be available")
+
+    await asyncio.to_thread(fleet.boreal, "clone", "console-stopped")
+    await asyncio.to_thread(await_available)
+    await asyncio.to_thread(postgres.rds.stop_db_cluster, **named)
+    assert await perform(page, "Start console-stopped") == (
+        "aws rds start-db-cluster --db-cluster-identifier console-stopped"
+    )
+    await asyncio.to_thread(await_available)
+    await expect(button(page, "Start console-stopped")).to_have_count(0)
+    await perform(page, "Delete console-stopped")
+    await expect(page.get_by_text("console-stopped")).to_have_count(0)
+
+
 @pytest.fixture
 def past(postgres):
     """An LSN at which a table had one row. It has two now."""
