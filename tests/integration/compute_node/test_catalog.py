@@ -24,11 +24,11 @@ NOW = CatalogVersion()
 @pytest.mark.parametrize(
     ("comment", "migrated"),
     [
-        (None, 7),
-        ("a user's words", 7),
-        ("Boreal itself; catalogs 2 with module", 7),
-        ("Boreal itself; catalogs 5", 7),
-        ("Boreal itself; catalogs 6 with module", 7),
+        (None, 8),
+        ("a user's words", 8),
+        ("Boreal itself; catalogs 2 with module", 8),
+        ("Boreal itself; catalogs 5", 8),
+        ("Boreal itself; catalogs 7 with module", 8),
         ("Boreal itself; catalogs 99", 99),
     ],
 )
@@ -38,7 +38,7 @@ def test_versions_that_need_a_migration(comment, migrated):
     assert str(version.migrated()) == f"Boreal itself; catalogs {migrated} with module"
 
 
-@pytest.mark.parametrize("number", [7, 99])
+@pytest.mark.parametrize("number", [8, 99])
 def test_a_current_or_newer_version_is_left_alone(number):
     version = CatalogVersion.parse(f"Boreal itself; catalogs {number} with module")
     assert version == version.migrated()
