@@ -145,3 +145,12 @@ async def test_the_cache_states_the_lsn_of_its_oldest_page(tmp_path: Path) -> No
         planner.requested(request(900, fork=CATALOG))
         await until_async((tmp_path / "pages.shelf-1").exists)
     assert struct.unpack_from("=QQI", (tmp_path / "pages.shelf-1").read_bytes()) == (0, 700, 6)
+
+
+async def test_a_request_during_shutdown_starts_no_prefetch(tmp_path: Path) -> None:
+    make_files(tmp_path, CATALOG, OTHER)
+    async with planning(Storage(), tmp_path) as (planner, _):
+        await planner.close()
+        before = asyncio.all_tasks()
+        planner.requested(request(100, fork=CATALOG))
+        assert asyncio.all_tasks() == before

@@ -72,9 +72,11 @@ class PrefetchPlanner:
         self._tasks: set[asyncio.Task[None]] = set()
         self._idle_timer: asyncio.TimerHandle | None = None
         self._missed_at = 0.0
+        self._closed = False
 
     async def close(self) -> None:
-        """Cancel all prefetching."""
+        """Cancel all prefetching. The page service closes later, and may still report requests."""
+        self._closed = True
         if self._idle_timer is not None:
             self._idle_timer.cancel()
         for task in self._tasks:
@@ -83,6 +85,8 @@ class PrefetchPlanner:
 
     def requested(self, request: ShimRequest) -> None:
         """Observe a request of the shim, before it is answered."""
+        if self._closed:
+            return
         if request.operation is Operation.TRUNCATE:
             if request.in_recovery:
                 self._truncated_at = max(self._truncated_at, request.lsn)
