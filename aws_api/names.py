@@ -12,6 +12,10 @@ from aws_api.wire.errors import AwsError
 
 ACCOUNT: Final = "111122223333"
 """The only account: the number that AWS's documentation uses."""
+STANDALONE: Final = "db:"
+BRANCH: Final = "branch:"
+"""An RDS instance and a branch are DB clusters inside, and a DB snapshot is a cluster snapshot.
+These prefixes keep their identifiers apart from all that users can choose."""
 _IDENTIFIER = re.compile(r"[a-z](-?[a-z0-9]){0,62}")
 _LONGEST_CATALOG_NAME = 31
 
@@ -19,7 +23,7 @@ _LONGEST_CATALOG_NAME = 31
 def new_identifier(parameter: str, given: str) -> str:
     """Validate the identifier of a new resource, and lower its case as AWS does."""
     name = given.lower()
-    if not _IDENTIFIER.fullmatch(name):
+    if not (_IDENTIFIER.fullmatch(name) or is_internal(name)):
         raise AwsError(
             "InvalidParameterValue",
             f"The parameter {parameter} is not a valid identifier. Identifiers must begin with a "
@@ -29,8 +33,14 @@ def new_identifier(parameter: str, given: str) -> str:
     return name
 
 
+def is_internal(identifier: str) -> bool:
+    """Whether it has one of the prefixes above. `rds.service` keeps users from giving such one."""
+    return identifier.startswith((STANDALONE, BRANCH))
+
+
 def catalog_name(identifier: str) -> str:
     """The catalog's name for a new cluster: its identifier, shortened by a hash if necessary."""
+    identifier = identifier.removeprefix(BRANCH).replace(":", "-")
     if len(identifier) <= _LONGEST_CATALOG_NAME:
         return identifier
     digest = hashlib.sha256(identifier.encode()).hexdigest()[:8]
@@ -39,13 +49,19 @@ def catalog_name(identifier: str) -> str:
 
 def snapshot_catalog_name(identifier: str) -> str:
     """The catalog's name for a new snapshot. Unlike AWS, it has one namespace for both kinds."""
-    return catalog_name(f"snapshot-{identifier.replace(':', '-')}")
+    return catalog_name(f"snapshot-{identifier}")
 
 
 def plain(given: str) -> str:
     """The identifier in a parameter that may be an identifier or an ARN."""
     # The identifier of an automated snapshot has a colon itself: `rds:app-2026-...`.
     return (given.split(":", 6)[-1] if given.startswith("arn:") else given).lower()
+
+
+def kind_of(given: str) -> str:
+    """The kind of resource in such a parameter, as in `arn`; empty for an identifier."""
+    parts = given.split(":", 6)
+    return parts[5] if len(parts) == 7 and parts[0] == "arn" else ""
 
 
 def region_of(given: str) -> str:
@@ -68,3 +84,9 @@ def resource_id(kind: str, seed: str = "") -> str:
 def arn(region: str, kind: str, name: str, service: str = "rds") -> str:
     """The ARN of a `cluster`, `db`, `cluster-snapshot`, `subgrp`, `cluster-pg`, `pg` ..."""
     return f"arn:aws:{service}:{region}:{ACCOUNT}:{kind}:{name}"
+
+
+def database_arn(region: str, identifier: str) -> str:
+    """The ARN of a DB cluster, or of the RDS instance or the branch that it stands for."""
+    kind, _, name = identifier.rpartition(":")
+    return arn(region, kind or "cluster", name)

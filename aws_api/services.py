@@ -30,7 +30,7 @@ from aws_api.insights.store import InsightsStore
 from aws_api.logs import exports
 from aws_api.logs.service import CloudWatchLogs
 from aws_api.logs.store import LogStore
-from aws_api.rds import backup_deletions, reconciler
+from aws_api.rds import backup_deletions, branches, reconciler
 from aws_api.rds.context import RdsContext
 from aws_api.rds.data_api_targets import target
 from aws_api.rds.events import calls as event_calls
@@ -113,6 +113,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             partial(reconciler.run, context),
             partial(reconciler.keep_backups, context),
             partial(backup_deletions.run, context),
+            partial(branches.run_expiry, context),
             MetricCollector(context, metrics).run,
             partial(global_database.collect, context, metrics),
             partial(integrations.collect, context, metrics),

@@ -10,6 +10,8 @@ from boreal.instance_size import Size
 
 _NAME: Final = re.compile(r"db\.([a-z0-9]+)\.(medium|large|([1-9]\d?)?xlarge)", re.ASCII)
 _AURORAS_FAMILY: Final = re.compile(r"([rtx])\d[a-z]*", re.ASCII)
+_SMALL: Final = re.compile(r"db\.t\d[a-z]*\.(micro|small)", re.ASCII)
+_GENERAL_PURPOSE: Final = re.compile(r"m\d[a-z]*", re.ASCII)
 _MIB_PER_SHARE: Final = {"t": 4096, "r": 8192, "x": 16_384}
 _R6G: Final = ("db.r6g.large", *(f"db.r6g.{n}xlarge" for n in ("", 2, 4, 8, 12, 16)))
 
@@ -45,6 +47,16 @@ def size_of_class(name: str) -> Size | None:
     """None if Aurora has no such provisioned class."""
     parsed = parse_class(name)
     return parsed.size if parsed else None
+
+
+def size_of_rds_class(name: str) -> Size | None:
+    """As `size_of_class`, with those that only RDS instances can have: m, micro and small."""
+    if found := _SMALL.fullmatch(name):
+        return Size(cpus=2, memory_mib=1024 if found[1] == "micro" else 2048)
+    parsed = parse_class(name)
+    if parsed and _GENERAL_PURPOSE.fullmatch(parsed.family):
+        return Size(cpus=parsed.shares, memory_mib=parsed.shares * 4096)
+    return size_of_class(name)
 
 
 def covering_class(size: Size) -> str:

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import re
 import zlib
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from boreal.errors import BadUsage
 
+if TYPE_CHECKING:
+    from boreal.rpc.generated.regions_pb2 import GlobalCluster
+
 DEFAULT_REGION: Final = "us-west-2"
 MAX_SECONDARIES: Final = 5
+SAME_REGION: Final = "same-region"
+"""The region of a read replica that is in its source's fleet, in the record of the two. A record
+tells its members apart by region, and no fleet can have this name."""
 RPO_SETTING: Final = "rds.global_db_rpo"
 MAX_RPO_S: Final = 2**31 - 1
 
@@ -32,6 +38,12 @@ def check_region(name: str) -> str:
     if not _NAME.fullmatch(name):
         raise BadUsage(f"{name[:40]!r} is no region's name; use one such as us-east-2 or eu-west-2")
     return name
+
+
+def member_region(record: GlobalCluster, uid: str, fleet_region: str) -> str:
+    """The region under which `record` lists the cluster with this uid, of the given fleet."""
+    is_beside = any((each.region, each.uid) == (SAME_REGION, uid) for each in record.members)
+    return SAME_REGION if is_beside else fleet_region
 
 
 def region_number(name: str) -> int:

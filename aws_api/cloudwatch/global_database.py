@@ -12,11 +12,15 @@ from aws_api.cloudwatch.model import RDS, Rollup, Sample, StatisticSet
 from aws_api.cloudwatch.store import MetricStore
 from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import Cluster
+from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import BorealError
+from boreal.regions import SAME_REGION
 from boreal.rpc.generated.regions_pb2 import MemberState
 
 _WRITE_IO_BYTES: Final = 4096
 _STALE_S: Final = 3 * PERIOD_S
+_REPLICA_LAG: Final = {POSTGRES: "RDSToAuroraPostgreSQLReplicaLag", MYSQL: "AuroraBinlogReplicaLag"}
+"""The only metric of an RDS instance's Aurora read replica."""
 
 
 async def collect(context: RdsContext, store: MetricStore) -> NoReturn:
@@ -45,7 +49,7 @@ async def _collect_once(
         each.record.uid: member
         for each in listing.clusters
         for member in each.members
-        if member.region == listing.region
+        if member.region in {listing.region, SAME_REGION} - {each.record.primary}
     }
     found: list[Sample] = []
     for cluster in secondaries:
@@ -65,8 +69,8 @@ def samples(
     def sample(name: str, unit: str, value: float, rollup: Rollup = Rollup.MEAN) -> Sample:
         return Sample(
             namespace=RDS,
-            name=f"AuroraGlobalDB{name}",
-            dimension_sets=((own,), (own, source)),
+            name=name if now.region == SAME_REGION else f"AuroraGlobalDB{name}",
+            dimension_sets=((own,),) if now.region == SAME_REGION else ((own,), (own, source)),
             unit=unit,
             time_s=time_s,
             values=StatisticSet.of(value),
@@ -74,6 +78,10 @@ def samples(
         )
 
     if time_s - now.reported_unix_us / 1e6 > _STALE_S:
+        return
+    if now.region == SAME_REGION:
+        if now.stage == MemberState.FOLLOWING:
+            yield sample(_REPLICA_LAG[cluster.engine.catalog_name], "Seconds", now.lag_us / 1e6)
         return
     if now.stage == MemberState.FOLLOWING:
         visible_us = now.lag_us + max(

@@ -10,7 +10,13 @@ from aws_api.wire.errors import AwsError
 from boreal.engines import POSTGRES
 
 ENGINES: Final = (postgres.ENGINE, mysql.ENGINE)
-FAMILIES: Final = {family.name: (each, family) for each in ENGINES for family in each.families}
+RDS_ENGINES: Final = {each.name: each for each in (postgres.RDS_ENGINE, mysql.RDS_ENGINE)}
+"""Those of RDS instances, by name."""
+FAMILIES: Final = {
+    family.name: (each, family)
+    for each in (*ENGINES, *RDS_ENGINES.values())
+    for family in each.families
+}
 """By the name of a parameter group family."""
 _IN_CATALOG: Final = {each.catalog_name: each for each in ENGINES}
 
@@ -21,7 +27,16 @@ def named(name: str) -> Engine:
         if each.name == name:
             return each
     known = " and ".join(each.name for each in ENGINES)
-    raise AwsError("InvalidParameterValue", f"Invalid DB engine: {name}. Boreal has {known}.")
+    raise AwsError(
+        "InvalidParameterValue",
+        f"Invalid DB engine: {name}. Boreal has {known} for DB clusters, and "
+        f"{' and '.join(RDS_ENGINES)} for DB instances without a cluster.",
+    )
+
+
+def rds_of(engine: Engine) -> Engine:
+    """The engine of the RDS instances that migrate to an Aurora engine."""
+    return next(each for each in RDS_ENGINES.values() if each.catalog_name == engine.catalog_name)
 
 
 def in_catalog(name: str) -> Engine:

@@ -66,7 +66,7 @@ class Family:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Engine:
-    """An Aurora engine."""
+    """An engine of Aurora, or the one of RDS that migrates to it."""
 
     name: str
     catalog_name: str
@@ -94,6 +94,15 @@ class Engine:
     def default_version(self) -> str:
         """The version of a cluster that names none."""
         return self.families[-1].versions[-1]
+
+    @property
+    def is_aurora(self) -> bool:
+        """Whether DB clusters have it. Else RDS instances do."""
+        return self.name.startswith("aurora")
+
+    def family_like(self, other: Family) -> Family:
+        """Its family with the major version of another engine's."""
+        return next(each for each in self.families if each.major == other.major)
 
     def family_of(self, version: str) -> Family:
         """The family of an `EngineVersion`. Raises AwsError."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final
 
 import pymysql
@@ -149,4 +150,17 @@ ENGINE: Final = Engine(
     reserved_usernames=re.compile(r"(?i)(rds|boreal_).*"),
     check_database=_check_database,
     apply_master_user=_apply_master_user,
+)
+RDS_ENGINE: Final = replace(
+    ENGINE,
+    name="mysql",
+    families=tuple(
+        replace(
+            each,
+            name=f"mysql{each.major}",
+            accepted=re.compile(rf"{re.escape(each.major)}(\.\d{{1,2}})?", re.ASCII),
+            versions=(version,),
+        )
+        for each, version in zip(ENGINE.families, ("8.0.42", "8.4.7"), strict=True)
+    ),
 )

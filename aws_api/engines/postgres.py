@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -221,4 +221,9 @@ ENGINE: Final = Engine(
     reserved_usernames=re.compile(r"(?i:rdsadmin|boreal_admin|admin|public|user|none)|(pg_|rds).*"),
     check_database=lambda _: None,  # a quoted identifier can be any text
     apply_master_user=_apply_master_user,
+)
+RDS_ENGINE: Final = replace(
+    ENGINE,
+    name="postgres",
+    families=tuple(replace(each, name=f"postgres{each.major}") for each in ENGINE.families),
 )

@@ -61,8 +61,10 @@ async def forget_deleted(context: RdsContext, store: LogStore) -> NoReturn:
 
 
 def _destination(instance: Instance, log_type: str) -> Destination:
+    cluster = instance.cluster
+    owner = f"instance/{instance.name}" if cluster.is_standalone else f"cluster/{cluster.name}"
     return Destination(
-        group=f"/aws/rds/cluster/{instance.cluster.name}/{log_type}",
+        group=f"/aws/rds/{owner.replace(':', '-')}/{log_type}",
         stream=instance.name + _STREAM_SUFFIXES.get(log_type, ""),
     )
 

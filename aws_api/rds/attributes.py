@@ -28,6 +28,19 @@ class Transition:
     """Unix time; 0 while the cluster is being restored, which has no time limit."""
 
 
+@dataclass(frozen=True, slots=True)
+class BranchFields:
+    """What makes a clone a branch. Stored as a list."""
+
+    name: str
+    root: str
+    """The resource id of its DB cluster."""
+    source: str
+    """The resource id of that, or of the branch that it was created from."""
+    expires_at: float
+    """Unix time."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ResourceFields:
     """The fields of a custom endpoint, which clusters, snapshots and instances have too."""
@@ -47,6 +60,7 @@ class ClusterFields(ResourceFields):
     database: str | None = None
     """None: that of the cluster's source."""
     set_up_at: float = 0.0
+    branch: BranchFields | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,6 +105,8 @@ def fields_of(spec: Spec) -> ResourceFields | GlobalClusterFields:
     known = {key: value for key, value in _stored(spec).items() if key in kind.__dataclass_fields__}
     if transition := known.get("transition"):
         known["transition"] = Transition(*transition[:2])
+    if branch := known.get("branch"):
+        known["branch"] = BranchFields(*branch[:4])
     return kind(**known)
 
 

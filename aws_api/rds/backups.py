@@ -61,7 +61,8 @@ def snapshot_spec(
     context: RdsContext, inventory: Inventory, cluster: Cluster, time_format: str
 ) -> ClusterSpec:
     """The spec of an automated snapshot of the cluster."""
-    name = f"rds:{cluster.name}-{describe.at(context.clock()):{time_format}}"
+    prefix, colon, owner = cluster.name.rpartition(":")
+    name = f"{prefix}{colon}rds:{owner}-{describe.at(context.clock()):{time_format}}"
     return provisioning.snapshot_spec(context, inventory, cluster, name, automated=True)
 
 

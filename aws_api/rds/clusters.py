@@ -12,6 +12,7 @@ from typing import Any, Final
 from aws_api import names
 from aws_api.rds import (
     backups,
+    branches,
     describe,
     maintenance,
     master_user,
@@ -27,7 +28,7 @@ from aws_api.rds.attributes import (
     set_options,
 )
 from aws_api.rds.context import Parameters, RdsContext, Result
-from aws_api.rds.filters import matches, with_identifier
+from aws_api.rds.filters import listed, with_identifier
 from aws_api.rds.global_database import members
 from aws_api.rds.options import SCALING
 from aws_api.rds.parameter_groups import CLUSTER, apply_group, check_group
@@ -58,7 +59,7 @@ async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
     """DescribeDBClusters."""
     asked = with_identifier(parameters, _NAME, "db-cluster-id")
     clusters = (await context.inventory()).clusters.values()
-    found = [each for each in clusters if matches(asked, _filter_values(each))]
+    found = listed(clusters, asked, _filter_values)
     if _NAME in parameters and not found:
         name = names.plain(parameters[_NAME])
         raise AwsError("DBClusterNotFoundFault", f"DBCluster {name} not found.")
@@ -203,6 +204,7 @@ async def delete(context: RdsContext, parameters: Parameters) -> Result:
     inventory = await context.inventory_with_archive()
     cluster = inventory.cluster(parameters[_NAME])
     _check_deletable(context, cluster, parameters)
+    branches.check_no_branches(inventory, cluster, "InvalidDBClusterStateFault")
     shown = await describe.cluster(context, cluster)
     last = _last_snapshots(context, inventory, cluster, parameters)
     for each, private in last[1:]:  # the catalog takes only one after the last commit
@@ -249,7 +251,7 @@ def _check_no_member(cluster: Cluster) -> None:
     if membership.primary:
         raise AwsError(
             "InvalidDBClusterStateFault",
-            f"{cluster.name} has read replicas in other regions. Promote or delete them first.",
+            f"{cluster.name} has read replicas. Promote or delete them first.",
         )
 
 
@@ -274,7 +276,8 @@ def _check_deletable(context: RdsContext, cluster: Cluster, parameters: Paramete
             "Cannot delete protected Cluster, please disable deletion protection and try again.",
         )
     # Terraform does not know the readers that auto scaling added, and could never destroy it.
-    if any(each.status != DELETING and not each.is_auto_scaled for each in cluster.instances):
+    staying = (each for each in cluster.instances if each.status != DELETING)
+    if not (cluster.is_internal or all(each.is_auto_scaled for each in staying)):
         raise AwsError(
             "InvalidDBClusterStateFault",
             "Cluster cannot be deleted, it still contains DB instances in non-deleting state.",

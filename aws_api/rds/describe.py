@@ -6,20 +6,29 @@ from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
-from aws_api import tags
-from aws_api.names import arn, plain
+from aws_api import names, tags
+from aws_api.engines.interface import Family
 from aws_api.rds import auto_upgrade, monitoring, restore_windows, storage_types
 from aws_api.rds.context import RdsContext
 from aws_api.rds.global_database.lookup import member_fields
-from aws_api.rds.options import AUTO_UPGRADE, CLUSTER_GROUP, WINDOW
-from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance, Snapshot
+from aws_api.rds.options import AUTO_UPGRADE, CLUSTER_GROUP, STANDALONE, WINDOW
+from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Database, Instance, Snapshot
 from aws_api.rds.validation import CERTIFICATES
 from boreal.errors import BorealError
 from boreal.names import INSTANCE_NAMES
 
 _ZONES: Final = ("a", "b", "c")
-_RESHAPED = {"VpcSecurityGroupIds", "DBSubnetGroupName", CLUSTER_GROUP, "DBParameterGroupName"}
+_RESHAPED: Final = {
+    *("VpcSecurityGroupIds", "DBSubnetGroupName", "DBParameterGroupName"),
+    *(CLUSTER_GROUP, STANDALONE),
+}
 """Options that responses show in another form."""
+_OF_STANDALONE: Final = (
+    *("DeletionProtection", "CopyTagsToSnapshot", "KmsKeyId", "EngineLifecycleSupport"),
+)
+"""Further options of its cluster that an RDS instance shows."""
+_OF_LIVE: Final = ("DBInstanceClass", "MaxAllocatedStorage")
+"""Options of an RDS instance that its snapshots do not show."""
 
 
 def at(unix_s: float) -> datetime:
@@ -65,9 +74,9 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         "MultiAZ": len(record.instances) > 1,
         "AllocatedStorage": 1,
         "AvailabilityZones": zones(context),
-        "DBClusterParameterGroup": _group(record, options.get(CLUSTER_GROUP)),
+        "DBClusterParameterGroup": _group(record.family, options.get(CLUSTER_GROUP)),
         "DBSubnetGroup": options.get("DBSubnetGroupName", "default"),
-        "VpcSecurityGroups": _security_groups(record),
+        "VpcSecurityGroups": security_groups(record),
         "DBClusterMembers": [_member(each, pending) for each in record.instances],
         "AssociatedRoles": [],
         "HostedZoneId": "Z0LOCALHOST",
@@ -119,17 +128,18 @@ async def _restorable_times(context: RdsContext, record: Cluster) -> dict[str, d
     return shown
 
 
-def _group(record: Cluster, chosen: str | None) -> str:
+def _group(family: Family, chosen: str | None) -> str:
     """A default group follows a major version upgrade."""
-    name = plain(chosen or "default.")
-    return record.family.default_group if name.startswith("default.") else name
+    name = names.plain(chosen or "default.")
+    return family.default_group if name.startswith("default.") else name
 
 
 def _plain_options(options: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in options.items() if key not in _RESHAPED}
 
 
-def _security_groups(record: Cluster) -> list[dict[str, str]]:
+def security_groups(record: Cluster) -> list[dict[str, str]]:
+    """Its VpcSecurityGroups."""
     groups = record.options.get("VpcSecurityGroupIds", ())
     return [{"VpcSecurityGroupId": each, "Status": "active"} for each in groups]
 
@@ -171,7 +181,7 @@ def instance(
         "AvailabilityZone": _zone(context, record),
         "CACertificateIdentifier": CERTIFICATES[0],
         "DBName": owner.database or None,
-        "OptionGroupMemberships": [{"OptionGroupName": _option_group(owner), "Status": "in-sync"}],
+        "OptionGroupMemberships": [{"OptionGroupName": option_group(owner), "Status": "in-sync"}],
         "PendingModifiedValues": {},
         "ReadReplicaDBInstanceIdentifiers": [],
         "AssociatedRoles": [],
@@ -188,10 +198,12 @@ def instance(
         "NetworkType": "IPV4",
         "DbInstancePort": 0,
         "DBSecurityGroups": [],
-        "VpcSecurityGroups": _security_groups(owner),
+        "VpcSecurityGroups": security_groups(owner),
         "DBParameterGroups": [
             {
-                "DBParameterGroupName": _group(owner, record.options.get("DBParameterGroupName")),
+                "DBParameterGroupName": _group(
+                    owner.instance_family, record.options.get("DBParameterGroupName")
+                ),
                 "ParameterApplyStatus": _apply_status(record, pending),
             }
         ],
@@ -203,14 +215,38 @@ def instance(
     }
     if record.monitoring.interval_s:
         stream = f"RDSOSMetrics:log-stream:{record.resource_id}"
-        shown["EnhancedMonitoringResourceArn"] = arn(context.region, "log-group", stream, "logs")
+        shown["EnhancedMonitoringResourceArn"] = names.arn(
+            context.region, "log-group", stream, "logs"
+        )
     if (placed := placement.instances.get(record.spec.name)) and (address := placed.host):
         shown["Endpoint"] = {
             "Address": address,
             "Port": placed.port or placement.port,
             "HostedZoneId": "Z0LOCALHOST",
         }
+    if owner.is_standalone:
+        shown |= _standalone(context, owner) | {"DBInstanceClass": shown["DBInstanceClass"]}
     return shown
+
+
+def _standalone(context: RdsContext, owner: Cluster) -> dict[str, Any]:
+    """Where an RDS instance differs from a member of a DB cluster."""
+    placement, secret = owner.state.placement, context.private(owner.key).secret
+    clusters = context.watched.clusters.values() if context.watched else ()
+    uid = owner.state.membership.global_uid
+    replicas = (x for x in clusters if x.is_secondary and x.state.membership.global_uid == uid)
+    endpoint = {"Address": placement.writer_host, "Port": placement.port}
+    return {
+        **dict.fromkeys(("DBClusterIdentifier", "PromotionTier")),
+        "Engine": owner.instance_engine.name,
+        **owner.options[STANDALONE],
+        **{name: owner.options.get(name) for name in _OF_STANDALONE},
+        "Endpoint": {**endpoint, "HostedZoneId": "Z0LOCALHOST"} if placement.writer_host else None,
+        "MasterUserSecret": {"SecretArn": secret, "SecretStatus": "active"} if secret else None,
+        "ReadReplicaDBClusterIdentifiers": [each.name for each in replicas if uid],
+        "BackupTarget": "region",
+        "DedicatedLogVolume": False,
+    }
 
 
 def _zone(context: RdsContext, record: Instance) -> str:
@@ -219,8 +255,9 @@ def _zone(context: RdsContext, record: Instance) -> str:
     return zones(context)[INSTANCE_NAMES.index(name) % len(_ZONES) if name in INSTANCE_NAMES else 0]
 
 
-def _option_group(record: Cluster) -> str:
-    return f"default:{record.engine.name}-{record.family.major.replace('.', '-')}"
+def option_group(record: Database) -> str:
+    """The name of the default option group of its instances. There is no other."""
+    return f"default:{record.instance_engine.name}-{record.family.major.replace('.', '-')}"
 
 
 def subnet_group(
@@ -248,31 +285,59 @@ def subnet_group(
     }
 
 
-def snapshot(context: RdsContext, record: Snapshot) -> dict[str, Any]:
-    """A DBClusterSnapshot."""
+def _any_snapshot(record: Snapshot) -> dict[str, Any]:
+    """The members that both kinds of snapshots have."""
     options = record.options
     return {
+        "SnapshotCreateTime": at(record.created_at),
+        "SnapshotType": "automated" if record.automated else "manual",
+        "Status": record.status,
+        "PercentProgress": 100 if record.status == AVAILABLE else _percent_copied(record),
+        "Engine": record.instance_engine.name,
+        "EngineVersion": options["EngineVersion"],
+        "LicenseModel": record.engine.license_model,
+        "MasterUsername": record.master_username,
+        "AllocatedStorage": 1,
+        "VpcId": "vpc-loopback",
+        "StorageType": options["StorageType"],
+        "IAMDatabaseAuthenticationEnabled": options["IAMDatabaseAuthenticationEnabled"],
+        "TagList": tags.listed(record.spec.tags),
+    }
+
+
+def snapshot(context: RdsContext, record: Snapshot) -> dict[str, Any]:
+    """A DBClusterSnapshot."""
+    return {
+        **_any_snapshot(record),
         "DBClusterSnapshotIdentifier": record.name,
         "DBClusterSnapshotArn": context.arn("cluster-snapshot", record.name),
         "DBClusterIdentifier": record.cluster,
         "DbClusterResourceId": record.cluster_resource_id,
         "ClusterCreateTime": at(record.cluster_created_at),
-        "SnapshotCreateTime": at(record.created_at),
-        "SnapshotType": "automated" if record.automated else "manual",
-        "Status": record.status,
-        "PercentProgress": 100 if record.status == AVAILABLE else _percent_copied(record),
         "SourceDBClusterSnapshotArn": record.copied_from or None,
-        "Engine": record.engine.name,
         "EngineMode": "provisioned",
-        "EngineVersion": options["EngineVersion"],
-        "LicenseModel": record.engine.license_model,
-        "MasterUsername": record.master_username,
-        "AllocatedStorage": 1,
         "Port": 0,
-        "VpcId": "vpc-loopback",
-        "StorageEncrypted": options["StorageEncrypted"],
-        "StorageType": options["StorageType"],
-        "IAMDatabaseAuthenticationEnabled": options["IAMDatabaseAuthenticationEnabled"],
+        "StorageEncrypted": record.options["StorageEncrypted"],
         "AvailabilityZones": zones(context),
-        "TagList": tags.listed(record.spec.tags),
+    }
+
+
+def db_snapshot(context: RdsContext, record: Snapshot) -> dict[str, Any]:
+    """A DBSnapshot."""
+    name = record.name.removeprefix(names.STANDALONE)
+    return {
+        **_any_snapshot(record),
+        **{key: value for key, value in record.options[STANDALONE].items() if key not in _OF_LIVE},
+        "DBSnapshotIdentifier": name,
+        "DBSnapshotArn": context.arn("snapshot", name),
+        "DBInstanceIdentifier": record.cluster.removeprefix(names.STANDALONE),
+        "InstanceCreateTime": at(record.cluster_created_at),
+        "DbiResourceId": names.resource_id("db", record.cluster_resource_id),
+        "Port": record.engine.port,
+        "AvailabilityZone": zones(context)[0],
+        "OptionGroupName": option_group(record),
+        "Encrypted": record.options["StorageEncrypted"],
+        "KmsKeyId": record.options.get("KmsKeyId"),
+        "ProcessorFeatures": [],
+        "SnapshotTarget": "region",
     }

@@ -74,7 +74,7 @@ async def delete(context: RdsContext, parameters: Parameters) -> Result:
 async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
     """DescribeDBClusterEndpoints."""
     inventory, given = await context.inventory(), parameters.get("DBClusterIdentifier")
-    clusters = [inventory.cluster(given)] if given else inventory.clusters.values()
+    clusters = [inventory.cluster(given)] if given else inventory.listed_clusters
     asked = with_identifier(parameters, _NAME, "db-cluster-endpoint-id")
     return {
         "DBClusterEndpoints": [

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, TypeVar
 
-from aws_api.names import plain
+from aws_api.names import is_internal, plain
+from aws_api.rds.resources import Resource
 from aws_api.wire.errors import AwsError
+
+_R = TypeVar("_R", bound=Resource)
 
 
 def with_identifier(parameters: Mapping[str, Any], name: str, key: str) -> Mapping[str, Any]:
@@ -33,3 +36,17 @@ def matches(parameters: Mapping[str, Any], values_of: Mapping[str, str]) -> bool
         if values_of[each["Name"]] not in {plain(value) for value in each["Values"]}:
             return False
     return True
+
+
+def listed(
+    resources: Iterable[_R],
+    parameters: Mapping[str, Any],
+    values_of: Callable[[_R], Mapping[str, str]],
+) -> list[_R]:
+    """The resources that match. Internal ones need a filter with an internal identifier, by which
+    the console and `boreal top` find them.
+    """
+    filters = parameters.get("Filters", ())
+    shows_internal = any(is_internal(value) for each in filters for value in each["Values"])
+    found = (each for each in resources if matches(parameters, values_of(each)))
+    return [each for each in found if shows_internal or not each.is_internal]

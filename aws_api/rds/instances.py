@@ -15,13 +15,22 @@ from aws_api.rds.attributes import (
     set_options,
 )
 from aws_api.rds.context import Parameters, RdsContext, Result
-from aws_api.rds.filters import matches, with_identifier
+from aws_api.rds.filters import listed, with_identifier
 from aws_api.rds.parameter_groups import INSTANCE, apply_instance_group, check_group
 from aws_api.rds.refusals import require_managed, require_monitoring_role, require_runtime
-from aws_api.rds.resources import AVAILABLE, DELETING, SERVERLESS, STOPPED, Cluster, Instance
+from aws_api.rds.resources import (
+    AVAILABLE,
+    DELETING,
+    SERVERLESS,
+    STOPPED,
+    Cluster,
+    Instance,
+    Inventory,
+)
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
+from boreal.instance_class import size_of_class, size_of_rds_class
 from boreal.names import DEFAULT_TIER, FIRST, LAST_TIER, MAX_INSTANCES
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import InstanceSpec
@@ -39,11 +48,12 @@ _CLUSTER_OPTIONS: Final = frozenset(
 _log = logs.Log()
 
 
-def _accept(context: RdsContext, cluster: Cluster, parameters: Parameters) -> dict[str, Any]:
+def accept(context: RdsContext, cluster: Cluster, parameters: Parameters) -> dict[str, Any]:
+    """The options to store for an instance of the cluster. Raises AwsError."""
     handled = {_NAME, "DBClusterIdentifier", "Engine", "LicenseModel", "Tags", "TagSpecifications"}
     handled |= {*_CLUSTER_OPTIONS, *monitoring.PARAMETERS}
     given = options.accept(parameters, options.INSTANCE, handled)
-    _check_engine(cluster.engine, parameters)
+    _check_engine(cluster.instance_engine, parameters)
     for name in _CLUSTER_OPTIONS & parameters.keys():
         stored = options.RESPONSE_NAMES.get(name, name)
         value = validation.normalize(name, parameters[name])
@@ -54,14 +64,10 @@ def _accept(context: RdsContext, cluster: Cluster, parameters: Parameters) -> di
                 "DB Cluster.",
             )
     if options.INSTANCE_GROUP in given:
-        check_group(context, INSTANCE, given[options.INSTANCE_GROUP], cluster.family)
+        check_group(context, INSTANCE, given[options.INSTANCE_GROUP], cluster.instance_family)
     chosen = given.get("DBInstanceClass")
-    if chosen is not None and chosen != SERVERLESS and not sizes.of_class(chosen):
-        raise AwsError(
-            "InvalidParameterValue",
-            f"Invalid DB Instance class: {chosen}. There are db.serverless and the r, t and x "
-            "classes, such as db.r6g.large.",
-        )
+    if chosen is not None:
+        _check_class(chosen, cluster)
     if chosen == SERVERLESS and not cluster.options.get(options.SCALING):
         raise AwsError(
             "InvalidParameterCombination",
@@ -71,6 +77,19 @@ def _accept(context: RdsContext, cluster: Cluster, parameters: Parameters) -> di
     if not 0 <= given.get("PromotionTier", DEFAULT_TIER) <= LAST_TIER:
         raise AwsError("InvalidParameterValue", f"PromotionTier is 0 to {LAST_TIER}.")
     return given
+
+
+def _check_class(name: str, cluster: Cluster) -> None:
+    if cluster.is_standalone:
+        is_known, known = bool(size_of_rds_class(name)), "the m, r, t and x classes"
+    else:
+        is_known = name == SERVERLESS or bool(size_of_class(name))
+        known = "db.serverless and the r, t and x classes"
+    if not is_known:
+        raise AwsError(
+            "InvalidParameterValue",
+            f"Invalid DB Instance class: {name}. There are {known}, such as db.r6g.large.",
+        )
 
 
 def _monitoring(
@@ -100,9 +119,7 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
     async with context.naming_lock:
         inventory = await context.inventory()
         require_runtime(inventory)
-        name = names.new_identifier(_NAME, parameters[_NAME])
-        if name in inventory.instances:
-            raise AwsError("DBInstanceAlreadyExistsFault", "DB Instance already exists")
+        name = free_name(inventory, parameters[_NAME])
         if "DBClusterIdentifier" not in parameters:
             raise AwsError(
                 "InvalidParameterCombination",
@@ -113,18 +130,32 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
         if len(cluster.instances) >= MAX_INSTANCES:
             message = f"A cluster has {MAX_INSTANCES} instances at the most."
             raise AwsError("InstanceQuotaExceededFault", message)
-        given = _accept(context, cluster, parameters)
-        new = new_spec(name, cluster.options, given)
-        set_options(new, _monitoring(context, cluster, new, parameters))
-        new.tags.update(given_tags(parameters))
-        set_fields(
-            new, transition=Transition("creating", 0 if cluster.is_restoring else context.clock())
-        )
-        if group := given.get(options.INSTANCE_GROUP):
-            await apply_instance_group(context, cluster, name, group)
-        cluster = await context.update(cluster, lambda spec: spec.instances.append(new))
-    created = next(each for each in reversed(cluster.instances) if each.name == name)
+        created = await add(context, cluster, name, parameters)
     return {"DBInstance": describe.instance(context, created)}
+
+
+def free_name(inventory: Inventory, given: str) -> str:
+    """The identifier for an instance, while `naming_lock` is held. Raises AwsError."""
+    name = names.new_identifier(_NAME, given)
+    if name in inventory.instances:
+        raise AwsError("DBInstanceAlreadyExistsFault", "DB Instance already exists")
+    return name
+
+
+async def add(context: RdsContext, cluster: Cluster, name: str, parameters: Parameters) -> Instance:
+    """Give a cluster an instance with the parameters of CreateDBInstance. Raises AwsError."""
+    given = accept(context, cluster, parameters)
+    new = new_spec(name, cluster.options, given)
+    set_options(new, _monitoring(context, cluster, new, parameters))
+    new.tags.update(given_tags(parameters))
+    since = 0 if cluster.is_restoring else context.clock()
+    set_fields(new, transition=Transition("creating", since))
+    if cluster.is_standalone:  # so that its snapshots can name it
+        set_fields(new, resource_id=names.resource_id("db", cluster.resource_id))
+    if group := given.get(options.INSTANCE_GROUP):
+        await apply_instance_group(context, cluster, name, group)
+    cluster = await context.update(cluster, lambda spec: spec.instances.append(new))
+    return next(each for each in reversed(cluster.instances) if each.name == name)
 
 
 def new_spec(
@@ -141,7 +172,7 @@ async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
     """DescribeDBInstances."""
     asked = with_identifier(parameters, _NAME, "db-instance-id")
     instances = (await context.inventory()).instances.values()
-    found = [each for each in instances if matches(asked, _filter_values(each))]
+    found = listed(instances, asked, _filter_values)
     if _NAME in parameters and not found:
         name = names.plain(parameters[_NAME])
         raise AwsError("DBInstanceNotFoundFault", f"DBInstance {name} not found.")
@@ -157,11 +188,12 @@ def _filter_values(instance: Instance) -> dict[str, str]:
         "db-instance-id": instance.name,
         "dbi-resource-id": instance.resource_id.lower(),
         "domain": "",
-        "engine": instance.cluster.engine.name,
+        "engine": instance.cluster.instance_engine.name,
     }
 
 
-def _check_status(instance: Instance, *allowed: str) -> None:
+def check_status(instance: Instance, *allowed: str) -> None:
+    """Raise AwsError unless the instance has one of these."""
     if instance.status not in allowed:
         message = f"Instance {instance.name} is {instance.status}."
         raise AwsError("InvalidDBInstanceStateFault", message)
@@ -175,8 +207,8 @@ def _restart(context: RdsContext, spec: InstanceSpec, status: str) -> None:
 async def modify(context: RdsContext, parameters: Parameters) -> Result:
     """ModifyDBInstance. Another class restarts the instance, as on Aurora."""
     instance = await context.instance(parameters[_NAME])
-    _check_status(instance, AVAILABLE, STOPPED)
-    given = _accept(context, instance.cluster, parameters)
+    check_status(instance, AVAILABLE, STOPPED)
+    given = accept(context, instance.cluster, parameters)
     if given.get("PromotionTier", instance.spec.tier) != instance.spec.tier:
         raise AwsError(
             "InvalidParameterCombination",
@@ -233,7 +265,7 @@ async def reboot(context: RdsContext, parameters: Parameters) -> Result:
     """RebootDBInstance."""
     instance = await context.instance(parameters[_NAME])
     require_managed(instance)
-    _check_status(instance, AVAILABLE)
+    check_status(instance, AVAILABLE)
     if parameters.get("ForceFailover"):
         raise AwsError(
             "InvalidParameterCombination",

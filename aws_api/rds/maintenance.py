@@ -29,7 +29,7 @@ _MINOR_VERSION: Final = re.compile(r"\d{1,4}\.\d{1,4}", re.ASCII)
 async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
     """DescribePendingMaintenanceActions. Only clusters have any."""
     inventory = await context.inventory()
-    clusters = list(inventory.clusters.values())
+    clusters = inventory.listed_clusters
     if given := parameters.get("ResourceIdentifier"):
         cluster = _cluster(inventory, given)
         clusters = [] if names_instance(given) else [cluster]
@@ -67,7 +67,7 @@ async def apply(context: RdsContext, parameters: Parameters) -> Result:
 
 def names_instance(given: str) -> bool:
     """Whether a ResourceIdentifier is the ARN of a DB instance. Any other names a DB cluster."""
-    return given.split(":")[5:6] == ["db"]
+    return names.kind_of(given) == "db"
 
 
 def _cluster(inventory: Inventory, given: str) -> Cluster:

@@ -14,12 +14,13 @@ from aws_api.rds.validation import MAXIMUM, MINIMUM
 from boreal.capacity import MAX_ACU
 
 _CLASSES: Final = ("db.serverless", "db.t4g.medium", "db.r6g.large", "db.r7g.large")
+_RDS_CLASSES: Final = ("db.t4g.micro", "db.t4g.medium", "db.m6g.large", "db.r6g.large")
 
 
 async def versions(context: RdsContext, parameters: Parameters) -> Result:
     """DescribeDBEngineVersions."""
     inventory, shown = await context.inventory(), []
-    for engine in engines.ENGINES:
+    for engine in _offered(parameters):
         builds = newer_builds(inventory, engine)
         found = [
             _version(engine, family, version, newer_builds(inventory, engine, version))
@@ -31,6 +32,12 @@ async def versions(context: RdsContext, parameters: Parameters) -> Result:
         default = [each for each in found if each["EngineVersion"] == engine.default_version]
         shown += (default or found[-1:]) if parameters.get("DefaultOnly") else found
     return {"DBEngineVersions": shown}
+
+
+def _offered(parameters: Parameters) -> Sequence[Engine]:
+    """Aurora's engines, unless one of RDS instances is asked for."""
+    of_instances = engines.RDS_ENGINES.get(parameters.get("Engine", ""))
+    return (of_instances,) if of_instances else engines.ENGINES
 
 
 def _matching(family: Family, asked: str, builds: Sequence[str] = ()) -> list[str]:
@@ -58,10 +65,10 @@ def _version(engine: Engine, family: Family, version: str, targets: Sequence[str
             }
             for each in targets
         ],
-        "ServerlessV2FeaturesSupport": {MINIMUM: 0, MAXIMUM: MAX_ACU},
+        "ServerlessV2FeaturesSupport": {MINIMUM: 0, MAXIMUM: MAX_ACU} if engine.is_aurora else None,
         "SupportedEngineModes": ["provisioned"],
         "SupportsReadReplica": True,
-        "SupportsGlobalDatabases": True,
+        "SupportsGlobalDatabases": engine.is_aurora,
         "SupportsParallelQuery": False,
         "SupportsLogExportsToCloudwatchLogs": True,
         "ExportableLogTypes": engine.log_types,
@@ -88,16 +95,18 @@ async def orderable(context: RdsContext, parameters: Parameters) -> Result:
                 "SupportsIAMDatabaseAuthentication": True,
                 "SupportsPerformanceInsights": True,
                 "SupportsEnhancedMonitoring": True,
-                "SupportsClusters": True,
-                "SupportsGlobalDatabases": True,
+                "SupportsClusters": engine.is_aurora,
+                "SupportsGlobalDatabases": engine.is_aurora,
                 "SupportedNetworkTypes": ["IPV4"],
                 "SupportedEngineModes": ["provisioned"],
             }
-            for engine in engines.ENGINES
+            for engine in _offered(parameters)
             if parameters["Engine"] == engine.name
             and any(_matching(f, parameters.get("EngineVersion", f.major)) for f in engine.families)
-            for each in _CLASSES
+            for each in (_CLASSES if engine.is_aurora else _RDS_CLASSES)
             if parameters.get("DBInstanceClass", each) == each
-            for storage_type in (storage_types.STANDARD, storage_types.IO_OPTIMIZED)
+            for storage_type in (
+                storage_types.OF_AURORA if engine.is_aurora else storage_types.OF_RDS
+            )
         ]
     }

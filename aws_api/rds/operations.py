@@ -90,7 +90,7 @@ def _check_no_member(cluster: Cluster, done: str) -> None:
     if cluster.state.HasField("membership"):
         raise AwsError(
             "InvalidDBClusterStateFault",
-            f"{cluster.name} is replicated between regions, and cannot be {done}. Remove it from "
+            f"{cluster.name} is replicated, and cannot be {done}. Remove it from "
             "its global cluster, or promote the read replicas, first.",
         )
 

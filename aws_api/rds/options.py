@@ -21,12 +21,17 @@ INSTANCE_GROUP: Final = "DBParameterGroupName"
 RETENTION: Final = "BackupRetentionPeriod"
 """A cluster's is `ClusterSpec.backup_retention_days`. A snapshot stores that of its cluster."""
 DEFAULT_RETENTION_DAYS: Final = 1
+STANDALONE: Final = "Standalone"
+"""Holds the options that only an RDS instance has, so that its snapshots have them too."""
+STANDALONE_RETENTION: Final = "StandaloneBackupRetentionPeriod"
+"""RETENTION of an RDS instance, which can be 0. Like STANDALONE it is no parameter of AWS's."""
 CLUSTER: Final = (
     *(RETENTION, "PreferredBackupWindow", WINDOW),
     *("VpcSecurityGroupIds", "DBSubnetGroupName", "AvailabilityZones", CLUSTER_GROUP, SCALING),
     *("EngineVersion", AUTO_UPGRADE, "EngineLifecycleSupport", "BacktrackWindow"),
     *("EnableIAMDatabaseAuthentication", "EnableHttpEndpoint", "DeletionProtection"),
     *("CopyTagsToSnapshot", "KmsKeyId", "StorageEncrypted", storage_types.OPTION),
+    *(STANDALONE, STANDALONE_RETENTION),
 )
 INSTANCE: Final = (
     *("DBInstanceClass", INSTANCE_GROUP, WINDOW, "PromotionTier"),
@@ -38,6 +43,7 @@ CROSS_REGION: Final = ("PreSignedUrl", "SourceRegion")
 RESPONSE_NAMES: Final = {
     "EnableIAMDatabaseAuthentication": "IAMDatabaseAuthenticationEnabled",
     "EnableHttpEndpoint": "HttpEndpointEnabled",
+    STANDALONE_RETENTION: RETENTION,
 }
 """Options that responses name differently. They are stored under those names."""
 DEFAULTS: Final[Mapping[str, Any]] = {
@@ -59,6 +65,8 @@ FIXED: Final[Mapping[str, Collection[Any]]] = {
     "NetworkType": ("IPV4",),
     "PubliclyAccessible": (False,),
     "MultiAZ": (False,),
+    **dict.fromkeys(("DedicatedLogVolume", "EnableCustomerOwnedIp", "MultiTenant"), (False,)),
+    "BackupTarget": ("region",),
     **dict.fromkeys(_FORWARDING, (False,)),
     "EnableLimitlessDatabase": (False,),
     "ApplyImmediately": (True, False),

@@ -56,7 +56,7 @@ async def apply_group(context: RdsContext, cluster: Cluster) -> None:
     if cluster.is_secondary:
         return
     chosen = _settings(context, cluster)
-    families = {each.name for each in cluster.engine.families}
+    families = {each.name for each in (*cluster.engine.families, *cluster.instance_engine.families)}
     groups = (each for each in context.records.every(Group) if each.family in families)
     of_any_group = {name for each in groups for name in each.values}
     of_any_group |= {name for each in cluster.engine.families for name in each.settings}
@@ -195,7 +195,8 @@ def _default(kind: _Kind, family: Family) -> Group:
 
 
 def _defaults(kind: _Kind) -> list[Group]:
-    return [_default(kind, family) for _, family in engines.FAMILIES.values()]
+    families = engines.FAMILIES.values()
+    return [_default(kind, family) for of, family in families if of.is_aurora or kind is INSTANCE]
 
 
 class ParameterGroups:
@@ -229,7 +230,13 @@ class ParameterGroups:
                     "InvalidParameterValue",
                     f"The parameter {each} must be provided and must not be blank.",
                 )
-        _, family = engines.family_named(parameters["DBParameterGroupFamily"])
+        engine, family = engines.family_named(parameters["DBParameterGroupFamily"])
+        if self._kind is CLUSTER and not engine.is_aurora:
+            raise AwsError(
+                "InvalidParameterValue",
+                f"ParameterGroupFamily {family.name} is of RDS instances. Use "
+                "CreateDBParameterGroup, or a family of Aurora.",
+            )
         name, description = parameters[self._name], parameters["Description"]
         return self._store_new(
             context, name, description, given_tags(parameters), _default(self._kind, family)

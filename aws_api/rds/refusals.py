@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import Final
 
 from aws_api.engines.interface import Engine
@@ -22,11 +23,21 @@ OF_ANY_REGION: Final[Mapping[str, str]] = {
 }
 """By operation: the parameter that may be the ARN of a linked region's resource."""
 
+OUTSIDE: Final = "To migrate a server or a backup from outside Boreal, use `boreal import`."
 _MONITORING: Final = "monitoring.rds.amazonaws.com"
 _OPT_IN: Final = (
     "With Docker Compose, `make compose-up RUNTIME=docker` lets the control plane start and stop "
     "containers; on Kubernetes, its option --runtime=kubernetes does."
 )
+
+
+@contextmanager
+def naming_import() -> Iterator[None]:
+    """The source that is not found within may be one on AWS, so add the remedy for that."""
+    try:
+        yield
+    except AwsError as error:
+        raise AwsError(error.code, f"{error.message} {OUTSIDE}") from error
 
 
 def require_runtime(inventory: Inventory, code: str = "InvalidDBClusterStateFault") -> None:

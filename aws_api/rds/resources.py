@@ -22,7 +22,7 @@ from boreal.capacity import MAX_ACU
 from boreal.client.capacity import PAUSE_AFTER_S
 from boreal.client.catalog import is_serving
 from boreal.client.upgrades import BUSY
-from boreal.instance_class import covering_class, size_of_class
+from boreal.instance_class import covering_class, size_of_rds_class
 from boreal.instance_size import Size
 from boreal.names import FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import (
@@ -55,7 +55,7 @@ def class_of(spec: InstanceSpec) -> str:
         return SERVERLESS
     stored = str(options_of(spec).get("DBInstanceClass", SERVERLESS))
     size = Size(cpus=spec.size.cpus, memory_mib=spec.size.memory_mib)
-    resized_elsewhere = spec.HasField("size") and size != size_of_class(stored)
+    resized_elsewhere = spec.HasField("size") and size != size_of_rds_class(stored)
     return covering_class(size) if resized_elsewhere else stored
 
 
@@ -94,6 +94,11 @@ class Resource:
     options: Mapping[str, Any]
     """By their names in responses."""
 
+    @property
+    def is_internal(self) -> bool:
+        """Whether it stands for a resource of another kind, and so is not listed with its own."""
+        return names.is_internal(self.name)
+
 
 @dataclass(slots=True, kw_only=True)
 class Database(Resource):
@@ -124,6 +129,21 @@ class Database(Resource):
     def family(self) -> Family:
         """The family of its version, to which its parameter groups belong."""
         return self.engine.family_of(self.options["EngineVersion"])
+
+    @property
+    def is_standalone(self) -> bool:
+        """Whether it stands for an RDS instance, or for a DB snapshot of one."""
+        return self.name.startswith(names.STANDALONE)
+
+    @property
+    def instance_engine(self) -> Engine:
+        """The engine that its instances are described with."""
+        return engines.rds_of(self.engine) if self.is_standalone else self.engine
+
+    @property
+    def instance_family(self) -> Family:
+        """The family of its instances' parameter groups."""
+        return self.instance_engine.family_like(self.family)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -315,8 +335,13 @@ class Inventory:
             by_uid[each.spec.uid] = found
         return [each for each in reversed(by_uid.values()) if each.archived]
 
+    @property
+    def listed_clusters(self) -> list[Cluster]:
+        """The DB clusters that do not stand for an RDS instance or a branch."""
+        return [each for each in self.clusters.values() if not each.is_internal]
+
     def cluster(self, given: str) -> Cluster:
-        """Find by identifier or ARN. Raises AwsError, as do the four below."""
+        """Find by identifier or ARN. Raises AwsError, as do those below."""
         return _find(self.clusters, given, "DBCluster")
 
     def instance(self, given: str) -> Instance:
@@ -335,6 +360,25 @@ class Inventory:
                 f"{', '.join(each.name for each in archived[:10])}.",
             )
         return _find(self.snapshots, given, "DBClusterSnapshot")
+
+    def db_snapshot(self, given: str, *, or_alias: bool = False) -> Snapshot:
+        """Find the snapshot of an RDS instance, as `snapshot` does."""
+        name = names.plain(given)
+        try:
+            return self.snapshot(names.STANDALONE + name, or_alias=or_alias)
+        except AwsError:
+            raise AwsError("DBSnapshotNotFoundFault", f"DBSnapshot {name} not found.") from None
+
+    def restorable_snapshot(self, given: str) -> Snapshot:
+        """Find the source of a DB cluster. As on AWS, only its ARN names a DB snapshot."""
+        find = self.db_snapshot if names.kind_of(given) == "snapshot" else self.snapshot
+        return find(given, or_alias=True)
+
+    def branch(self, given: str) -> Cluster:
+        """Find a branch by its ARN, or by the end of that."""
+        if found := self.clusters.get(names.BRANCH + names.plain(given)):
+            return found
+        raise AwsError("BranchNotFoundFault", f"Branch {names.plain(given)} not found.")
 
     def endpoint(self, given: str) -> Endpoint:
         """Find by identifier or ARN."""

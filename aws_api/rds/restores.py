@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from aws_api.rds import master_user, monitoring, options, provisioning, restore_windows, snapshots
 from aws_api.rds.context import Parameters, RdsContext, Result
-from aws_api.rds.refusals import require_runtime
+from aws_api.rds.refusals import naming_import, require_runtime
 from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Database, Inventory
 from aws_api.wire.errors import AwsError
 from boreal.client.recovery_target import RecoveryTarget
@@ -26,13 +26,17 @@ _HANDLED: Final = (
 _INHERITED: Final = ("EngineVersion", "StorageEncrypted", "KmsKeyId", options.RETENTION)
 
 
-async def from_snapshot(context: RdsContext, parameters: Parameters) -> Result:
-    """RestoreDBClusterFromSnapshot."""
+async def from_snapshot(
+    context: RdsContext, parameters: Parameters, *, then: provisioning.Step | None = None
+) -> Result:
+    """RestoreDBClusterFromSnapshot. `then` is as in `provisioning.create_cluster`."""
     inventory = await context.inventory_with_archive()
     require_runtime(inventory, _INVALID)
     handled = (*_HANDLED, "SnapshotIdentifier", "Engine", "DatabaseName")
     given = options.accept(parameters, options.CLUSTER, handled)
-    source = snapshots.usable(inventory, parameters["SnapshotIdentifier"], or_alias=True)
+    with naming_import():
+        found = inventory.restorable_snapshot(parameters["SnapshotIdentifier"])
+    source = snapshots.usable(found)
     if parameters["Engine"] != source.engine.name:
         raise AwsError(
             "InvalidParameterCombination",
@@ -40,7 +44,7 @@ async def from_snapshot(context: RdsContext, parameters: Parameters) -> Result:
             f"restored to {parameters['Engine']}.",
         )
     origin = _in_archive(source) if source.archived else provisioning.origin_of(source)
-    return await _restore(context, inventory, parameters, given, source, origin)
+    return await _restore(context, inventory, parameters, given, source, origin, then=then)
 
 
 async def to_time(context: RdsContext, parameters: Parameters) -> Result:
@@ -123,6 +127,8 @@ async def _restore(
     given: Mapping[str, Any],
     source: Database,
     origin: Origin,
+    *,
+    then: provisioning.Step | None = None,
 ) -> Result:
     """The new cluster has its source's databases, users and passwords. If a secret held the master
     password at that time, the new cluster gets its own secret with it.
@@ -148,5 +154,10 @@ async def _restore(
     as_of = origin.unix_us / 1e6 or context.clock()
     password = master_user.password_at(context, inventory, source, as_of)
     return await provisioning.create_cluster(
-        context, spec, password, managed=bool(password), needs_setup=database != source.database
+        context,
+        spec,
+        password,
+        managed=bool(password),
+        needs_setup=database != source.database,
+        then=then,
     )

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from aws_api.rds import (
     backups,
+    branches,
     certificates,
     clusters,
     db_log_files,
@@ -27,7 +28,9 @@ from aws_api.rds.context import Handler, RdsContext
 from aws_api.rds.global_database import calls as global_calls
 from aws_api.rds.global_database import role_changes
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, ParameterGroups
-from aws_api.rds.refusals import OF_ANY_REGION, require_own_region
+from aws_api.rds.refusals import OF_ANY_REGION, OUTSIDE, require_own_region
+from aws_api.rds.standalone import calls as standalone
+from aws_api.rds.standalone import snapshots as db_snapshots
 from aws_api.wire.errors import AwsError
 from aws_api.wire.signature import Caller
 from boreal.errors import BorealError, NotNow, RecoveryNeeded, UnknownOutcome, Unreachable
@@ -45,11 +48,21 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "DescribeDBClusterBacktracks": operations.backtracks,
     "EnableHttpEndpoint": partial(operations.set_http_endpoint, on=True),
     "DisableHttpEndpoint": partial(operations.set_http_endpoint, on=False),
-    "CreateDBInstance": instances.create,
+    "CreateDBInstance": standalone.create,
     "DescribeDBInstances": instances.describe_all,
-    "ModifyDBInstance": instances.modify,
-    "DeleteDBInstance": instances.delete,
+    "ModifyDBInstance": standalone.modify,
+    "DeleteDBInstance": standalone.delete,
     "RebootDBInstance": instances.reboot,
+    "StopDBInstance": standalone.stop,
+    "StartDBInstance": standalone.start,
+    "RestoreDBInstanceFromDBSnapshot": standalone.restore,
+    "CreateDBSnapshot": db_snapshots.create,
+    "DescribeDBSnapshots": db_snapshots.describe_all,
+    "DescribeDBSnapshotAttributes": db_snapshots.attributes,
+    "DeleteDBSnapshot": db_snapshots.delete,
+    "CreateBranch": branches.create,
+    "DescribeBranches": branches.describe_all,
+    "DeleteBranch": branches.delete,
     "CreateDBClusterSnapshot": snapshots.create,
     "DescribeDBClusterSnapshots": snapshots.describe_all,
     "DeleteDBClusterSnapshot": snapshots.delete,
@@ -94,6 +107,12 @@ HANDLERS: Final[Mapping[str, Handler]] = {
 }
 """With those of `events.calls`. Any other operation is refused."""
 
+_REMEDIES: Final = {
+    "CreateDBInstanceReadReplica": "CreateDBCluster with ReplicationSourceIdentifier makes an "
+    "Aurora read replica.",
+    "RestoreDBClusterFromS3": OUTSIDE,
+    "RestoreDBInstanceFromS3": OUTSIDE,
+}
 _MARKER_DIGITS: Final = 9
 _OVER_QUOTA: Final = {CLUSTERS: "DBClusterQuotaExceededFault", SNAPSHOTS: "SnapshotQuotaExceeded"}
 
@@ -109,7 +128,10 @@ async def handle(
     """Handle a call. Raises AwsError."""
     handler = handlers.get(operation)
     if handler is None:
-        raise AwsError("InvalidAction", f"Boreal has no {operation}.")
+        raise AwsError(
+            "InvalidAction", f"Boreal has no {operation}. {_REMEDIES.get(operation, '')}".strip()
+        )
+    validation.check_identifiers(operation, parameters)
     validation.check_sizes(operation, parameters)
     validation.check_counts(operation, parameters, strict=context.strict())
     # A fleet without links serves every region's name.

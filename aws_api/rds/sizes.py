@@ -12,13 +12,13 @@ from aws_api.rds.options import SCALING
 from aws_api.rds.resources import SERVERLESS, class_of, scaling_of
 from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
 from boreal.client.capacity import PAUSE_AFTER_S
-from boreal.instance_class import size_of_class
+from boreal.instance_class import size_of_rds_class
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec
 
 
 def of_class(name: str) -> InstanceSize | None:
-    """The size of a provisioned class; None if Aurora has no such class."""
-    size = size_of_class(name)
+    """The size of a provisioned class; None if RDS has no such class."""
+    size = size_of_rds_class(name)
     return InstanceSize(**asdict(size)) if size else None
 
 

@@ -11,7 +11,7 @@ from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
 from aws_api.rds.global_database import lookup
 from aws_api.rds.refusals import require_in_catalog
-from aws_api.rds.resources import AVAILABLE, STOPPED, Database, Inventory, Snapshot
+from aws_api.rds.resources import AVAILABLE, STOPPED, Database, Snapshot
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 
@@ -39,7 +39,7 @@ async def copy(context: RdsContext, parameters: Parameters) -> Result:
     inventory = await context.inventory_with_archive()
     region = _source_region(context, parameters, parameters[source_name])
     of_source = await lookup.inventory_of(context, region) if region else inventory
-    source = usable(of_source, parameters[source_name])
+    source = usable(of_source.snapshot(parameters[source_name]))
     require_in_catalog(source, "copied")
     encrypted = encryption(context, source, parameters)
     name = names.new_identifier(target_name, parameters[target_name])
@@ -69,9 +69,8 @@ def _source_region(context: RdsContext, parameters: Parameters, given: str) -> s
     return region
 
 
-def usable(inventory: Inventory, given: str, *, or_alias: bool = False) -> Snapshot:
-    """Find a snapshot that can be restored or deleted. Raises AwsError."""
-    snapshot = inventory.snapshot(given, or_alias=or_alias)
+def usable(snapshot: Snapshot) -> Snapshot:
+    """Return a snapshot that can be restored or deleted. Raises AwsError for any other."""
     if not snapshot.is_usable:
         raise AwsError(_INVALID_STATE, f"{snapshot.name} is {snapshot.status}.")
     return snapshot
@@ -113,6 +112,7 @@ async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
             describe.snapshot(context, each)
             for each in asked
             if cluster in {"", each.cluster}
+            and not each.is_internal
             and parameters.get("SnapshotType") in {None, _filter_values(each)["snapshot-type"]}
             and matches(parameters, _filter_values(each))
         ]
@@ -133,7 +133,7 @@ async def delete(context: RdsContext, parameters: Parameters) -> Result:
     inventory = await context.inventory_with_archive()
     snapshot = inventory.snapshot(parameters[_NAME])
     if not snapshot.spec.origin.source_region or snapshot.spec.deleting:  # a copy can be cancelled
-        usable(inventory, parameters[_NAME])
+        usable(snapshot)
     if snapshot.automated:
         message = "An automated snapshot is deleted when its retention period is over."
         raise AwsError(_INVALID_STATE, message)

@@ -11,6 +11,9 @@ from aws_api.wire.errors import AwsError
 OPTION: Final = "StorageType"
 STANDARD: Final = "aurora"
 IO_OPTIMIZED: Final = "aurora-iopt1"
+OF_AURORA: Final = (STANDARD, IO_OPTIMIZED)
+OF_RDS: Final = ("gp2", "gp3", "io1", "io2", "standard")
+"""An RDS instance reports one of these, the first by default."""
 NEXT_CHANGE: Final = "IOOptimizedNextAllowedModificationTime"
 """Stored as Unix time."""
 _BETWEEN_CHANGES_S: Final = 30 * 86_400
@@ -18,7 +21,7 @@ _BETWEEN_CHANGES_S: Final = 30 * 86_400
 
 def normalize(given: str) -> str:
     """Validate a storage type. Terraform sends an empty one for the default. Raises AwsError."""
-    if given not in {"", STANDARD, IO_OPTIMIZED}:
+    if given not in {"", *OF_AURORA}:
         raise AwsError(
             "StorageTypeNotSupportedFault",
             f"Invalid {OPTION}: {given[:64]}. Aurora has {STANDARD} and {IO_OPTIMIZED}.",

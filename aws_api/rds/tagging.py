@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, MutableMapping
+from collections.abc import Callable, Mapping, MutableMapping
 from dataclasses import replace
 from typing import Final
 
@@ -10,7 +10,7 @@ from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.events.model import EventSubscription
 from aws_api.rds.global_database import lookup
 from aws_api.rds.refusals import require_in_catalog
-from aws_api.rds.resources import Database, Endpoint, Instance, Integration
+from aws_api.rds.resources import Database, Endpoint, Instance, Integration, Inventory
 from aws_api.records import Group
 from aws_api.tags import added, listed
 from aws_api.wire.errors import AwsError
@@ -19,6 +19,15 @@ from boreal.rpc.generated.regions_pb2 import GlobalCluster
 _Stored = Group | EventSubscription
 _Tagged = Database | Instance | Endpoint | Integration | GlobalCluster | _Stored
 _GROUPS: Final = {"subgrp": "subnet", "cluster-pg": "cluster-parameters", "pg": "parameters"}
+_IN_INVENTORY: Final[Mapping[str, Callable[[Inventory, str], _Tagged]]] = {
+    "cluster": Inventory.cluster,
+    "db": Inventory.instance,
+    "branch": Inventory.branch,
+    "cluster-endpoint": Inventory.endpoint,
+    "integration": Inventory.integration,
+    "cluster-snapshot": Inventory.snapshot,
+    "snapshot": Inventory.db_snapshot,
+}
 
 
 def given_tags(parameters: Parameters) -> dict[str, str]:
@@ -27,28 +36,20 @@ def given_tags(parameters: Parameters) -> dict[str, str]:
     return added({}, [*parameters.get("Tags", ()), *more], "InvalidParameterValue")
 
 
-async def _find(context: RdsContext, arn: str) -> _Tagged:  # noqa: PLR0911 - one for each kind
+async def _find(context: RdsContext, arn: str) -> _Tagged:
     parts = arn.split(":", 6)
     if len(parts) < 7 or parts[2] != "rds":
         raise AwsError("InvalidParameterValue", f"Invalid resource name: {arn}")
     kind, name = parts[5:]
-    match kind:
-        case "cluster":
-            return await context.cluster(name)
-        case "db":
-            return await context.instance(name)
-        case "cluster-endpoint":
-            return (await context.inventory()).endpoint(name)
-        case "integration":
-            return (await context.inventory()).integration(name)
-        case "cluster-snapshot":
-            return (await context.inventory_with_archive()).snapshot(name)
-        case "global-cluster":
-            return (await lookup.get(context, name)).record
-        case "es":
-            found: _Stored | None = context.records.get(EventSubscription, name)
-        case _:
-            found = context.records.get(Group, f"{_GROUPS.get(kind, kind)}:{name}")
+    if find := _IN_INVENTORY.get(kind):
+        listing = context.inventory_with_archive if kind.endswith("snapshot") else context.inventory
+        return find(await listing(), name)
+    if kind == "global-cluster":
+        return (await lookup.get(context, name)).record
+    if kind == "es":
+        found: _Stored | None = context.records.get(EventSubscription, name)
+    else:
+        found = context.records.get(Group, f"{_GROUPS.get(kind, kind)}:{name}")
     if found is None:
         raise AwsError("InvalidParameterValue", f"There is no resource {arn}.")
     return found

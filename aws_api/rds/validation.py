@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
+from aws_api import names
 from aws_api.rds import storage_types
 from aws_api.wire.errors import AwsError
 from boreal.capacity import MAX_ACU, STEP_ACU, CapacityRange
@@ -14,6 +15,7 @@ from boreal.maintenance import Window
 
 _RANGES: Final[Mapping[str, tuple[int, int]]] = {
     "BackupRetentionPeriod": (1, 35),
+    "StandaloneBackupRetentionPeriod": (0, 35),
     "BacktrackWindow": (0, 259_200),
     "Port": (1150, 65_535),
 }
@@ -64,6 +66,17 @@ def check_counts(operation: str, parameters: Mapping[str, Any], *, strict: bool)
         _check_range(name, parameters.get(name, least), least, most)
 
 
+def check_identifiers(operation: str, parameters: Mapping[str, Any]) -> None:
+    """Refuse internal identifiers, except to describe: policies know them under other ARNs."""
+    for name, value in () if operation.startswith("Describe") else parameters.items():
+        is_identifier = name.endswith(("Identifier", "Arn")) or name == "ResourceName"
+        # Some handlers take the identifier from an ARN twice.
+        if is_identifier and names.is_internal(names.plain(names.plain(value))):
+            raise _invalid(
+                f"{value[:300]} stands for an RDS instance or a branch. Use the calls for those."
+            )
+
+
 def check_sizes(operation: str, parameters: Mapping[str, Any]) -> None:
     """Bound every text and list that a call may store. RDS's service model has few bounds."""
     if not operation.startswith(_STORE_NO_TEXT):
@@ -72,7 +85,7 @@ def check_sizes(operation: str, parameters: Mapping[str, Any]) -> None:
 
 def _check_size(name: str, value: object) -> None:
     if isinstance(value, str):
-        limits = (limit for names, limit in _LONGER_TEXTS if names.fullmatch(name))
+        limits = (limit for pattern, limit in _LONGER_TEXTS if pattern.fullmatch(name))
         if len(value) > (most := next(limits, _MAX_CHARACTERS)):
             raise _invalid(f"{name} has {len(value)} characters. It can have {most} at the most.")
     elif isinstance(value, Mapping):

@@ -151,14 +151,17 @@ def current(secret: Secret, stage: str) -> str | None:
 
 def new_managed(region: str, cluster: str, now: float) -> Secret:
     """Create the secret, still without a value, for a DB cluster's master password."""
+    owner = names.database_arn(region, cluster)
+    kind = names.kind_of(owner)
+    noun = "cluster" if kind == "cluster" else "instance"
     return new(
         region,
-        f"rds!cluster-{uuid.uuid4()}",
+        f"rds!{kind}-{uuid.uuid4()}",
         now,
         cluster=cluster,
         rotate_after_days=7,
-        description=f"The password of the master user of a DB cluster: {cluster}",
-        tags={"aws:rds:primaryDBClusterArn": names.arn(region, "cluster", cluster)},
+        description=f"The password of the master user of a DB {noun}: {names.plain(owner)}",
+        tags={f"aws:rds:primaryDB{noun.title()}Arn": owner},
     )
 
 

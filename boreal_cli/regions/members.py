@@ -14,6 +14,7 @@ from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.master_key import ensure_master_key
 from boreal.names import FIRST, check_name, connection_string
+from boreal.regions import SAME_REGION
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, Origin
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState, Member
 from boreal_cli import clusters
@@ -127,7 +128,7 @@ async def detach(place: Place, record: GlobalCluster, region: str, reporter: Rep
     async with connect(place) as control:
         await of_control_plane(control.regions.detach(record.name, region), place)
     async with connect(links.running(place, region)) as control:
-        if (await control.regions.links()).region == region:
+        if region in {(await control.regions.links()).region, SAME_REGION}:
             await _await_alone(control, member.cluster)
         else:
             reporter.notice(f"{member.cluster} in {region} becomes writable when it hears of this")

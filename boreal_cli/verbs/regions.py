@@ -258,9 +258,7 @@ def add(
 @global_.command()
 @data_dir_option
 @_NAME
-@click.option(
-    "--region", metavar="REGION", callback=region_name, help="The member's.  [default: this one]"
-)
+@click.option("--region", metavar="REGION", help="The member's.  [default: this one]")
 @click.option("--yes", is_flag=True, help="Do not ask; for scripts.")
 def detach(data_dir: Path, name: str | None, region: str | None, yes: bool) -> None:
     """Make a member a writable cluster of its own, for good. Asks first.

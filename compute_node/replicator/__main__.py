@@ -6,6 +6,7 @@ import asyncio
 import os
 import signal
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -17,10 +18,12 @@ from grpc import aio
 from boreal.archive.url import check_url
 from boreal.errors import BadUsage, BorealError
 from boreal.key_options import key_options, keys_of
-from boreal.names import ENVIRONMENT_PREFIX, REPLICATOR
+from boreal.names import ENVIRONMENT_PREFIX, HOST, REPLICATOR
 from boreal.observability import logs
 from boreal.observability.metrics import served
+from boreal.regions import SAME_REGION
 from boreal.rpc.edge import listen, make_server, open_channel, stop_server
+from boreal.rpc.foreign import caller
 from boreal.rpc.generated import (
     catalog_pb2_grpc,
     control_pb2_grpc,
@@ -40,6 +43,7 @@ from compute_node.replicator.replicator import Replicator
 from compute_node.replicator.service import ReplicatorService
 from compute_node.tasks import task_group
 
+_ANY_HOST = "0.0.0.0"  # noqa: S104
 _FLUSH_S = 7.0
 """Docker kills a container 10 s after SIGTERM."""
 _NICENESS = 5
@@ -53,20 +57,23 @@ async def serve(config: ReplicatorConfig) -> None:
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    async with open_channel(config.control) as channel:
+    own_address = f"{HOST if config.host == _ANY_HOST else config.host}:{config.port}"
+    async with open_channel(config.control) as channel, open_channel(own_address) as loopback:
         context = Context(config, control_pb2_grpc.ControlStub(channel))
+        context.links.loopback = loopback
         catalog = catalog_pb2_grpc.CatalogStub(channel)
         replicator = Replicator(context, Backups(context, catalog))
 
-        def add_region_services(server: aio.Server) -> None:
+        def add_region_services(server: aio.Server, region: Callable[[], str] = caller) -> None:
             """Add what other regions may call, besides the RegionPort service."""
-            data = RegionDataService(context, replicator.members, catalog)
+            data = RegionDataService(context, replicator.members, catalog, region)
             region_data_pb2_grpc.add_RegionDataServicer_to_server(data, server)
 
         port = RegionPort(context, add_region_services)
         server = make_server()
         service = ReplicatorService(context, replicator)
         replicator_pb2_grpc.add_ReplicatorServicer_to_server(service, server)
+        add_region_services(server, lambda: SAME_REGION)
         add_follow(server, replicator.members)
         add_health(server, lambda: replicator.ready)
         listen(server, f"{config.host}:{config.port}")
@@ -99,7 +106,7 @@ def _advertised(listen_at: str, address: str, *, insecure: bool) -> str:
             raise BadUsage("--region-address needs --region-listen")
         return ""
     split_address(listen_at)
-    if split_address(address or listen_at)[0] in {"0.0.0.0", "::"}:  # noqa: S104
+    if split_address(address or listen_at)[0] in {_ANY_HOST, "::"}:
         raise BadUsage(
             f"other regions cannot connect to {address or listen_at}; pass --region-address with "
             "a name or an address of this machine"

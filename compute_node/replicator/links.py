@@ -15,6 +15,7 @@ from grpc import aio
 
 from boreal.errors import BadUsage, UnknownOutcome, Unreachable
 from boreal.observability import logs
+from boreal.regions import member_region
 from boreal.rpc.delay import delayed
 from boreal.rpc.edge import Keepalive, calling, own_identity
 from boreal.rpc.foreign import is_authority, open_foreign_channel
@@ -168,8 +169,10 @@ class Links:
         """This region's name; empty until the control plane has answered."""
         self.authorities: Mapping[str, bytes] = {}
         """By region."""
-        self.members: Mapping[str, replicator_pb2.MemberTask] = {}
-        """By the uid of their global cluster."""
+        self.members: Mapping[tuple[str, str], replicator_pb2.MemberTask] = {}
+        """By the uid of their global cluster and their region in it."""
+        self.loopback: aio.Channel | None = None
+        """To this replicator's own server, from which a read replica in SAME_REGION copies."""
         self._peers: dict[str, _Peer] = {}
         self._unusable: dict[str, str] = {}
         """Why, by region."""
@@ -188,11 +191,19 @@ class Links:
         ended = [peer for region, peer in self._peers.items() if peers.get(region) is not peer]
         self._peers, self.region = peers, response.region
         self.authorities = {region: peer.link.authority for region, peer in peers.items()}
-        self.members = {task.record.uid: task for task in response.global_members}
+        self.members = {(x.record.uid, self.region_of(x)): x for x in response.global_members}
         self._changed.set()
         self._changed = asyncio.Event()
         for peer in ended:
             await peer.close()
+
+    def region_of(self, task: replicator_pb2.MemberTask) -> str:
+        """The region of the task's member in its record: this one, or SAME_REGION."""
+        return member_region(task.record, task.spec.uid, self.region)
+
+    def is_primary(self, task: replicator_pb2.MemberTask) -> bool:
+        """Whether the task's member is the primary of its record."""
+        return task.record.primary == self.region_of(task)
 
     async def close(self) -> None:
         """End all calls."""
@@ -211,6 +222,10 @@ class Links:
 
         Unreachable if the region is not linked; UnknownOutcome if the link changes meanwhile.
         """
+        if self.loopback and region == self.region:
+            with calling("this replicator", what):
+                yield self.loopback
+            return
         peer, task = self._peer(region), asyncio.current_task()
         cancelling = 0 if task is None else task.cancelling()
         try:

@@ -29,7 +29,7 @@ async def to_primary(
 ) -> AsyncGenerator[TunnelFrame, None]:
     """Replicator.ConnectRegion. The endpoints end it when the primary moves."""
     uid = await _opening(frames)
-    task = links.members.get(uid)
+    task = links.members.get((uid, links.region))
     if task is None or task.record.primary in {"", links.region}:
         raise NotWriter(f"{links.region} has no secondary of this global cluster")
     with links.call(task.record.primary, Lane.TUNNEL, "a client's connection") as channel:
@@ -45,7 +45,7 @@ async def to_writer(
     uid = await _opening(frames)
     if not _admits(links, uid, caller):
         raise NotWriter(f"{links.region} has no primary with a secondary in {caller}")
-    member = links.members[uid]
+    member = links.members[uid, links.region]
     fallback = first_endpoint if member.spec.name == FIRST else ""
     reader, writer = await _connect(member.writer_endpoint or fallback)
 
@@ -80,7 +80,7 @@ async def _opening(frames: AsyncIterator[TunnelFrame]) -> str:
 
 
 def _admits(links: Links, uid: str, caller: str) -> bool:
-    task = links.members.get(uid)
+    task = links.members.get((uid, links.region))
     return (
         task is not None
         and task.record.primary == links.region

@@ -314,7 +314,12 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
                 raise BadUsage(f"{spec.name} is being deleted already, without that snapshot")
             return
         membership = entry.service.state.current.membership
-        if membership.is_member and (membership.is_primary or not membership.record.read_replicas):
+        if membership.is_primary and membership.record.read_replicas:
+            raise BadUsage(
+                f"{spec.name} is the source of the read replicas in {membership.record.name}; "
+                "promote or delete them first, or use `boreal global detach`"
+            )
+        if membership.is_member and not membership.record.read_replicas:
             raise BadUsage(
                 f"{spec.name} is a member of the global cluster {membership.record.name}; "
                 "`boreal global detach` takes it out first"

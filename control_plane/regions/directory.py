@@ -62,7 +62,7 @@ class Directory:
 
     def local(self, name: str = "") -> list[GlobalClusterState]:
         """Those that this region keeps, or the named one."""
-        states = [views.cluster_state(each) for each in self._members]
+        states = [views.cluster_state(each) for each in self._members.of_region()]
         states += (GlobalClusterState(record=each) for each in self._links.empty)
         return [each for each in states if name in {"", each.record.name}]
 
@@ -75,7 +75,7 @@ class Directory:
         """A global cluster; at once if it has a member here. BadUsage, NotNow."""
         timeout = LoadAwareTimeout(_NEW_LINK_S)
         while True:
-            for member in self._members:
+            for member in self._members.of_region():
                 if member.record.name == name:
                     return Found(state=views.cluster_state(member), region=self._links.region)
             found, failures = await self._ask(self._links.linked)
@@ -115,7 +115,7 @@ class Directory:
 
     def learn(self, record: GlobalCluster) -> None:
         """Let this region's copy follow one that another region has answered with."""
-        if member := self._members.find(record.uid):
+        for member in self._members:
             member.learn(record)
         for kept in self._links.empty:
             if kept.uid == record.uid and records.version(record) > records.version(kept):

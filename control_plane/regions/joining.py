@@ -6,6 +6,7 @@ from copy import deepcopy
 from dataclasses import replace
 
 from boreal.errors import BadUsage, MalformedRequest, NotNow
+from boreal.regions import SAME_REGION
 from boreal.rpc.generated import regions_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogQuery, ClusterSpec
 from boreal.rpc.generated.region_messages_pb2 import Join, Joined, RegionRequest
@@ -89,9 +90,16 @@ class Joining:
         origin.source_uid, spec.engine = source.spec.uid, source.spec.engine
         spec.encrypted |= source.state.encrypted
 
+    def _place_in(self, record: regions_pb2.GlobalCluster) -> tuple[str, list[str]]:
+        """The region of a new secondary of this fleet, and the regions that it reaches."""
+        if record.read_replicas and record.primary == self.region:
+            return SAME_REGION, [self.region]
+        return self.region, self.linked
+
     def _check_joinable(self, record: regions_pb2.GlobalCluster, spec: ClusterSpec) -> None:
-        records.check_joinable(record, self.region, spec.engine, self.linked)
-        if (member := self._members.find(record.uid)) is not None:
+        region, linked = self._place_in(record)
+        records.check_joinable(record, region, spec.engine, linked)
+        if (member := self._members.find(record.uid, region)) is not None:
             raise BadUsage(
                 f"{record.name} has its member {member.entry.spec.name} in {self.region}; a "
                 "region has one member"
@@ -102,21 +110,20 @@ class Joining:
     async def join(self, member: Member) -> None:
         """Have the primary accept a cluster that is JOINING. Can be repeated. BorealError."""
         entry, name = member.entry, member.entry.spec.origin.global_cluster
-        if not self.linked:
+        if not (self.linked or self._directory.local(name)):
             raise NotNow(f"it waits for a link to the region of {name}; see `boreal global link`")
         record = (await self._directory.find(name)).record
         self._check_joinable(record, entry.spec)
+        region, linked = self._place_in(record)
         join = Join(
             global_uid=record.uid,
-            member=regions_pb2.Member(
-                region=self.region, cluster=entry.spec.name, uid=entry.spec.uid
-            ),
+            member=regions_pb2.Member(region=region, cluster=entry.spec.name, uid=entry.spec.uid),
             engine=entry.spec.engine,
-            linked_regions=self.linked,
+            linked_regions=linked,
         )
         joined = (await self._links.call(record.primary, RegionRequest(join=join))).joined
         records.check_received(joined.record)
-        if not records.names(joined.record, self.region, entry.spec.uid):
+        if not records.names(joined.record, region, entry.spec.uid):
             raise MalformedRequest(f"{record.primary} has accepted another member")
         if entry.spec.deleting or member.membership.stage is not Stage.JOINING:
             return  # the primary finds it gone

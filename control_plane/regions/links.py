@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ from boreal.errors import BadUsage, BorealError, MalformedRequest, UnknownOutcom
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import FIRST, REPLICATOR
 from boreal.observability import logs
-from boreal.regions import DEFAULT_REGION, check_region
+from boreal.regions import DEFAULT_REGION, SAME_REGION, check_region
 from boreal.rpc.edge import calling, error_from_wire, open_channel
 from boreal.rpc.generated import replicator_pb2_grpc
 from boreal.rpc.generated.region_messages_pb2 import RegionRecord, RegionReply, RegionRequest
@@ -43,6 +43,9 @@ _PING_S: Final = 5.0
 """A link that carried no call for this long is tried, so that its state is current."""
 _PING_FAILED_S: Final = 1.0
 
+CarryOut = Callable[[str, RegionRequest], Awaitable[RegionReply]]
+"""Takes the sender's region and its request."""
+
 _log = logs.Log()
 
 
@@ -65,6 +68,8 @@ class Links:
         self._outcomes: dict[str, _Outcome] = {}
         self._channel: tuple[str, aio.Channel] | None = None
         self._record = RegionRecord()
+        self.carry_out: CarryOut | None = None
+        """Takes the calls between a source and its read replica in SAME_REGION."""
         state = catalog.first.state
         if stored := state.region():
             json_format.Parse(stored, self._record)
@@ -164,6 +169,10 @@ class Links:
         self, region: str, request: RegionRequest, within_s: float = CALL_S
     ) -> RegionReply:
         """Call a linked region. Raises its refusal, or Unreachable or UnknownOutcome."""
+        if self.carry_out and region in {self.region, SAME_REGION}:
+            return await self.carry_out(
+                self.region if region == SAME_REGION else SAME_REGION, request
+            )
         if region not in self.linked:
             raise Unreachable(
                 f"{self.region} is not linked with {region[:40]}; see `boreal global link`"

@@ -11,6 +11,7 @@ from boreal.errors import Internal
 from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 from boreal.quorum.terms import term_start
+from boreal.regions import member_region
 from boreal.rpc.generated.control_pb2 import VolumeCreatedRequest
 from boreal.rpc.generated.region_messages_pb2 import Exchange
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
@@ -63,7 +64,7 @@ class Member:
         self, entry: Entry, region: str, catalog: Catalog, replicators: Replicators
     ) -> None:
         self.entry = entry
-        self.region = region
+        self._fleet_region = region
         self.replicators = replicators
         self._catalog = catalog
         self.report: MemberReport | None = None
@@ -83,6 +84,13 @@ class Member:
     def record(self) -> GlobalCluster:
         """Its copy of the record."""
         return self.membership.record
+
+    @property
+    def region(self) -> str:
+        """Its region in the record: the fleet's, or SAME_REGION."""
+        if not self.membership.is_member:
+            return self._fleet_region
+        return member_region(self.record, self.entry.spec.uid, self._fleet_region)
 
     def peer(self, uid: str) -> Peer:
         """Another member of `record`."""

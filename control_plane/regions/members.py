@@ -48,9 +48,14 @@ class Members:
         members = (each for each in self._members.values() if not each.entry.dropped)
         return iter([each for each in members if each.membership.is_member])
 
-    def find(self, global_uid: str) -> Member | None:
-        """This region's member of a global cluster."""
-        return next((each for each in self if each.record.uid == global_uid), None)
+    def of_region(self) -> list[Member]:
+        """One for each global cluster: without the read replicas whose sources are here too."""
+        return [each for each in self if each.region == self._links.region]
+
+    def find(self, global_uid: str, region: str = "") -> Member | None:
+        """This region's member of a global cluster, or that in SAME_REGION."""
+        wanted = (global_uid, region or self._links.region)
+        return next((each for each in self if (each.record.uid, each.region) == wanted), None)
 
     def get(self, record: GlobalCluster) -> Member:
         """This region's member of a global cluster, after it has learnt `record`. NotNow."""

@@ -52,7 +52,7 @@ def collect(links: Links, members: Members) -> Iterator[Metric]:
         ("region",),
         (((each.link.region,), each.reachable) for each in links.states()),
     )
-    clusters = [views.cluster_state(each) for each in members]
+    clusters = [views.cluster_state(each) for each in members.of_region()]
     yield gauges(
         "boreal_global_term",
         "The primary's term, which each switchover and failover raises.",

@@ -9,7 +9,7 @@ from typing import Final
 
 from boreal.errors import BadUsage, MalformedRequest, NotNow
 from boreal.names import ENGINE_TITLES
-from boreal.regions import MAX_SECONDARIES, check_region, region_number
+from boreal.regions import MAX_SECONDARIES, SAME_REGION, check_region, region_number
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
 
 MAX_BYTES: Final = 64 * 1024
@@ -82,6 +82,8 @@ def check_joinable(
     others = [each.region for each in record.members if each.region != region]
     if not record.primary:
         raise BadUsage(f"the global cluster {record.name} has no primary yet")
+    if SAME_REGION in others or (region == SAME_REGION and len(others) > 1):
+        raise BadUsage("a cluster with a read replica in its own region can have no other one")
     if record.primary == region:
         raise BadUsage(f"the primary of {record.name} is in {region}; a region has one member")
     if len(others) > MAX_SECONDARIES:
@@ -93,7 +95,7 @@ def check_joinable(
             f"{record.name} has a member in {', '.join(missing)}, which {region} is not linked "
             "with; any member can become the primary, so `boreal global link` them first"
         )
-    for other in others:
+    for other in others if region != SAME_REGION else ():  # which never becomes the primary
         check_distinct(region, other)
 
 
@@ -142,7 +144,7 @@ def check_received(record: GlobalCluster) -> None:
     regions = [each.region for each in record.members]
     try:
         check_name(record.name)
-        for region in regions:
+        for region in set(regions) - {SAME_REGION}:
             check_region(region)
     except BadUsage as error:
         raise MalformedRequest(f"a global cluster's record is invalid: {error.message}") from None

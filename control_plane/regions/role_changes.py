@@ -189,7 +189,7 @@ class RoleChanges:
 
     def leave(self, call: MemberCall) -> list[GlobalClusterState]:
         """Make this region's member a cluster of its own. BadUsage: the primary goes last."""
-        member = self._members.find(call.record.uid)
+        member = self._members.find(call.record.uid, call.region)
         if member is not None:
             member.learn(call.record)
         if member is None or not member.membership.is_member:

@@ -78,6 +78,7 @@ class RegionsService(regions_pb2_grpc.RegionsServicer):
         self._directory = directory
         self._joining = joining
         self._changes = RoleChanges(catalog, links, members)
+        links.carry_out = self._carry_out
 
     # --- links -----------------------------------------------------------------------------------
 
@@ -107,7 +108,7 @@ class RegionsService(regions_pb2_grpc.RegionsServicer):
         self, request: regions_pb2.RemoveLinkRequest, context: _Context
     ) -> regions_pb2.RemoveLinkResponse:
         """Stop trusting a region."""
-        for member in self.members:
+        for member in self.members.of_region():
             if request.region != member.region and records.member_in(member.record, request.region):
                 raise BadUsage(
                     f"the global cluster {member.record.name} has members here and in "
@@ -323,8 +324,8 @@ class RegionsService(regions_pb2_grpc.RegionsServicer):
         raise UnknownCall(f"{self.links.region} runs an older version; update it")
 
     def _answer_exchange(self, sender: str, message: Exchange) -> Exchange:
-        member = self.members.find(message.record.uid)
-        if member is not None and member.entry.spec.uid == message.receiver_uid:
+        member = next((m for m in self.members if m.entry.spec.uid == message.receiver_uid), None)
+        if member is not None and member.record.uid == message.record.uid:
             exchange.take(member, sender, message)
             if member.membership.is_member:
                 return views.exchange(member)

@@ -12,12 +12,13 @@ from aws_api.iam.rules import secrets
 from aws_api.iam.rules.call import Call, Permission, Rule, anywhere
 from aws_api.rds.maintenance import names_instance
 from aws_api.rds.refusals import OF_ANY_REGION
-from aws_api.rds.resources import Cluster, Inventory
+from aws_api.rds.resources import Cluster, Inventory, Snapshot
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage
 from boreal.iceberg_url import PREFIX, check_iceberg_url
 
 _GLOBAL: Final = "global-cluster"
+_FINAL: Final = "FinalDBSnapshotIdentifier"
 KINDS: Final[Mapping[str, str]] = {
     "DBClusterIdentifier": "cluster",
     "NewDBClusterIdentifier": "cluster",
@@ -29,8 +30,9 @@ KINDS: Final[Mapping[str, str]] = {
     "DBClusterSnapshotIdentifier": "cluster-snapshot",
     "SourceDBClusterSnapshotIdentifier": "cluster-snapshot",
     "TargetDBClusterSnapshotIdentifier": "cluster-snapshot",
-    "FinalDBSnapshotIdentifier": "cluster-snapshot",
+    _FINAL: "cluster-snapshot",
     "SnapshotIdentifier": "cluster-snapshot",
+    "DBSnapshotIdentifier": "snapshot",
     "DBClusterEndpointIdentifier": "cluster-endpoint",
     "DBClusterParameterGroupName": "cluster-pg",
     "SourceDBClusterParameterGroupIdentifier": "cluster-pg",
@@ -47,6 +49,8 @@ KINDS: Final[Mapping[str, str]] = {
     "NewGlobalClusterIdentifier": _GLOBAL,
 }
 """By parameter: the kind of resource that it names, whichever kind an ARN in it claims."""
+_OTHER_KINDS: Final = {"SnapshotIdentifier": "snapshot", "ReplicationSourceIdentifier": "db"}
+"""The exceptions: in these, the ARN of that kind names a resource of an RDS instance."""
 
 
 def _arn(call: Call, kind: str, given: str, region: str = "") -> str:
@@ -63,11 +67,19 @@ def _other_region(call: Call, parameter: str) -> str:
     return call.context.linked_region_of(call.parameters[parameter])
 
 
+def _kind(call: Call, parameter: str) -> str:
+    if names.kind_of(call.parameters[parameter]) == _OTHER_KINDS.get(parameter):
+        return _OTHER_KINDS[parameter]
+    is_final = (call.operation, parameter) == ("DeleteDBInstance", _FINAL)
+    return "snapshot" if is_final else KINDS[parameter]
+
+
 def _named(call: Call) -> Iterator[Permission]:
     """The action on every resource that a parameter names."""
-    for name, kind in KINDS.items():
+    for name in KINDS:
         if name in call.parameters:
-            yield call.on(_arn(call, kind, call.parameters[name], _other_region(call, name)))
+            given = call.parameters[name]
+            yield call.on(_arn(call, _kind(call, name), given, _other_region(call, name)))
     if role := call.parameters.get("MonitoringRoleArn"):
         yield Permission("iam:PassRole", role)
 
@@ -87,7 +99,7 @@ def _listing(parameter: str, call: Call) -> Iterator[Permission]:
 
 def _tagging(call: Call) -> Iterator[Permission]:
     match call.parameters["ResourceName"].split(":", 6):
-        case [_, _, "rds", _, _, kind, name] if kind in KINDS.values():
+        case [_, _, "rds", _, _, kind, name] if kind in {*KINDS.values(), "branch"}:
             yield call.on(_arn(call, kind, name))
         case _:
             raise AwsError("InvalidParameterValue", "ResourceName is not an ARN of RDS.")
@@ -112,11 +124,21 @@ def _regions(call: Call) -> list[str]:
     return [call.context.region, *_watched(call).listing.linked_regions]
 
 
-def _delete_cluster(call: Call) -> Iterator[Permission]:
+def _with_snapshot(parameter: str, operation: str, call: Call) -> Iterator[Permission]:
+    """A call that takes a snapshot if it has that parameter."""
     yield from _named(call)
-    if call.parameters.get("FinalDBSnapshotIdentifier"):
+    if call.parameters.get(parameter):
         for each in _named(call):
-            yield call.on(each.resource, operation="CreateDBClusterSnapshot")
+            yield call.on(each.resource, operation=operation)
+
+
+def _on_branches(call: Call) -> Iterator[Permission]:
+    """A branch's ARN is not known before it exists, so policies name its DB cluster."""
+    if not call.parameters.keys() & KINDS:
+        yield call.on(_arn(call, "cluster", "*"))
+    if call.parameters.get("Tags"):
+        yield call.on(call.arn("branch", "*"), operation="AddTagsToResource")
+    yield from _named(call)
 
 
 def _restore_to_time(call: Call) -> Iterator[Permission]:
@@ -128,15 +150,28 @@ def _restore_to_time(call: Call) -> Iterator[Permission]:
         if source.archived:
             yield call.on(call.arn("cluster-auto-backup", source.resource_id))
         else:
-            yield call.on(call.arn("cluster", source.name))
+            yield call.on(names.database_arn(call.context.region, source.name))
     yield from _copying_password(call, source)
 
 
 def _restore_snapshot(call: Call) -> Iterator[Permission]:
     yield from _creating("DBClusterIdentifier", call)
-    snapshot = _watched(call).snapshot(call.parameters["SnapshotIdentifier"], or_alias=True)
+    yield from _restoring(
+        call, _watched(call).restorable_snapshot(call.parameters["SnapshotIdentifier"])
+    )
+
+
+def _restore_db_snapshot(call: Call) -> Iterator[Permission]:
+    yield from _creating("DBInstanceIdentifier", call)
+    given = call.parameters.get("DBSnapshotIdentifier", "")
+    yield from _restoring(call, _watched(call).db_snapshot(given, or_alias=True))
+
+
+def _restoring(call: Call, snapshot: Snapshot) -> Iterator[Permission]:
     if snapshot.archived:  # a Deny of its identifier also covers its alias
-        yield replace(call.on(call.arn("cluster-snapshot", snapshot.name)), needs_allow=False)
+        kind = "snapshot" if snapshot.is_standalone else "cluster-snapshot"
+        arn = call.arn(kind, snapshot.name.removeprefix(names.STANDALONE))
+        yield replace(call.on(arn), needs_allow=False)
     if source := _by_resource_id(call, snapshot.cluster_resource_id):
         yield from _copying_password(call, source)
 
@@ -196,7 +231,8 @@ RULES: Final[Mapping[str, Rule]] = {
             *("ModifyDBCluster", "FailoverDBCluster", "StopDBCluster", "StartDBCluster"),
             *("BacktrackDBCluster", "DescribeDBClusterBacktracks"),
             *("EnableHttpEndpoint", "DisableHttpEndpoint"),
-            *("ModifyDBInstance", "DeleteDBInstance", "RebootDBInstance"),
+            *("ModifyDBInstance", "StartDBInstance", "RebootDBInstance"),
+            *("DeleteDBSnapshot", "DescribeDBSnapshotAttributes"),
             *("DescribeDBLogFiles", "DownloadDBLogFilePortion"),
             *("DeleteDBClusterSnapshot", "DescribeDBClusterSnapshotAttributes"),
             *("ModifyDBSubnetGroup", "DeleteDBSubnetGroup"),
@@ -233,7 +269,13 @@ RULES: Final[Mapping[str, Rule]] = {
     "DescribeEventSubscriptions": partial(_listing, "SubscriptionName"),
     "DescribePendingMaintenanceActions": _maintaining,
     "ApplyPendingMaintenanceAction": _maintaining,
-    "DeleteDBCluster": _delete_cluster,
+    "DeleteDBCluster": partial(_with_snapshot, _FINAL, "CreateDBClusterSnapshot"),
+    "DeleteDBInstance": partial(_with_snapshot, _FINAL, "CreateDBSnapshot"),
+    "StopDBInstance": partial(_with_snapshot, "DBSnapshotIdentifier", "CreateDBSnapshot"),
+    "CreateDBSnapshot": partial(_creating, "DBSnapshotIdentifier"),
+    "DescribeDBSnapshots": partial(_listing, "DBSnapshotIdentifier"),
+    "RestoreDBInstanceFromDBSnapshot": _restore_db_snapshot,
+    **dict.fromkeys(("CreateBranch", "DescribeBranches", "DeleteBranch"), _on_branches),
     "DeleteDBClusterAutomatedBackup": _delete_backup,
     **_of_group("DBClusterParameterGroup", "DescribeDBClusterParameters"),
     **_of_group("DBParameterGroup", "DescribeDBParameters"),

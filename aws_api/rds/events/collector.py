@@ -78,7 +78,7 @@ class EventCollector:
         async with self._lock:
             before = await self._file.run(_progress)
             inventory = context.watched or await context.inventory()
-            clusters = {each.resource_id: each for each in inventory.clusters.values()}
+            clusters = {each.resource_id: each for each in inventory.listed_clusters}
             entries = await asyncio.gather(*(self._log_of(x, before) for x in clusters.values()))
             logs = dict(zip(clusters, entries, strict=True))
             events, after = derive(before, inventory, logs, context.clock())

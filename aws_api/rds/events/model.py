@@ -87,9 +87,10 @@ def sources(
 def database_sources(
     inventory: Inventory,
 ) -> dict[str, Mapping[str, Cluster | Instance | Snapshot]]:
-    """`sources` without integrations. What is only in the archive has no events."""
+    """`sources` without integrations. What is internal, or only in the archive, has no events."""
+    snapshots = (each for each in inventory.snapshots.values() if not each.archived)
     return {
-        CLUSTER: inventory.clusters,
-        INSTANCE: inventory.instances,
-        SNAPSHOT: {name: each for name, each in inventory.snapshots.items() if not each.archived},
+        CLUSTER: {each.name: each for each in inventory.listed_clusters},
+        INSTANCE: {x.name: x for x in inventory.instances.values() if not x.is_internal},
+        SNAPSHOT: {x.name: x for x in snapshots if not x.is_internal},
     }

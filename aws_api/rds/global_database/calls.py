@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
@@ -15,10 +16,14 @@ from aws_api.rds.resources import AVAILABLE, Cluster
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
+from boreal.load_aware_timeout import LoadAwareTimeout
+from boreal.regions import SAME_REGION, member_region
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterState
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
 
 NAME: Final = "GlobalClusterIdentifier"
+_CATCH_UP_S: Final = 20.0
+_POLL_S: Final = 0.1
 _SOURCE: Final = "SourceDBClusterIdentifier"
 _OF_THE_SOURCE: Final = ("Engine", "EngineVersion", "DatabaseName", "StorageEncrypted")
 _FILTERS: Final[Mapping[str, Callable[[GlobalCluster, str], object]]] = {
@@ -199,9 +204,39 @@ async def promote_replica(context: RdsContext, parameters: Parameters) -> Result
         raise AwsError("InvalidDBClusterStateFault", message)
     context.check_status(cluster, AVAILABLE)
     with lookup.refusals("InvalidDBClusterStateFault"):
-        await context.control.regions.detach(membership.global_cluster, context.region)
+        record = (await context.control.regions.get(membership.global_cluster)).record
+        region = member_region(record, cluster.spec.uid, context.region)
+        if region == SAME_REGION:
+            await _await_commits(context, cluster)
+        await context.control.regions.detach(record.name, region)
     _show_promotion(context, cluster)
     return {"DBCluster": await describe.cluster(context, await context.cluster(cluster.name))}
+
+
+async def _await_commits(context: RdsContext, replica: Cluster) -> None:
+    """Wait until a read replica has all that its source in this fleet has committed by now.
+
+    On AWS its user has to watch the lag. Raises AwsError if it does not catch up.
+    """
+    regions, membership = context.control.regions, replica.state.membership
+    name = membership.global_cluster
+    try:
+        committed = (await context.control.of(membership.primary_cluster).writer()).vdl
+    except BorealError:  # it commits nothing, and the replicator reads its end from storage
+        committed = max(each.durable_lsn for each in (await regions.get(name)).members)
+    timeout = LoadAwareTimeout(_CATCH_UP_S)
+    while True:
+        own = [each for each in (await regions.get(name)).members if each.region == SAME_REGION]
+        if all(each.durable_lsn >= committed for each in own):
+            return
+        if timeout.is_over():
+            raise AwsError(
+                "InvalidDBClusterStateFault",
+                f"{replica.name} lacks commits of its source: {own[0].error or 'it lags'}. Try "
+                f"again, or promote it without them: boreal global detach {name} --region "
+                + SAME_REGION,
+            )
+        await asyncio.sleep(_POLL_S)
 
 
 def _show_promotion(context: RdsContext, cluster: Cluster) -> None:

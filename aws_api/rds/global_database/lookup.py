@@ -13,6 +13,7 @@ from aws_api.rds.global_database import model
 from aws_api.rds.resources import Cluster, Inventory
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage, BorealError, NotNow, UnknownCall, UnknownOutcome, Unreachable
+from boreal.regions import member_region
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState
 
 _UPDATE_ATTEMPTS: Final = 5
@@ -91,7 +92,8 @@ async def member_fields(context: RdsContext, cluster: Cluster) -> dict[str, Any]
         shown["GlobalWriteForwardingRequested"] = False
     with suppress(BorealError):  # it is described without its control plane, too
         if state := await context.control.regions.find(membership.global_cluster, local=True):
-            shown |= model.replication_fields(state.record, context.region)
+            region = member_region(state.record, cluster.spec.uid, context.region)
+            shown |= model.replication_fields(state.record, region)
     return shown
 
 

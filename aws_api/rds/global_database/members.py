@@ -17,14 +17,16 @@ from aws_api.rds.attributes import (
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.global_database import lookup, model
 from aws_api.rds.global_database.calls import NAME, with_primary
-from aws_api.rds.refusals import require_runtime
-from aws_api.rds.resources import Cluster
+from aws_api.rds.refusals import OUTSIDE, naming_import, require_runtime
+from aws_api.rds.resources import AVAILABLE, Cluster
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
+from boreal.regions import SAME_REGION
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
 
 REPLICATION_SOURCE: Final = "ReplicationSourceIdentifier"
+_INVALID_INSTANCE: Final = "InvalidDBInstanceStateFault"
 _HANDLED: Final = (
     *("DBClusterIdentifier", "Engine", "Port", "Tags", "TagSpecifications"),
     *(NAME, REPLICATION_SOURCE, *options.CROSS_REGION, *monitoring.PARAMETERS),
@@ -96,12 +98,13 @@ async def _create_primary(
 async def _create_replica(context: RdsContext, parameters: Parameters) -> Result:
     given = parameters[REPLICATION_SOURCE]
     region = names.region_of(given)
-    if given.split(":")[5:6] != ["cluster"] or region == context.region:
+    if names.kind_of(given) == "db" and not context.linked_region_of(given):
+        return await _create_aurora_replica(context, parameters)
+    if names.kind_of(given) != "cluster" or region == context.region:
         raise AwsError(
             "InvalidParameterValue",
-            f"{REPLICATION_SOURCE} must be the ARN of a DB cluster in another region. In one "
-            "region, add a reader with CreateDBInstance. To replicate a server outside Boreal, "
-            "use `boreal import`.",
+            f"{REPLICATION_SOURCE} must be the ARN of an RDS instance in this region, or of a DB "
+            f"cluster in another. In one region, add a reader with CreateDBInstance. {OUTSIDE}",
         )
     source = (await lookup.inventory_of(context, region)).cluster(given)
     membership = source.state.membership
@@ -116,6 +119,35 @@ async def _create_replica(context: RdsContext, parameters: Parameters) -> Result
             _check_no_member_here(context, record)
             return await _join(context, record, spec)
         return await _first_replica(context, region, source, spec)
+
+
+async def _create_aurora_replica(context: RdsContext, parameters: Parameters) -> Result:
+    """The read replica of an RDS instance, which is a secondary in its source's fleet."""
+    inventory = await lookup.inventory_of(context, context.region)
+    with naming_import():
+        instance = inventory.instance(parameters[REPLICATION_SOURCE])
+    source, membership = instance.cluster, instance.cluster.state.membership
+    if not source.is_standalone:
+        message = f"{instance.name} belongs to a DB cluster. Add a reader with CreateDBInstance."
+        raise AwsError("InvalidParameterValue", message)
+    if instance.status != AVAILABLE:
+        message = f"Instance {instance.name} is {instance.status}, and has to be available."
+        raise AwsError(_INVALID_INSTANCE, message)
+    if not source.options[options.RETENTION]:
+        raise AwsError(
+            _INVALID_INSTANCE,
+            "Automated backups are not enabled for this database instance. To enable automated "
+            "backups, use ModifyDBInstance to set the backup retention period to a non-zero value.",
+        )
+    spec = await _secondary_spec(context, source, parameters)
+    with lookup.refusals(_INVALID_INSTANCE):
+        if not membership.global_cluster:
+            return await _first_replica(context, context.region, source, spec)
+        record = (await context.control.regions.get(membership.global_cluster)).record
+        if replica := model.arn_of(record, SAME_REGION):
+            message = f"{instance.name} can have one Aurora read replica, and has {replica}."
+            raise AwsError(_INVALID_INSTANCE, message)
+        return await _join(context, record, spec)
 
 
 async def _first_replica(
@@ -166,7 +198,7 @@ async def _secondary_spec(
             raise AwsError(
                 "InvalidParameterCombination",
                 f"Cannot specify {what} for cross region replication cluster. Leave {name} out: it "
-                f"has the users and databases of {primary.name}.",
+                "has the users and databases of its source.",
             )
     shared = {name: primary.options[name] for name in ("EngineVersion", "StorageEncrypted")}
     _check_same(primary.name, primary.engine.name, shared, parameters)

@@ -18,6 +18,7 @@ from aws_api.rds.attributes import (
 )
 from aws_api.rds.resources import AVAILABLE, Cluster
 from aws_api.wire.errors import AwsError
+from boreal.regions import SAME_REGION
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState, Member, MemberState
 
 INVALID_STATE: Final = "InvalidGlobalClusterStateFault"
@@ -45,8 +46,9 @@ def identifier_of(record: GlobalCluster, member: Member) -> str:
 
 def arn_of(record: GlobalCluster, region: str) -> str | None:
     """The ARN of the member in that region, if there is one."""
-    found = (each for each in record.members if each.region == region)
-    return next((names.arn(region, "cluster", identifier_of(record, x)) for x in found), None)
+    found = (identifier_of(record, each) for each in record.members if each.region == region)
+    place = record.primary if region == SAME_REGION else region
+    return next((names.database_arn(place, each) for each in found), None)
 
 
 def members_named(record: GlobalCluster, given: str) -> list[Member]:

@@ -284,8 +284,8 @@ class GlobalCluster(_message.Message):
     """Those of its primary, which every secondary must share."""
     encrypted: _builtins.bool
     read_replicas: _builtins.bool
-    """Its secondaries are cross-region read replicas: they can only be detached, and it ends with the
-    last of them.
+    """Its secondaries are read replicas: they can only be detached, and it ends with the last of
+    them. It can have a single one in the primary's own fleet, whose region is "same-region".
     """
     deletion_protection: _builtins.bool
     generation: _builtins.int

@@ -68,7 +68,7 @@ class MemberJob:
         """Start and end work, so that it matches `task`."""
         before, self.task = self.task, task
         self.readers.listed = frozenset(task.readers)
-        record, is_primary = task.record, task.record.primary == self._context.links.region
+        record, is_primary = task.record, self._context.links.is_primary(task)
         if (record.uid, record.term) != (before.record.uid, before.record.term):
             self.primary = self._secondary = None
         if is_primary:
@@ -195,7 +195,7 @@ class Members:
         self._context.secondaries = {
             volume: job.complete_us
             for (_, volume), job in self.jobs.items()
-            if job.task.record.primary != self._context.links.region
+            if not self._context.links.is_primary(job.task)
         }
 
     def reports(self) -> list[MemberReport]:
@@ -205,7 +205,7 @@ class Members:
     def find_primary(self, global_uid: str, term: int) -> Primary | None:
         """The primary of that global cluster, if it is served here in `term`."""
         for job in self.jobs.values():
-            if (job.task.record.uid, job.task.record.term) == (global_uid, term):
+            if job.primary and (job.task.record.uid, job.task.record.term) == (global_uid, term):
                 return job.primary
         return None
 

@@ -80,7 +80,7 @@ class Secondary:
         }
         waiting_for = self._replica.waiting_for if self._replica and not connected else ""
         return MemberState(
-            region=self._context.links.region,
+            region=self._context.links.region_of(self._task),
             stage=stages.get(step, MemberState.UNKNOWN),
             reachable=True,
             connected=connected,

@@ -37,7 +37,7 @@ def record_to_seed(job: ReplicaJob) -> GlobalCluster | None:
     """The global cluster of which the job's cluster is a secondary, if any."""
     links = job.context.links
     for task in links.members.values():
-        if task.spec.uid == job.task.spec.uid and task.record.primary != links.region:
+        if task.spec.uid == job.task.spec.uid and not links.is_primary(task):
             return task.record
     return None
 

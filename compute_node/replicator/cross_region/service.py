@@ -13,7 +13,6 @@ from grpc import aio
 
 from boreal.errors import BadUsage, MalformedRequest, NoBundle, NotNow, StaleEpoch
 from boreal.rpc.edge import calling
-from boreal.rpc.foreign import caller
 from boreal.rpc.generated import (
     catalog_pb2,
     catalog_pb2_grpc,
@@ -66,8 +65,14 @@ class RegionDataService(region_data_pb2_grpc.RegionDataServicer):
     """Serves primaries to their members, and snapshots to any linked region."""
 
     def __init__(
-        self, context: Context, members: Members, catalog: catalog_pb2_grpc.CatalogAsyncStub
+        self,
+        context: Context,
+        members: Members,
+        catalog: catalog_pb2_grpc.CatalogAsyncStub,
+        caller: Callable[[], str],
     ) -> None:
+        """`caller` returns the region of the call that is being handled."""
+        self._caller = caller
         self._context = context
         self._members = members
         self._catalog = catalog
@@ -119,7 +124,7 @@ class RegionDataService(region_data_pb2_grpc.RegionDataServicer):
             if not 0 < lsn <= served.wal.end:
                 raise NotNow("the WAL is not known to be durable that far")
             source = served.wal.source
-            pin = asyncio.create_task(source.keep_pages(lsn, f"base image for {caller()}"))
+            pin = asyncio.create_task(source.keep_pages(lsn, f"base image for {self._caller()}"))
             try:
                 total_bytes = await source.page_bytes(lsn)
                 async with aclosing(source.pages(lsn)) as runs:
@@ -162,14 +167,16 @@ class RegionDataService(region_data_pb2_grpc.RegionDataServicer):
             yield _Served(wal=wal, sent=Traffic(), snapshot=entry.spec)
 
     async def _member(self, source: pb.DataSource) -> tuple[Primary, Peer]:
+        caller = self._caller()
+
         def find() -> tuple[Primary, Peer] | None:
             primary = self._members.find_primary(source.global_uid, source.term)
-            peer = primary.peer(caller()) if primary else None
+            peer = primary.peer(caller) if primary else None
             return (primary, peer) if primary and peer else None
 
         await self._context.links.until(find, _NEW_TERM_S)
         if (found := find()) is None:
-            raise NotNow(f"it is not the primary in this term, or has no member in {caller()}")
+            raise NotNow(f"it is not the primary in this term, or has no member in {caller}")
         return found
 
     async def _snapshot(self, source: pb.DataSource) -> catalog_pb2.CatalogEntry:

@@ -144,7 +144,7 @@ class Region:
     async def start_replicator(self):
         """The newest one has the region's port."""
         replicator, server = Replicator(self, self._group), make_server()
-        service = RegionDataService(replicator.context, replicator.members, None)
+        service = RegionDataService(replicator.context, replicator.members, None, foreign.caller)
         other = WEST if self.name == EAST else EAST
         for name in ("Describe", "GetBundle", "GetContents", "GetBaseImage", "StreamWal"):
             setattr(service, name, partial(_called_by, other, getattr(service, name)))
