@@ -97,7 +97,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             "monitoring": CloudWatch(
                 metrics, AlarmCalls(alarms, notices).operations, region=context.region
             ),
-            "pi": PerformanceInsights(samples, context.inventory, insights.limitations),
+            "pi": PerformanceInsights(samples, metrics, context.inventory, insights.limitations),
             "rds": partial(handle, context, handlers={**HANDLERS, **event_calls.handlers(events)}),
             "rds-data": data,
             "redshift": partial(inbound.handle, context),

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from boreal.capacity import ACU_MIB, CapacityRange
 from boreal.client.capacity import change_range, instance_size, range_of
 from boreal.client.control import Place, connect, of_control_plane
-from boreal.errors import BadUsage
+from boreal.identifiers import get_instance, identifier_of
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 from boreal_cli.capacity_options import InstanceCapacity, Kind
 from boreal_cli.status import Json
@@ -40,11 +40,7 @@ async def set_instance_capacity(place: Place, name: str, wanted: InstanceCapacit
     """Make one instance serverless or provisioned. BadUsage."""
 
     def change(spec: ClusterSpec) -> None:
-        staying = {each.name: each for each in spec.instances if not each.deleting}
-        if name not in staying:
-            there = ", ".join(staying) or "none"
-            raise BadUsage(f"there is no instance {name[:80]} here; the instances are {there}")
-        apply_to_instance(staying[name], wanted)
+        apply_to_instance(get_instance(spec, name), wanted)
 
     await _update(place, change)
 
@@ -72,7 +68,12 @@ async def report(place: Place) -> Json:
 
 def _instance(spec: InstanceSpec, present_acu: float) -> Json:
     acu = present_acu if spec.serverless else spec.size.memory_mib / ACU_MIB
-    return {"name": spec.name, "serverless": spec.serverless, "capacity_acu": acu or None}
+    return {
+        "name": spec.name,
+        "identifier": identifier_of(spec),
+        "serverless": spec.serverless,
+        "capacity_acu": acu or None,
+    }
 
 
 def to_lines(found: Json, width: int) -> list[Line]:
@@ -87,5 +88,5 @@ def to_lines(found: Json, width: int) -> list[Line]:
         kind = Kind.SERVERLESS if each["serverless"] else Kind.PROVISIONED
         unknown = "-" if each["serverless"] else "unlimited"
         acu = each["capacity_acu"]
-        rows.append((each["name"], kind.value, f"{acu:g}" if acu else unknown))
+        rows.append((each["identifier"], kind.value, f"{acu:g}" if acu else unknown))
     return [line(text), line(), *table(_COLUMNS, rows, width)]

@@ -14,6 +14,7 @@ from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage, Failed, UnknownCall
+from boreal.identifiers import find_instance, identifier_of
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
@@ -214,10 +215,19 @@ def _import_stage(entry: CatalogEntry) -> Stage | None:
     return record.stage if record else None
 
 
+def _name(name: str, entry: CatalogEntry) -> Cell:
+    """With its identifier in the AWS API, if that is another: a renamed cluster keeps its name."""
+    identifier = identifier_of(entry.spec)
+    is_same = name.endswith(identifier.rpartition(":")[2])  # a prefix tells only its kind
+    return Cell(name if is_same else f"{name} ({identifier})", "bold")
+
+
 def _writer(summary: control_pb2.ClusterSummary, entry: CatalogEntry) -> Cell | str:
     membership = entry.state.membership
     if membership.global_cluster and not membership.primary:
         return Cell(f"in {membership.primary_region}", "dim")
+    if writer := summary.writer and find_instance(entry.spec, summary.writer):
+        return identifier_of(writer)
     return summary.writer or Cell("a snapshot" if summary.snapshot else "rests", "dim")
 
 
@@ -258,7 +268,7 @@ def to_lines(
     """A table of them."""
     rows = [
         (
-            Cell(each.name, "bold"),
+            _name(each.name, entries.get(each.name, CatalogEntry())),
             _writer(each, entries.get(each.name, CatalogEntry())),
             str(port_of(place, each.name, entries) or ""),
             _source(each, entries.get(each.name, CatalogEntry())),

@@ -79,8 +79,8 @@ def to_line(event: control_pb2.Event) -> Line:
     return line(
         Cell(f"{at:%Y-%m-%d %H:%M:%S}.{event.unix_ms % 1000:03}  ", "dim"),
         Cell(f"{kind:<27} " if is_long else f"{kind:<20} ", _STYLES.get(event.kind, "")),
-        "" if is_long else f"{event.instance:<6} ",
-        printable(event.message),
+        "" if is_long else f"{event.identifier or event.instance:<6} ",
+        printable(event.text or event.message),
         Cell(took, "bold"),
     )
 
@@ -93,6 +93,7 @@ def to_json(event: control_pb2.Event) -> str:
         "at": at.isoformat(timespec="milliseconds"),
         "kind": _kind(event),
         "instance": event.instance or None,
+        "identifier": event.identifier or event.instance or None,
         "message": event.message,
         "took_ms": event.took_ms or None,
     }

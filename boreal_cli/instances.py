@@ -9,6 +9,7 @@ from boreal.client.capacity import add_instance
 from boreal.client.catalog import is_serving
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.errors import BadUsage
+from boreal.identifiers import find_instance, get_instance, identifier_of
 from boreal.local import allocation, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs, lacking
@@ -23,7 +24,7 @@ from boreal_cli.pausing import resumed
 from boreal_cli.regions.membership import is_secondary, refresh
 from boreal_cli.reporter import Reporter, Silent
 from boreal_cli.starting import Start
-from boreal_cli.status import entry_if_replicated, missing_extensions
+from boreal_cli.status import missing_extensions
 
 
 def add_reader(
@@ -97,22 +98,18 @@ async def _await_added(place: Place, spec: ClusterSpec, name: str, reporter: Rep
     return config.exposed_dsn(name)
 
 
-async def remove_reader(place: Place, name: str, reporter: Reporter) -> None:
+async def remove_reader(place: Place, given: str, reporter: Reporter) -> None:
     """Stop an instance that is not the writer, for good, and delete its files."""
     began = time.monotonic()
 
     def remove(spec: ClusterSpec) -> None:
         staying = [each.name for each in spec.instances if not each.deleting]
-        instance = next((each for each in spec.instances if each.name == name), None)
-        if instance is None:
-            raise BadUsage(
-                f"there is no instance {name} here; the instances are {', '.join(staying)}"
-            )
+        instance = get_instance(spec, name)
         if staying == [name] and not is_secondary(entry):
-            raise BadUsage(f"{name} is the only instance; a cluster without one serves nobody")
+            raise BadUsage(f"{given} is the only instance; a cluster without one serves nobody")
         if name == writer:
             raise BadUsage(
-                f"{name} is the writer; `boreal failover` makes another instance the writer first"
+                f"{given} is the writer; `boreal failover` makes another instance the writer first"
             )
         instance.deleting = True
 
@@ -121,21 +118,27 @@ async def remove_reader(place: Place, name: str, reporter: Reporter) -> None:
 
     async with connect(place) as control:
         entry = await of_control_plane(control.catalog.get(place.name), place)
+        name = get_instance(entry.spec, given).name
         writer = "" if is_secondary(entry) else entry.state.writer
         entry = await control.catalog.update(place.name, remove)
-        await control.catalog.wait(entry.spec, is_gone, f"{name} to be removed")
-    reporter.phase(f"removed {name}", time.monotonic() - began)
+        await control.catalog.wait(entry.spec, is_gone, f"{given} to be removed")
+    reporter.phase(f"removed {given}", time.monotonic() - began)
 
 
 async def fail_over(place: Place, target: str) -> control_pb2.FailoverResponse:
-    """Make `target`, or with none named the reader that is next, the writer."""
-    if target and isinstance(place, ClusterConfig):
-        place.instance(target)
+    """Make `target`, or with none named the reader that is next, the writer.
+
+    The answer has the new writer's identifier.
+    """
     async with connect(place) as remote:
-        entry = await entry_if_replicated(place, remote)
-        if entry and is_secondary(entry):
+        entry = await of_control_plane(remote.catalog.get(place.name), place)
+        name = get_instance(entry.spec, target).name if target else ""
+        if is_secondary(entry):
             raise BadUsage(
                 "this is a secondary, which has no writer. `boreal global switchover` makes its "
                 "region the primary"
             )
-        return await of_control_plane(remote.failover(target), place)
+        done = await of_control_plane(remote.failover(name), place)
+    if writer := find_instance(entry.spec, done.writer):
+        done.writer = identifier_of(writer)
+    return done

@@ -8,9 +8,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from boreal.client.control import connect, if_reachable
+from boreal.client.control import connect, if_reachable, of_control_plane
 from boreal.disk_space import release_reserves
 from boreal.errors import BadUsage
+from boreal.identifiers import identifier_of, zone_of
 from boreal.local import aws, cluster, pending_change, warehouse
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ClusterConfig, where_option
@@ -32,9 +33,11 @@ from boreal.names import (
     ENDPOINTS,
     REPLICATOR,
     WAREHOUSE,
+    ZONE_NAMES,
     by_number,
     is_storage_node,
 )
+from boreal.rpc.generated.catalog_pb2 import InstanceSpec
 from boreal_cli.aws import serve, serve_if_used
 from boreal_cli.backups.fleet import await_replicator_tasks, check_archive, renew_replicator
 from boreal_cli.capacity import set_capacity
@@ -151,6 +154,25 @@ def kill_all(fleet: Path) -> int:
         with suppress(BadUsage):  # it does not run
             processes.kill(name)
             killed += 1
+    return killed
+
+
+def kill_zone(config: ClusterConfig, zone: str) -> list[str]:
+    """Kill -9 the storage nodes and the cluster's instances in a zone; return those that ran."""
+
+    async def instances() -> Sequence[InstanceSpec]:
+        async with connect(config) as control:
+            return (await of_control_plane(control.catalog.get(config.name), config)).spec.instances
+
+    if zone not in ZONE_NAMES:
+        raise BadUsage(f"there is no zone {zone[:80]!r}; the zones are {', '.join(ZONE_NAMES)}")
+    targets = {str(x.name): str(x.name) for x in config.fleet.storage if x.zone == zone}
+    targets |= {x.name: identifier_of(x) for x in asyncio.run(instances()) if zone_of(x) == zone}
+    killed = []
+    for name, shown in targets.items():
+        with suppress(BadUsage):  # it does not run
+            LocalProcesses(config.home_of(name)).kill(name)
+            killed.append(shown)
     return killed
 
 

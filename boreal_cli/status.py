@@ -19,6 +19,7 @@ from boreal.client.control import (
 from boreal.disk_space import refuses_writes
 from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import UnknownCall
+from boreal.identifiers import find_instance, identifier_of, zone_of
 from boreal.local.cluster import ClusterConfig
 from boreal.local.process_record import ProcessState, ProcessStatus, look
 from boreal.names import (
@@ -365,8 +366,11 @@ def _instance(found: Gathered, member: InstancePlace, vdl: int) -> Json:
         None,
     )
     status = found.instances.get(member.name)
+    spec = find_instance(found.entry.spec, member.name) if found.entry else None
     return {
         **_process(found, member.name),
+        "identifier": identifier_of(spec) if spec else member.name,
+        "zone": zone_of(spec) if spec else None,
         "tier": member.tier,
         "address": f"{member.host}:{member.postgres_port}",
         "postgres_port": member.postgres_port,

@@ -78,8 +78,8 @@ def _writer(report: Json) -> Cell:
     if row is None:
         return Cell("none yet", "yellow")
     if row["role"] == "writer":
-        return Cell(name, "bold green")
-    return Cell(f"{name}, {row['state'] or 'silent'}", "bold yellow")
+        return Cell(row["identifier"], "bold green")
+    return Cell(f"{row['identifier']}, {row['state'] or 'silent'}", "bold yellow")
 
 
 def _rows(report: Json) -> list[Json]:
@@ -99,8 +99,8 @@ def services(report: Json, width: int) -> list[Line]:
     columns = (*_PROCESS, Column(""), Column("", wraps=True))
     rows: list[tuple[Cell | str, ...]] = [
         ("control", *_process_cells(control), _word(control["answers"], "answers"), leads),
-        ("endpoints", *_process_cells(endpoints), *_leads(endpoints["writer"], "writer", idle)),
-        ("", "", "", *_leads(endpoints["reader"], "readers", idle and not report["compute"])),
+        ("endpoints", *_process_cells(endpoints), *_leads(report, "writer", "writer", idle)),
+        ("", "", "", *_leads(report, "reader", "readers", idle and not report["compute"])),
     ]
     rows += [(each["name"], *_process_cells(each), "", "") for each in _on_demand(report)]
     return table(columns, rows, width)
@@ -152,8 +152,10 @@ def wrapped(messages: list[tuple[str, str]], width: int) -> list[Line]:
     ]
 
 
-def _leads(endpoint: Json, role: str, is_idle: bool) -> tuple[str, Cell]:
-    names = listed(endpoint["instances"])
+def _leads(report: Json, kind: str, role: str, is_idle: bool) -> tuple[str, Cell]:
+    endpoint = report["endpoints"][kind]
+    identifiers = {row["name"]: row["identifier"] for row in report["compute"]}
+    names = listed([identifiers.get(name, name) for name in endpoint["instances"]])
     at = f"{endpoint['address']}  " if endpoint["address"] else ""
     none = (
         Cell("→ none in this region", "dim") if is_idle else Cell("→ none: clients wait", "yellow")
@@ -167,6 +169,7 @@ def instances(report: Json, width: int) -> list[Line]:
     columns = (
         *_PROCESS,
         Column("role"),
+        Column("zone", spare=5),
         Column("tier", spare=4),
         Column("state", wraps=True),
         *([Column("ACUs", right=True)] if scales else []),
@@ -177,9 +180,10 @@ def instances(report: Json, width: int) -> list[Line]:
     )
     rows = [
         (
-            row["name"],
+            row["identifier"],
             *_process_cells(row),
             Cell(row["role"] or "-", "bold green" if row["role"] == "writer" else ""),
+            row["zone"] or "-",
             str(row["tier"]),
             _instance_state(row),
             *([_capacity(row)] if scales else []),
@@ -208,13 +212,13 @@ def engines(report: Json, width: int) -> list[Line]:
         for engine, title in ENGINE_TITLES.items():
             if server := row[engine]:
                 what = f"{title} {server['version']}, {server['origin']}"
-                names.setdefault(what, []).append(row["name"])
+                names.setdefault(what, []).append(row["identifier"])
     messages = [
         (what if len(names) == 1 else f"{listed(who)}: {what}", "dim")
         for what, who in names.items()
     ]
     messages += [
-        (lacking(row["name"], row["missing_extensions"]), "bold red")
+        (lacking(row["identifier"], row["missing_extensions"]), "bold red")
         for row in report["compute"]
         if row["missing_extensions"]
     ]

@@ -151,10 +151,13 @@ def page(report: Json, history: History, width: int, height: int = sys.maxsize) 
 def last_minute(report: Json, history: History, width: int) -> list[Line]:
     """How fast the log grew, and how far each reader was behind."""
     rate = f"log {history.log_bytes_per_s / 2**20:8,.2f} MiB/s"
-    rows = [(report["writer"] or "-", rate, Cell(history.log, "cyan"))]
+    writer = next(
+        (x["identifier"] for x in report["compute"] if x["name"] == report["writer"]), "-"
+    )
+    rows = [(writer, rate, Cell(history.log, "cyan"))]
     rows += [
         (
-            row["name"],
+            row["identifier"],
             f"lag {row['lag_ms'] or 0:8,.1f} ms",
             Cell(history.lag(row["name"]), "magenta"),
         )

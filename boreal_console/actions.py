@@ -122,13 +122,14 @@ def fail_over_region(fleet: Fleet, name: str, region: str) -> Action:
 
 def start(cluster: str, identifier: str) -> Action:
     """Start a stopped cluster, which the AWS API knows by `identifier`."""
+    command = AwsCommand("rds", "start_db_cluster", {"DBClusterIdentifier": identifier})
+    if (instance := identifier.removeprefix("db:")) != identifier:  # an RDS instance
+        command = AwsCommand("rds", "start_db_instance", {"DBInstanceIdentifier": instance})
     return Action(
         label="Start",
         title=f"Start {cluster}",
         effect="Starts its instances on the data that it had when it was stopped.",
-        command=lambda _: AwsCommand(
-            "rds", "start_db_cluster", {"DBClusterIdentifier": identifier}
-        ),
+        command=lambda _: command,
     )
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
@@ -11,11 +10,12 @@ from typing import Any, Final, TypeVar
 from boreal.client.aws import AwsClient
 from boreal.client.control import ControlClient, Place
 from boreal.errors import BadUsage, UnknownOutcome
+from boreal.identifiers import chosen_master_user, find_instance, identifier_of
 from boreal.load_aware_timeout import stretched_s
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.process_record import ProcessState, look
-from boreal.names import FIRST
+from boreal.names import FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec
 from boreal_console.blocking import in_daemon_thread
 
@@ -69,6 +69,14 @@ class Fleet:
         """A cluster's DBClusterIdentifier."""
         return identifier_of((await self.entry(name)).spec)
 
+    def master_user(self, name: str) -> str:
+        """A cluster's, as of the last listing. A clone by `boreal` has its source's."""
+        specs = {each.spec.uid: each.spec for each in self.known.entries}
+        spec = next((each for each in specs.values() if each.name == name), None)
+        while spec and not chosen_master_user(spec):
+            spec = specs.get(spec.origin.source_uid)
+        return chosen_master_user(spec) if spec else MASTER_USER
+
     def config(self, name: str) -> ClusterConfig | None:
         """The configuration of a local cluster; None with --control."""
         if not isinstance(place := self.setup.place, ClusterConfig):
@@ -103,11 +111,6 @@ class Fleet:
         return self._aws
 
 
-def identifier_of(spec: ClusterSpec) -> str:
-    """The AWS API's name of a cluster or snapshot. The catalog's may have been shortened."""
-    return str(json.loads(spec.attributes.get("aws", "{}")).get("name", spec.name))
-
-
 def primary_region_of(entry: CatalogEntry) -> str:
     """The region that a secondary follows; empty for any other cluster."""
     membership = entry.state.membership
@@ -117,6 +120,12 @@ def primary_region_of(entry: CatalogEntry) -> str:
 def _cluster(listing: CatalogListing, name: str) -> CatalogEntry | None:
     found = (each for each in listing.entries if each.spec.name == name and not each.spec.snapshot)
     return next(found, None)
+
+
+def shown_name(spec: ClusterSpec, given: str) -> str:
+    """The one name by which all pages show an instance, from its name or its AWS identifier."""
+    found = find_instance(spec, given)
+    return identifier_of(found) if found else given
 
 
 def described(client: AwsClient, cluster: str) -> dict[str, Any]:

@@ -18,6 +18,7 @@ from boreal_console.formatting import sentence
 from boreal_console.nodes import BAD, GOOD, Node, choice, icon, node, notice, offer
 from boreal_console.pages import (
     clusters,
+    connect,
     cost,
     editor,
     integrations,
@@ -51,6 +52,7 @@ PAGES: Final = (
     Page("/zero-etl", "Zero-ETL", "sync_alt", integrations.build, of_cluster=False),
     Page("/cost", "Cost", "payments", cost.build, of_cluster=False),
     Page("/topology", "Topology", "hub", topology.build),
+    Page("/connect", "Connection and settings", "cable", connect.build),
     Page("/load", "Database load", "stacked_bar_chart", load.build),
     Page("/metrics", "Metrics and alarms", "show_chart", metrics.build),
     Page("/logs", "Events and logs", "subject", logs.build),

@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
+from functools import partial
 
 from boreal.client.catalog import is_draining
 from boreal.client.control import state_name
+from boreal.identifiers import identifier_of, zone_of
 from boreal.local.process_record import ProcessState
 from boreal.names import ZONES, by_number
 from boreal.rpc.generated import compute_pb2, control_pb2
-from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, InstanceSpec
 from boreal_console.fleet import primary_region_of
 
 
@@ -46,6 +48,8 @@ class Instance:
     """An instance."""
 
     name: str
+    identifier: str
+    zone: str
     condition: Condition
     state: str
     tier: int
@@ -85,7 +89,7 @@ def members_of(
     volume = status.volume.volume_id
     reports = {each.status.instance: each for each in status.instances}
     instances = tuple(
-        _instance(entry, each.name, each.tier, reports.get(each.name), status.writer, processes)
+        _instance(entry, each, reports.get(each.name), status.writer, processes)
         for each in entry.spec.instances
     )
     writer = next((reports[x.name].status for x in instances if x.writer), None)
@@ -160,26 +164,27 @@ def _node(
 
 def _instance(
     entry: CatalogEntry,
-    name: str,
-    tier: int,
+    spec: InstanceSpec,
     report: control_pb2.InstanceStatus | None,
     assigned: str,
     processes: Mapping[str, ProcessState],
 ) -> Instance:
+    name = spec.name
+    instance = partial(
+        Instance, name=name, identifier=identifier_of(spec), zone=zone_of(spec), tier=spec.tier
+    )
     fault = _fault(processes.get(name), alive=bool(report and report.alive))
     if fault and entry.spec.power != ClusterSpec.RUNNING:
         fault = Condition.RESTING, ClusterSpec.Power.Name(entry.spec.power).lower()
     if fault or report is None:
         condition, state = fault or (Condition.BUSY, "starting")
-        return Instance(name=name, tier=tier, condition=condition, state=state)
+        return instance(condition=condition, state=state)
     status = report.status
     serves = status.takes_clients and not status.cut_off
     writer = name == assigned and status.state in {compute_pb2.WRITER, compute_pb2.YIELDING}
     waiting = "catching up" if status.state == compute_pb2.READER else state_name(status)
     serving = "draining" if is_draining(entry, name) else "serving"
-    return Instance(
-        name=name,
-        tier=tier,
+    return instance(
         condition=Condition.UP if serves else Condition.BUSY,
         state=serving if serves else "cut off" if status.cut_off else waiting,
         writer=writer,

@@ -6,6 +6,7 @@ import asyncio
 import os
 import time
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from subprocess import SubprocessError
 
 from prometheus_client import Metric
@@ -212,6 +213,8 @@ class Agent:
             eviction_limit_mib=eviction_limit_mib(settings),
             capacity=_capacity(response),
         )
+        if own := self._view.instance(self._config.name):
+            self._follow_spec(own)
         self.scaler.update(self._view)
         self.pause.on_answered(request.status)
         self.engine.capacity = self._view.capacity
@@ -232,6 +235,12 @@ class Agent:
                 foreign=identity.foreign,
             )
             self._orders.give(order_from_wire(response.order))
+
+    def _follow_spec(self, own: control_pb2.InstanceStatus) -> None:
+        """A new identifier holds from the server's next start."""
+        if (own.identifier, own.status.tier) != (self._config.identifier, self._config.tier):
+            changed = replace(self._config, identifier=own.identifier, tier=own.status.tier)
+            self._config = self.engine.config = changed
 
     # --- incarnations ----------------------------------------------------------------------------
 

@@ -105,6 +105,11 @@ class ClusterView:
             and any(each.serving and not each.writer for each in member.instances)
         )
 
+    def instance(self, name: str) -> control_pb2.InstanceStatus | None:
+        """The instance with that name, or else that identifier."""
+        named = [each for each in self.instances if each.status.instance == name]
+        return next(iter(named or (x for x in self.instances if x.identifier == name != "")), None)
+
     def readers_other_than(self, name: InstanceName) -> frozenset[InstanceName]:
         """Includes silent readers: their queries keep running while their agent cannot report."""
         return frozenset(

@@ -100,7 +100,7 @@ def _local_instances(region: str, local: Sequence[Row]) -> Iterator[Row]:
 def _remote(member: MemberState, instance: MemberInstance) -> Row:
     row: Row = {
         "host": instance.host or instance.name,
-        "server_id": instance.name,
+        "server_id": instance.identifier or instance.name,
         "aws_region": member.region,
     }
     if instance.writer:

@@ -73,7 +73,7 @@ def replica_status(
         {
             **dict.fromkeys(_OF_READERS),
             "host": _host(reported[name], network, domain) if name in reported else None,
-            "server_id": name,
+            "server_id": (reported[name].identifier if name in reported else "") or name,
             "is_current": name in present,
             "last_transport_error": 0,
             "last_update_timestamp": (now - timedelta(seconds=silent_s[name])).isoformat(),

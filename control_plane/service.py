@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from typing import Any, Final
 
 from grpc import aio
 
 from boreal.engines import POSTGRES, lookup
 from boreal.errors import BadUsage
+from boreal.identifiers import identifier_of, with_identifiers
 from boreal.names import FIRST
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, DeleteEntryRequest, Origin
@@ -132,7 +133,11 @@ class ControlService(control_pb2_grpc.ControlServicer):
             )
         if entry.service.withheld.update(request.status, entry.spec, time.monotonic()):
             entry.service.changed.notify()
+        for each in entry.spec.instances:
+            if each.name == request.status.instance and not each.external:
+                request.status.tier = each.tier  # it was started with the tier of that time
         answer = await entry.service.ComputeHeartbeat(request)
+        _add_identifiers(answer.instances, entry.spec)
         await self._copies.check_orders(entry, request.status.volume.volume_id)
         answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid
         if self._catalog_service.builds.in_image:
@@ -177,6 +182,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         entry = self._catalog.get(request.cluster)
         status = entry.service.status()
         status.engine = entry.spec.engine
+        _add_identifiers(status.instances, entry.spec)
         return status
 
     async def Failover(
@@ -205,7 +211,12 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self, request: control_pb2.ListEventsRequest, context: _Context
     ) -> control_pb2.ListEventsResponse:
         """The event log."""
-        return self._of(request.cluster).ListEvents(request)
+        entry = self._catalog.get(request.cluster)
+        answer = entry.service.ListEvents(request)
+        for event in answer.events:
+            event.identifier = with_identifiers(event.instance, entry.spec, event.unix_ms)
+            event.text = with_identifiers(event.message, entry.spec, event.unix_ms)
+        return answer
 
     async def ChangeSettings(
         self, request: control_pb2.ChangeSettingsRequest, context: _Context
@@ -217,3 +228,9 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self._of(request.cluster).check_own_settings(request)
         async with self._catalog_service.held(request.cluster) as entry:
             return await entry.service.ChangeSettings(request)
+
+
+def _add_identifiers(instances: Iterable[control_pb2.InstanceStatus], spec: ClusterSpec) -> None:
+    chosen = {each.name: identifier_of(each) for each in spec.instances}
+    for each in instances:
+        each.identifier = chosen.get(each.status.instance, each.status.instance)

@@ -159,4 +159,5 @@ class Collector:
 
 def _settings(instance: Instance) -> Hashable:
     """What samples depend on besides the readings."""
-    return instance.name, instance.cluster.name, instance.options["DBInstanceClass"]
+    names = instance.name, instance.cluster.name
+    return names, instance.options["DBInstanceClass"], instance.monitoring.insights

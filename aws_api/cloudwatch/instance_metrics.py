@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from aws_api.cloudwatch import os_counters
 from aws_api.cloudwatch.model import RDS, Rollup, Sample, StatisticSet
 from aws_api.rds.resources import SERVERLESS, Instance
 from boreal.capacity import ACU_CPUS, ACU_MIB, MAX_ACU, STEP_ACU
@@ -122,7 +123,23 @@ def samples(
         if (before.incarnation, before.role) == (now.incarnation, now.role):
             found += _rates(before, now, seconds)
     role = MetricsReading.Role.Name(now.role)
-    return [_sample(instance, role, each, time_s) for each in found]
+    shown = [_sample(instance, role, each, time_s) for each in found]
+    if instance.monitoring.insights:
+        counters = os_counters.values({each.name: each.value for each in found}, before, now)
+        shown += (_counter(instance, name, value, time_s) for name, value in counters)
+    return shown
+
+
+def _counter(instance: Instance, name: str, value: float, time_s: float) -> Sample:
+    metric = os_counters.metric_of(name, instance.resource_id)
+    return Sample(
+        namespace=metric.namespace,
+        name=name,
+        dimension_sets=(metric.dimensions,),
+        unit="None",
+        time_s=time_s,
+        values=StatisticSet.of(value),
+    )
 
 
 def paused_samples(instance: Instance, seconds: float, time_s: float) -> list[Sample]:

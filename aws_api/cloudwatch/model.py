@@ -14,6 +14,7 @@ from aws_api.wire.errors import AwsError
 RDS: Final = "AWS/RDS"
 REDSHIFT: Final = "AWS/Redshift"
 USAGE: Final = "Boreal/Usage"
+INSIGHTS: Final = "Boreal/PerformanceInsights"
 STATISTICS: Final = ("SampleCount", "Average", "Sum", "Minimum", "Maximum")
 
 Dimensions = tuple[tuple[str, str], ...]

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from aws_api.cloudwatch import tables
 from aws_api.cloudwatch.model import (
+    INSIGHTS,
     RDS,
     REDSHIFT,
     USAGE,
@@ -40,7 +41,7 @@ _LISTED_S: Final = 14 * DAY_S
 def _file_of(namespace: str, name: str) -> str:
     if namespace == USAGE or (namespace == RDS and name in _BILLED):
         return "usage"
-    return "rds" if namespace in (RDS, REDSHIFT) else "custom"
+    return "rds" if namespace in (RDS, REDSHIFT, INSIGHTS) else "custom"
 
 
 class MetricStore:

@@ -22,6 +22,9 @@ Result = dict[str, Any]
 _Series = tuple[dict[str, str] | None, Mapping[int, float]]
 """Its dimensions, and its values by the start of the period."""
 
+OPEN: Final = "Open"
+"""In the series of a counter metric, until `counters.fill` has read it: the period, and the time of
+a data point after the period's start."""
 _MOST_POINTS: Final = 60_000
 """In one response, which is encoded on the service's event loop."""
 _OF_ALL_SESSIONS: Final[Mapping[str, Callable[[Period], int]]] = {
@@ -47,9 +50,14 @@ def resource_metrics(db: Connection, source: StoredSource, parameters: Parameter
         )
     shift_s = 0 if parameters.get("PeriodAlignment") == "START_TIME" else scope.period_s
     times = {start_s: _time(start_s + shift_s) for start_s in periods}
-    found = []
+    found: list[Result] = []
     for query, grouping in zip(given, groupings, strict=True):
         metric, filtered = query["Metric"], replace(scope, filters=requests.filters_of(query))
+        if metric.startswith("os."):
+            if grouping or filtered.filters:
+                raise invalid("Counter metrics have no dimensions. Leave GroupBy and Filter out.")
+            found.append({"Key": {"Metric": metric}, OPEN: (scope.period_s, shift_s)})
+            continue
         if metric.rpartition(".")[0] in LOADS:
             series = _load_series(db, filtered, periods, metric, grouping)
         else:

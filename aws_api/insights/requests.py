@@ -109,6 +109,6 @@ def unknown_metric(metric: str, engine: str) -> AwsError:
             f"for the type {statistics.PREFIX}, and append .avg."
         )
     return invalid(
-        f"Boreal has no metric {metric}. It has db.load.avg and {statistics.PREFIX}.*, and no "
-        "counter metrics. Find those in CloudWatch's namespace AWS/RDS and in Enhanced Monitoring."
+        f"Boreal has no metric {metric}. It has db.load.avg, {statistics.PREFIX}.* and os.*. "
+        "Find the database's counters in CloudWatch's namespace AWS/RDS."
     )

@@ -8,7 +8,9 @@ from sqlite3 import Connection
 from typing import Any, Final
 
 from aws_api import paging
-from aws_api.insights import answers, queries, statistics
+from aws_api.cloudwatch.os_counters import COUNTERS
+from aws_api.cloudwatch.store import MetricStore
+from aws_api.insights import answers, counters, queries, statistics
 from aws_api.insights.answers import Result
 from aws_api.insights.dimensions import GROUPS
 from aws_api.insights.queries import StoredSource
@@ -42,11 +44,13 @@ class PerformanceInsights:
     def __init__(
         self,
         store: InsightsStore,
+        metrics: MetricStore,
         inventory: Callable[[], Awaitable[Inventory]],
         limitations: Mapping[str, str],
     ) -> None:
         """`limitations` say what an agent cannot measure, by the instance's resource id."""
         self._store = store
+        self._metrics = metrics
         self._inventory = inventory
         self._limitations = limitations
 
@@ -61,6 +65,8 @@ class PerformanceInsights:
         answer, paged = _OPERATIONS[operation]
         try:
             result = await self._answer(answer, parameters)
+            if answer is _resource_metrics:
+                await counters.fill(self._metrics, result)
         except BorealError as error:
             raise AwsError("InternalServiceError", error.message, status=503) from error
         return _page(result, paged, parameters) if paged else result
@@ -151,7 +157,12 @@ def _available_metrics(db: Connection, call: _Call) -> Result:
         for name, each in statistics.metrics_of(call.source.engine).items()
         if statistics.PREFIX in kinds
     ]
-    return {"Metrics": loads + per_statement}
+    of_os = [
+        {"Metric": name, "Description": description, "Unit": unit}
+        for name, (unit, description) in COUNTERS.items()
+        if "os" in kinds
+    ]
+    return {"Metrics": loads + per_statement + of_os}
 
 
 def _available_dimensions(db: Connection, call: _Call) -> Result:

@@ -9,12 +9,11 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import astuple, dataclass, field, replace
-from typing import Any, Final, overload
+from typing import Any, overload
 
+from boreal.identifiers import AWS_ATTRIBUTE
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, CustomEndpoint, InstanceSpec
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
-
-_ATTRIBUTE: Final = "aws"
 
 Spec = ClusterSpec | InstanceSpec | CustomEndpoint | GlobalCluster
 
@@ -118,7 +117,7 @@ def has_fields(spec: Spec) -> bool:
 def set_fields(spec: Spec, **changes: Any) -> None:
     """Change AWS-only fields in place. Raises TypeError for a field that its kind lacks."""
     replace(fields_of(spec), **changes)
-    spec.attributes[_ATTRIBUTE] = json.dumps({**_stored(spec), **changes}, default=astuple)
+    spec.attributes[AWS_ATTRIBUTE] = json.dumps({**_stored(spec), **changes}, default=astuple)
 
 
 def options_of(spec: Spec) -> dict[str, Any]:
@@ -133,7 +132,7 @@ def set_options(spec: Spec, options: Mapping[str, Any]) -> None:
 
 
 def _stored(spec: Spec) -> dict[str, Any]:
-    return dict(json.loads(spec.attributes.get(_ATTRIBUTE, "{}")))
+    return dict(json.loads(spec.attributes.get(AWS_ATTRIBUTE, "{}")))
 
 
 def _kind_of(spec: Spec) -> type[ResourceFields | GlobalClusterFields]:

@@ -45,6 +45,7 @@ from boreal.names import FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 _NAME: Final = "DBClusterIdentifier"
+NEW_NAME: Final = "NewDBClusterIdentifier"
 _MODIFIED_WITHIN_S: Final = 20.0
 
 
@@ -82,7 +83,9 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
     inventory = await context.inventory()
     cluster = inventory.cluster(parameters[_NAME])
     context.check_status(cluster, AVAILABLE, STOPPED)
-    handled = (_NAME, "RotateMasterUserPassword", *master_user.PARAMETERS, *monitoring.PARAMETERS)
+    name = _new_name(inventory, cluster, parameters)
+    handled = {_NAME, NEW_NAME, "RotateMasterUserPassword"}
+    handled |= {*master_user.PARAMETERS, *monitoring.PARAMETERS}
     given = options.accept(parameters, options.CLUSTER, handled)
     upgrade = maintenance.requested_upgrade(inventory, cluster, parameters)
     version = {"EngineVersion": cluster.options["EngineVersion"]}
@@ -115,10 +118,12 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         encrypted = {"StorageEncrypted": cluster.options["StorageEncrypted"]}
         changes = dependent(spec)
         provisioning.store_options(spec, encrypted | given | changes)
+        _rename(spec, cluster, name)
         for each in spec.instances if monitoring.overridden(changes) else ():
             set_options(each, monitoring.overridden(changes))
 
     cluster = await context.update(cluster, change)
+    master_user.follow_rename(context, cluster)
     if new_password:
         password, managed = new_password
         user = (cluster.name, cluster.master_username)
@@ -132,6 +137,33 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
             if new_password:
                 await master_user.reconcile(context, cluster)
     return {"DBCluster": await describe.cluster(context, cluster)}
+
+
+def _new_name(inventory: Inventory, cluster: Cluster, parameters: Parameters) -> str:
+    """The identifier that the cluster is to have. Raises AwsError."""
+    if parameters.get(NEW_NAME, cluster.name).lower() == cluster.name:
+        return cluster.name
+    name = names.new_identifier(NEW_NAME, parameters[NEW_NAME])
+    if name in inventory.clusters:
+        raise AwsError("DBClusterAlreadyExistsFault", f"DB Cluster {name} already exists")
+    if cluster.key == FIRST:
+        message = f"{FIRST}, the first cluster, cannot be renamed. Its clones can."
+        raise AwsError("InvalidDBClusterStateFault", message)
+    if cluster.state.HasField("membership"):
+        message = f"{cluster.name} is replicated, and cannot be renamed until that ends."
+        raise AwsError("InvalidDBClusterStateFault", message)
+    return name
+
+
+def _rename(spec: ClusterSpec, cluster: Cluster, name: str) -> None:
+    """The instances keep their identifiers, also those that derive from the cluster's."""
+    if name == cluster.name:
+        return
+    set_fields(spec, name=name)
+    identifiers = {each.spec.name: each.name for each in cluster.instances}
+    for each in spec.instances:
+        if each.name in identifiers:
+            set_fields(each, name=identifiers[each.name])
 
 
 def _check_upgrade(context: RdsContext, cluster: Cluster, parameters: Parameters) -> None:

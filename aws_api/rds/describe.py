@@ -15,9 +15,9 @@ from aws_api.rds.options import AUTO_UPGRADE, CLUSTER_GROUP, STANDALONE, WINDOW
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Database, Instance, Snapshot
 from aws_api.rds.validation import CERTIFICATES
 from boreal.errors import BorealError
-from boreal.names import INSTANCE_NAMES
+from boreal.identifiers import zone_of
+from boreal.names import ZONE_NAMES
 
-_ZONES: Final = ("a", "b", "c")
 _RESHAPED: Final = {
     *("VpcSecurityGroupIds", "DBSubnetGroupName", "DBParameterGroupName"),
     *(CLUSTER_GROUP, STANDALONE),
@@ -38,7 +38,7 @@ def at(unix_s: float) -> datetime:
 
 def zones(context: RdsContext) -> list[str]:
     """The region's availability zones."""
-    return [f"{context.region}{zone}" for zone in _ZONES]
+    return [f"{context.region}{zone}" for zone in ZONE_NAMES]
 
 
 async def pending_restart(context: RdsContext, record: Cluster) -> Collection[str]:
@@ -71,7 +71,7 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         "CustomEndpoints": [each.spec.host for each in record.endpoints],
         "Port": placement.port or None,
         "MasterUsername": record.master_username,
-        "MultiAZ": len(record.instances) > 1,
+        "MultiAZ": len({zone_of(each.spec) for each in record.instances}) > 1,
         "AllocatedStorage": 1,
         "AvailabilityZones": zones(context),
         "DBClusterParameterGroup": _group(record.family, options.get(CLUSTER_GROUP)),
@@ -178,7 +178,7 @@ def instance(
         "StorageEncrypted": owner.options["StorageEncrypted"],
         "MultiAZ": False,
         "PubliclyAccessible": False,
-        "AvailabilityZone": _zone(context, record),
+        "AvailabilityZone": context.region + zone_of(record.spec),
         "CACertificateIdentifier": CERTIFICATES[0],
         "DBName": owner.database or None,
         "OptionGroupMemberships": [{"OptionGroupName": option_group(owner), "Status": "in-sync"}],
@@ -249,12 +249,6 @@ def _standalone(context: RdsContext, owner: Cluster) -> dict[str, Any]:
     }
 
 
-def _zone(context: RdsContext, record: Instance) -> str:
-    """The zone of an instance that was created without one: db-1 is in a, db-2 in b, and so on."""
-    name = record.spec.name
-    return zones(context)[INSTANCE_NAMES.index(name) % len(_ZONES) if name in INSTANCE_NAMES else 0]
-
-
 def option_group(record: Database) -> str:
     """The name of the default option group of its instances. There is no other."""
     return f"default:{record.instance_engine.name}-{record.family.major.replace('.', '-')}"
@@ -277,7 +271,7 @@ def subnet_group(
         "Subnets": [
             {
                 "SubnetIdentifier": subnet,
-                "SubnetAvailabilityZone": {"Name": zones(context)[n % len(_ZONES)]},
+                "SubnetAvailabilityZone": {"Name": zones(context)[n % len(ZONE_NAMES)]},
                 "SubnetStatus": "Active",
             }
             for n, subnet in enumerate(subnets)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import nullcontext
+from dataclasses import replace
 from typing import Any, Final
 
 from aws_api import names
@@ -36,6 +38,7 @@ from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import InstanceSpec
 
 _NAME: Final = "DBInstanceIdentifier"
+NEW_NAME: Final = "NewDBInstanceIdentifier"
 _CLUSTER_OPTIONS: Final = frozenset(
     {
         *("BackupRetentionPeriod", "PreferredBackupWindow", "DBSubnetGroupName"),
@@ -51,7 +54,7 @@ _log = logs.Log()
 def accept(context: RdsContext, cluster: Cluster, parameters: Parameters) -> dict[str, Any]:
     """The options to store for an instance of the cluster. Raises AwsError."""
     handled = {_NAME, "DBClusterIdentifier", "Engine", "LicenseModel", "Tags", "TagSpecifications"}
-    handled |= {*_CLUSTER_OPTIONS, *monitoring.PARAMETERS}
+    handled |= {NEW_NAME, *_CLUSTER_OPTIONS, *monitoring.PARAMETERS}
     given = options.accept(parameters, options.INSTANCE, handled)
     _check_engine(cluster.instance_engine, parameters)
     for name in _CLUSTER_OPTIONS & parameters.keys():
@@ -205,16 +208,20 @@ def _restart(context: RdsContext, spec: InstanceSpec, status: str) -> None:
 
 
 async def modify(context: RdsContext, parameters: Parameters) -> Result:
-    """ModifyDBInstance. Another class restarts the instance, as on Aurora."""
+    """ModifyDBInstance. Another class or identifier restarts the instance, as on Aurora."""
+    async with context.naming_lock if NEW_NAME in parameters else nullcontext():
+        return await _modify(context, parameters)
+
+
+async def _modify(context: RdsContext, parameters: Parameters) -> Result:
     instance = await context.instance(parameters[_NAME])
     check_status(instance, AVAILABLE, STOPPED)
     given = accept(context, instance.cluster, parameters)
+    name = parameters.get(NEW_NAME, instance.name).lower()
+    if name != instance.name:
+        free_name(await context.inventory(), name)
     if given.get("PromotionTier", instance.spec.tier) != instance.spec.tier:
-        raise AwsError(
-            "InvalidParameterCombination",
-            "PromotionTier is fixed when an instance is created. Create another one with the tier "
-            "you want, and delete this one.",
-        )
+        require_managed(instance, "InvalidParameterCombination")
     new_class = {**instance.options, **given}["DBInstanceClass"]
     resizes = new_class != instance.options["DBInstanceClass"]
     if resizes:
@@ -228,10 +235,15 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         set_options(spec, given | _monitoring(context, instance.cluster, spec, parameters))
         if resizes or given.get("DBInstanceClass") == SERVERLESS:
             sizes.set_class(spec, new_class, instance.cluster.options)
-        if resizes:
-            _restart(context, spec, "modifying")
+        spec.tier = given.get("PromotionTier", spec.tier)
+        if name != instance.name:
+            set_fields(spec, name=name, resource_id=instance.resource_id)
+        # SQL shows the identifier that the server started with.
+        renames = name != instance.name and instance.status == AVAILABLE and not spec.external
+        if resizes or renames:
+            _restart(context, spec, "renaming" if renames else "modifying")
 
-    changed = await context.update_instance(instance, change)
+    changed = replace(await context.update_instance(instance, change), name=name)
     pending = await describe.pending_restart(context, instance.cluster)
     return {"DBInstance": describe.instance(context, changed, pending)}
 

@@ -111,6 +111,17 @@ def store_password(
     delete_unused_secrets(context.records)
 
 
+def follow_rename(context: RdsContext, cluster: Cluster) -> None:
+    """Have the cluster's secret name it by its present identifier."""
+    arn = context.private(cluster.key).secret
+    if arn and (secret := store.find(context.records, arn)).cluster != cluster.name:
+        model = store.new_managed(context.region, cluster.name, context.clock())
+        tags = {**secret.tags, **model.tags}
+        context.records.put(
+            replace(secret, cluster=cluster.name, description=model.description, tags=tags)
+        )
+
+
 def manage_first_password(context: RdsContext) -> None:
     """In containers, put the first cluster's password in a secret at the first start."""
     if context.deployment.manages_password and not context.private(FIRST).secret:
@@ -176,8 +187,8 @@ def password_at(context: RdsContext, inventory: Inventory, source: Database, uni
     """The master password in a state of `source`, if a secret held it; else empty."""
     if isinstance(source, Snapshot):
         # Another front end's snapshot has no record, but its cluster may still have the secret.
-        cluster = inventory.clusters.get(source.cluster)
-        if cluster is None or cluster.resource_id != source.cluster_resource_id:
+        owners = {each.resource_id: each for each in inventory.clusters.values()}
+        if (cluster := owners.get(source.cluster_resource_id)) is None:
             return context.private(source.key).password
         own = context.records.get(Private, source.key)
         return own.password if own else password_at(context, inventory, cluster, source.created_at)

@@ -7,6 +7,7 @@ password. The reconciler deletes a record whose entry was refused.
 from __future__ import annotations
 
 import os
+import secrets
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Final
@@ -108,7 +109,7 @@ def cluster_spec(
     if database := parameters.get("DatabaseName"):
         engine.check_database(database)
     spec = ClusterSpec(
-        name=names.catalog_name(name),
+        name=_catalog_name(inventory, name),
         engine=engine.catalog_name,
         port=parameters.get("Port", 0),
         tags=given_tags(parameters),
@@ -120,6 +121,15 @@ def cluster_spec(
     defaults = {options.RETENTION: options.DEFAULT_RETENTION_DAYS, options.AUTO_UPGRADE: True}
     store_options(spec, {**defaults, **given, **monitored})
     return spec
+
+
+def _catalog_name(inventory: Inventory, identifier: str) -> str:
+    """A renamed cluster keeps its name in the catalog, and must not block its former identifier."""
+    name = names.catalog_name(identifier)
+    holder = inventory.entries.get(name)
+    if isinstance(holder, Cluster) and fields_of(holder.spec).name:
+        return names.catalog_name(f"{identifier}-{secrets.token_hex(2)}")
+    return name
 
 
 def snapshot_spec(

@@ -94,6 +94,7 @@ async def _reconcile_cluster(context: RdsContext, cluster: Cluster) -> bool:
     if cluster.key in context.creating:
         return True
     await _forget_failed_deletion(context, cluster)
+    master_user.follow_rename(context, cluster)
     if cluster.state.phase == ClusterState.CREATING:
         return True
     await _apply_group(context, cluster)

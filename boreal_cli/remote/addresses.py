@@ -6,6 +6,7 @@ from typing import Final
 
 from boreal.client.control import RemoteCluster, connect, of_control_plane
 from boreal.errors import BadUsage
+from boreal.identifiers import get_instance
 from boreal.names import HOST
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal_cli.regions.current import NOT_A_MEMBER
@@ -37,12 +38,6 @@ def check_running(entry: CatalogEntry) -> None:
         raise BadUsage(f"{name} has no instance; `boreal add-reader --cluster {name}` adds one")
 
 
-def find_instance(entry: CatalogEntry, given: str) -> str | None:
-    """The catalog's name of an instance. On Kubernetes, `db-1` of `dev` is `dev-db-1`."""
-    names = (given, f"{entry.spec.name}-{given}")
-    return next((each.name for each in entry.spec.instances if each.name in names), None)
-
-
 def cluster_address(entry: CatalogEntry, *, reader: bool = False) -> tuple[str, int]:
     """The writer or the reader endpoint. A secondary has only the latter. BadUsage."""
     placement = entry.state.placement
@@ -66,15 +61,10 @@ def global_address(entry: CatalogEntry) -> tuple[str, int]:
 
 def instance_address(entry: CatalogEntry, given: str) -> tuple[str, int]:
     """An instance endpoint. BadUsage if there is no such instance, or it has none."""
-    names, placement = [each.name for each in entry.spec.instances], entry.state.placement
-    name = find_instance(entry, given)
-    if name is None:
-        raise BadUsage(
-            f"there is no instance {given[:80]!r}; the instances are {', '.join(names) or 'none'}"
-        )
+    name, placement = get_instance(entry.spec, given).name, entry.state.placement
     if (placed := placement.instances.get(name)) and placed.host:
         return placed.host, placed.port or placement.port
-    if names == [name]:
+    if len(entry.spec.instances) == 1:
         return cluster_address(entry)
     raise BadUsage(f"{name} has no instance endpoint; `boreal status --json` has its own address")
 

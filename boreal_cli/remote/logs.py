@@ -15,16 +15,18 @@ import click
 
 from boreal.client.control import ControlClient, RemoteCluster, connect
 from boreal.errors import BadUsage
+from boreal.identifiers import find_instance
 from boreal.local import aws
 from boreal.names import CONTROL, ENDPOINTS, FIRST, HOST, REPLICATOR, WAREHOUSE
-from boreal_cli.remote.addresses import entry_of, find_instance
+from boreal_cli.remote.addresses import entry_of
 
 
 def show_log(place: RemoteCluster, given: str, lines: int, *, follow: bool) -> None:
     """Print the end of a process's output. BadUsage if there is no such process."""
 
     async def relay_or_find_container() -> str | None:
-        name = find_instance(await entry_of(place), given) or given
+        instance = find_instance((await entry_of(place)).spec, given)
+        name = instance.name if instance else given
         async with connect(place) as control:
             runtime = (await control.catalog.listing(FIRST)).runtime
             if runtime in {"", "docker"} and (containers := await _containers(control)):

@@ -54,7 +54,8 @@ def status(data_dir: Path, as_json: bool, watch: bool) -> None:
                  promised_epoch, scl, lag_bytes (behind the VDL), indexed_lsn,
                  indexed_lag_bytes (behind its SCL), failure, disk_full,
                  free_bytes
-      compute    for each instance: name, role, tier, process, pid, address,
+      compute    for each instance: name, identifier (as chosen in the AWS API,
+                 else the name), role, zone, tier, process, pid, address,
                  alive, silent_ms, state, takes_clients, cut_off, epoch, incarnation,
                  vdl, flush_lsn, received_lsn, replay_lsn, lag_bytes and
                  lag_ms (of readers, behind the VDL), bundle_end_lsn,

@@ -14,6 +14,7 @@ from boreal.names import CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE, is_storage_n
 from boreal_cli.common import GlobalOptions, cluster_option, remote_place
 
 _FOLLOW_POLL_S = 0.1
+_ZONE = "zone-"
 _MEANWHILE = {
     ENDPOINTS: "; connections that are open are not touched",
     REPLICATOR: ", and backups and replication continue where they were",
@@ -33,14 +34,13 @@ def logs(data_dir: Path, name: str, follow: bool, lines: int) -> None:
 
         show_log(place, name, lines, follow=follow)
         return
-    from boreal.local.command_lines import check_name
     from boreal.local.processes import LocalProcesses
     from boreal.observability import log_files
 
-    processes = LocalProcesses(data_dir)
-    config, path = cluster.load(data_dir), processes.log_path(name)
-    if not (is_storage_node(name) and path.exists()):  # a removed node's log stays
-        check_name(config, name)
+    processes, config = LocalProcesses(data_dir), cluster.load(data_dir)
+    if not (is_storage_node(name) and processes.log_path(name).exists()):  # a removed node's stays
+        name = _process(config, name)
+    path = processes.log_path(name)
     if not path.exists():
         raise BadUsage(f"{name} has no log yet ({path}); `boreal up` starts the cluster")
     position = log_files.extent(path).stop
@@ -48,6 +48,13 @@ def logs(data_dir: Path, name: str, follow: bool, lines: int) -> None:
         click.echo(line)
     if follow:
         _follow(path, position)
+
+
+def _process(config: ClusterConfig, given: str) -> str:
+    from boreal.local.command_lines import check_name
+    from boreal_cli.process_names import process_name
+
+    return check_name(config, process_name(config, given))
 
 
 def _follow(path: Path, position: int) -> None:
@@ -71,9 +78,9 @@ def _follow(path: Path, position: int) -> None:
 def kill(data_dir: Path, name: str | None, everything: bool) -> None:
     """Kill -9 a process and its children, as a crash would.
 
-    NAME is sn-1 and so on, db-1 and so on, endpoints, replicator, warehouse, or control.
+    NAME is sn-1 and so on, an instance, endpoints, replicator, warehouse, or control. zone-a,
+    zone-b and zone-c are the storage nodes and the cluster's instances in that zone.
     """
-    from boreal.local.command_lines import check_name
     from boreal.local.processes import LocalProcesses
 
     config = cluster.load(data_dir)
@@ -87,8 +94,19 @@ def kill(data_dir: Path, name: str | None, everything: bool) -> None:
         where = cluster.where_option(data_dir)
         click.echo(f"killed {kill_all(data_dir)} processes. `boreal up{where}` starts them again")
         return
-    pid = LocalProcesses(data_dir).kill(check_name(config, name))
-    click.echo(f"killed {name}, pid {pid}. {_after_kill(config, name)}")
+    if name.startswith(_ZONE):
+        from boreal_cli.lifecycle import kill_zone
+
+        killed = ", ".join(kill_zone(config, name.removeprefix(_ZONE))) or "nothing"
+        where = cluster.where_option(config.fleet.directory)
+        click.echo(
+            f"killed {killed}. Instances come back by themselves; `boreal up{where}` starts the "
+            "storage nodes"
+        )
+        return
+    process = _process(config, name)
+    pid = LocalProcesses(data_dir).kill(process)
+    click.echo(f"killed {name}, pid {pid}. {_after_kill(config, process)}")
 
 
 def _after_kill(config: ClusterConfig, name: str) -> str:
@@ -116,10 +134,9 @@ def pause(data_dir: Path, name: str) -> None:
 
     A frozen writer is replaced after a moment, if there is a reader.
     """
-    from boreal.local.command_lines import check_name
     from boreal.local.processes import LocalProcesses
 
-    LocalProcesses(data_dir).pause(check_name(cluster.load(data_dir), name))
+    LocalProcesses(data_dir).pause(_process(cluster.load(data_dir), name))
     where = cluster.where_option(data_dir)
     click.echo(f"paused {name}. Let it go on with `boreal resume{where} {name}`")
 
@@ -129,10 +146,9 @@ def pause(data_dir: Path, name: str) -> None:
 @click.argument("name")
 def resume(data_dir: Path, name: str) -> None:
     """Let a paused process go on."""
-    from boreal.local.command_lines import check_name
     from boreal.local.processes import LocalProcesses
 
-    LocalProcesses(data_dir).resume(check_name(cluster.load(data_dir), name))
+    LocalProcesses(data_dir).resume(_process(cluster.load(data_dir), name))
     click.echo(f"resumed {name}")
 
 
@@ -146,13 +162,13 @@ def restart(data_dir: Path, name: str, cold: bool) -> None:
     An instance does when it takes clients. The writer comes back as a reader if another instance
     took over meanwhile; clients notice less if `boreal failover` moved its role before.
     """
-    from boreal.local.command_lines import check_name, is_instance
+    from boreal.local.command_lines import is_instance
     from boreal_cli.lifecycle import restart as run
     from boreal_cli.pausing import resume as resume_cluster
     from boreal_cli.summary import Terminal
 
     config = cluster.load(data_dir)
-    name = check_name(config, name)
+    name = _process(config, name)
     # A reader of a paused cluster that started alone would become the writer.
     if is_instance(name):
         resume_cluster(config)

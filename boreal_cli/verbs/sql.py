@@ -93,7 +93,9 @@ def _local_address(
         current.check_member(config)
         return config.hosts.global_writer, config.postgres_port
     if instance:
-        config.instance(instance)
+        from boreal_cli.process_names import process_name
+
+        instance = config.instance(process_name(config, instance)).name
         # Only a connection to an endpoint resumes a paused cluster.
         if not config.is_first or look(config.data_dir, instance).state is ProcessState.STOPPED:
             from boreal_cli.pausing import resume

@@ -6,12 +6,13 @@ from collections.abc import Sequence
 from typing import Final
 
 from boreal.engines import POSTGRES
+from boreal.identifiers import identifier_of
 from boreal.names import ENGINE_TITLES, FIRST
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterState
 from boreal.types import format_lsn
 from boreal_console import actions, upgrades
 from boreal_console.clone_tree import tree
-from boreal_console.fleet import identifier_of, primary_region_of
+from boreal_console.fleet import primary_region_of, shown_name
 from boreal_console.formatting import UNKNOWN, counted, local_time
 from boreal_console.nodes import (
     BAD,
@@ -139,12 +140,11 @@ def _engine(entry: CatalogEntry) -> Node:
 
 
 def _instances(entry: CatalogEntry) -> Child:
+    writer = "" if primary_region_of(entry) else entry.state.writer
     chips = [
         node(
             f"span.chip.{GOOD if each.serving else IDLE}",
-            f"{each.name} writer"
-            if each.serving and each.name == entry.state.writer and not primary_region_of(entry)
-            else each.name,
+            shown_name(entry.spec, each.name) + " writer" * (each.serving and each.name == writer),
         )
         for each in entry.state.instances
     ]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -10,9 +10,11 @@ from boreal.client import insights
 from boreal.client.aws import AwsClient
 from boreal.client.durations import format_seconds
 from boreal.client.insights import Ranked, Report, Target
+from boreal.identifiers import find_instance, identifier_of
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal_console.charts import Series, bars, chart, legend, wait_color
 from boreal_console.commands import Action, AwsCommand
-from boreal_console.fleet import described, instances_of
+from boreal_console.fleet import described, instances_of, shown_name
 from boreal_console.formatting import number
 from boreal_console.nodes import Child, Node, button, card, choice, empty, node, offer, table
 from boreal_console.selection import Selection
@@ -33,7 +35,8 @@ _BAR_S: Final = {"5m": 5, "15m": 10, "1h": 60, "6h": 300, "24h": 900, "7d": 7200
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Load:
     target: Target
-    instances: Sequence[str]
+    instances: Mapping[str, str]
+    """The name to show, by DBInstanceIdentifier."""
     report: Report | None = None
     """None while Performance Insights is off."""
     charted: Report | None = None
@@ -46,8 +49,12 @@ def build(tab: Tab) -> None:
     """Add the page's content."""
 
     async def content() -> list[Node | None]:
-        selection, cluster = tab.selection, await tab.fleet.identifier(tab.selection.cluster)
-        load = await tab.fleet.with_aws(lambda client: _fetch(client, cluster, selection))
+        selection, entry = tab.selection, await tab.fleet.entry(tab.selection.cluster)
+        cluster = identifier_of(entry.spec)
+        if not entry.spec.instances:
+            explanation = "Load is sampled in each instance. `boreal add-reader` starts one."
+            return [card("Average active sessions", empty("dns", "No instances", explanation))]
+        load = await tab.fleet.with_aws(lambda client: _fetch(client, entry, selection))
         if not (load.report and load.charted):
             return [card("Average active sessions", _off(cluster), aside=[_instances(tab, load)])]
         return [_chart(tab, load, load.charted), _ranking(tab, load, load.report)]
@@ -55,9 +62,12 @@ def build(tab: Tab) -> None:
     tab.live(content, 3.0)
 
 
-def _fetch(client: AwsClient, cluster: str, selection: Selection) -> _Load:
-    target = insights.find_target(client, cluster, selection.instance)
-    instances = instances_of(described(client, cluster))
+def _fetch(client: AwsClient, entry: CatalogEntry, selection: Selection) -> _Load:
+    spec, cluster = entry.spec, identifier_of(entry.spec)
+    # The last writer's history also explains why there is none now.
+    default = find_instance(spec, entry.state.writer) or spec.instances[0]
+    target = insights.find_target(client, cluster, selection.instance or identifier_of(default))
+    instances = {x: shown_name(spec, x) for x in instances_of(described(client, cluster))}
     if not target.enabled:
         return _Load(target=target, instances=instances)
     by = selection.by
@@ -100,14 +110,13 @@ def _off(cluster: str) -> Node:
 def _instances(tab: Tab, load: _Load) -> Node | None:
     if len(load.instances) < 2:
         return None
-    options = {each: each for each in load.instances}
     return choice(
-        "Instance", options, load.target.instance, lambda x: tab.select(instance=x, key="")
+        "Instance", load.instances, load.target.instance, lambda x: tab.select(instance=x, key="")
     )
 
 
 def _chart(tab: Tab, load: _Load, report: Report) -> Node:
-    title = f"Average active sessions of {load.target.instance}"
+    title = f"Average active sessions of {load.instances.get(load.target.instance, '')}"
     aside = (_instances(tab, load), tab.range_choice())
     if report.load is None:
         explanation = "They appear a few seconds after an instance starts. A paused one has none."

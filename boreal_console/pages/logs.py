@@ -108,8 +108,8 @@ def events_table(events: Sequence[Event]) -> Node:
             (
                 node("time", local_time(event.unix_ms / 1000)),
                 badge(kind.replace("_", " ").lower(), _TONES.get(kind.partition("_")[2], IDLE)),
-                event.instance,
-                event.message,
+                event.identifier or event.instance,
+                event.text or event.message,
                 f"{number(event.took_ms / 1000)} s" if event.took_ms else "",
             )
         )

@@ -11,9 +11,11 @@ from typing import Final
 from boreal.capacity import CapacityRange
 from boreal.client.aws import AwsClient
 from boreal.client.capacity import range_of
+from boreal.identifiers import identifier_of
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal_console import alarms, cloudwatch
 from boreal_console.charts import LINE_COLORS, Series, chart, legend
-from boreal_console.fleet import described, instances_of
+from boreal_console.fleet import described, instances_of, shown_name
 from boreal_console.formatting import number
 from boreal_console.nodes import Node, card, node
 from boreal_console.tab import Tab
@@ -54,10 +56,10 @@ def build(tab: Tab) -> None:
         return [alarms.listing(cluster, found, [each.name for each in _METRICS])]
 
     async def charts() -> list[Node]:
-        cluster = await tab.fleet.identifier(tab.selection.cluster)
+        spec = (await tab.fleet.entry(tab.selection.cluster)).spec
         times = cloudwatch.periods(tab.selection)
-        found = await tab.fleet.with_aws(lambda client: _fetch(client, cluster, times))
-        bounds = {_CAPACITY: range_of((await tab.fleet.entry(tab.selection.cluster)).spec)}
+        found = await tab.fleet.with_aws(lambda client: _fetch(client, spec, times))
+        bounds = {_CAPACITY: range_of(spec)}
         panels = node(".charts", *(_panel(x, found[x], times, bounds.get(x)) for x in _METRICS))
         return [card("Metrics", panels, aside=[tab.range_choice()])]
 
@@ -65,15 +67,14 @@ def build(tab: Tab) -> None:
     tab.live(charts, 10.0)
 
 
-def _fetch(client: AwsClient, cluster: str, times: range) -> Mapping[_Metric, list[Series]]:
+def _fetch(client: AwsClient, spec: ClusterSpec, times: range) -> Mapping[_Metric, list[Series]]:
+    cluster = identifier_of(spec)
     lines = _lines(cluster, instances_of(described(client, cluster)))
     wanted = {(metric, name, color): _named(metric, name) for metric, name, color in lines}
     found = defaultdict(list)
     for (metric, name, color), points in cloudwatch.fetch(client, wanted, times).items():
         if scaled := [(s, value and value * metric.scale) for s, value in points]:
-            found[metric].append(
-                Series(name=name.removeprefix(f"{cluster}-"), color=color, points=scaled)
-            )
+            found[metric].append(Series(name=shown_name(spec, name), color=color, points=scaled))
     return found
 
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Final
 
 from boreal.capacity import CapacityRange
 from boreal.client.capacity import range_of
-from boreal.names import FIRST
+from boreal.names import FIRST, ZONE_NAMES
 from boreal.quorum import SIX_WAY
 from boreal.types import format_lsn
 from boreal_console import actions, upgrades
@@ -35,10 +36,7 @@ _VERBS: Final = {
 }
 _EVERY_S: Final = 0.5
 _EVENTS: Final = 5
-_CAPTION: Final = (
-    "The writer streams its WAL to the six storage nodes of this cluster. Instances report no "
-    "zone, and are drawn in turn."
-)
+_CAPTION: Final = "The writer streams its WAL to the six storage nodes of this cluster."
 
 
 def build(tab: Tab) -> None:
@@ -67,7 +65,7 @@ def build(tab: Tab) -> None:
 
 def _figures(members: Members, bounds: CapacityRange | None) -> Node:
     if writer := members.writer:
-        role = figure("Writer", writer.name, f"epoch {members.epoch}")
+        role = figure("Writer", writer.identifier, f"epoch {members.epoch}")
     elif members.primary_region:
         role = figure("Writer", f"in {members.primary_region}", "this is a secondary")
     elif all(each.condition is Condition.RESTING for each in members.instances):
@@ -107,7 +105,7 @@ def _quorum(members: Members, label: str, needed: int, consequence: str) -> Node
 def _zones(fleet: Fleet, cluster: str, members: Members) -> Node:
     zones = sorted({each.zone for each in members.nodes})
     nodes = sorted(members.nodes, key=lambda each: each.zone)
-    column = {each.name: index % len(zones) for index, each in enumerate(members.instances)}
+    column = {each.name: ZONE_NAMES.index(each.zone) % len(zones) for each in members.instances}
     instances = (
         node(
             ".instances",
@@ -157,11 +155,11 @@ def _instance(fleet: Fleet, cluster: str, members: Members, instance: Instance) 
     if instance.capacity_acu:
         facts["Capacity"] = f"{instance.capacity_acu:g} ACUs"
     effect = "A reader takes over, if there is one." if instance.writer else ""
-    offered = list(_signals(fleet, cluster, instance.name, instance.condition, effect))
+    offered = list(_signals(fleet, cluster, instance, effect))
     if instance.condition is Condition.UP and not instance.writer:
         if not members.primary_region:
-            offered.append(actions.failover(fleet, cluster, instance.name))
-        offered.append(actions.remove_reader(fleet, cluster, instance.name))
+            offered.append(actions.failover(fleet, cluster, instance.identifier))
+        offered.append(actions.remove_reader(fleet, cluster, instance.identifier))
     role = "writer" if instance.writer else "reader" if instance.lag_ms is not None else ""
     return _member(instance, role, facts, offered)
 
@@ -178,29 +176,33 @@ def _node(fleet: Fleet, members: Members, storage: StorageNode) -> Node:
         "commits go on" if left >= SIX_WAY.write else "commits of ALL clusters on them will wait"
     )
     effect = f"That leaves {left} of {SIX_WAY.copies} storage nodes, so {outcome}."
-    offered = _signals(fleet, FIRST, storage.name, storage.condition, effect)
+    offered = _signals(fleet, FIRST, storage, effect)
     return _member(storage, "", facts, list(offered))
 
 
 def _signals(
-    fleet: Fleet, cluster: str, name: str, condition: Condition, effect: str
+    fleet: Fleet, cluster: str, member: Instance | StorageNode, effect: str
 ) -> Iterator[Action]:
-    verbs: Sequence[str] = _VERBS[condition]
+    verbs: Sequence[str] = _VERBS[member.condition]
     if fleet.known.runtime == "kubernetes":  # it cannot freeze a pod, and restarts one by itself
         verbs = ("kill",)
-    elif not fleet.is_local and condition is Condition.DOWN:  # from outside, frozen looks the same
+    elif not fleet.is_local and member.condition is Condition.DOWN:  # frozen looks the same
         verbs = ("restart", "resume")
     for verb in verbs:
-        yield actions.signal(
-            fleet, verb, name, cluster, effect if verb in {"kill", "pause"} else ""
-        )
+        consequence = effect if verb in {"kill", "pause"} else ""
+        action = actions.signal(fleet, verb, member.name, cluster, consequence)
+        yield replace(action, title=f"{action.label} {_title(member)}")
+
+
+def _title(member: Instance | StorageNode) -> str:
+    return member.identifier if isinstance(member, Instance) else member.name
 
 
 def _member(
     member: Instance | StorageNode, role: str, facts: dict[str, str], offered: Sequence[Action]
 ) -> Node:
     tone = _TONES[member.condition]
-    title = node("h3", member.name, node("span.role", role))
+    title = node("h3", _title(member), node("span.role", role))
     pairs = (node("div", node("dt", name), node("dd", value)) for name, value in facts.items())
     return node(
         f".member.{tone}.{role}",
@@ -208,7 +210,7 @@ def _member(
         node("dl", *pairs),
         node(".actions", *(offer(each, "small") for each in offered)),
         role="group",
-        aria_label=member.name,
+        aria_label=_title(member),
     )
 
 

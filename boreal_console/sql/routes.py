@@ -1,8 +1,8 @@
 """Chooses how the editor reaches a cluster's writer, or a secondary's readers, and as which user.
 
-Locally it connects to the endpoint as `boreal psql` does. With --control the password is in the
-cluster's secret. PostgreSQL is then reached through the Data API, unless an address or a user is
-given; MySQL has no Data API.
+It logs in as the cluster's master user, with the password in the cluster's secret. Only for
+`boreal` in a local fleet does it know the password itself. With --control, PostgreSQL is reached
+through the Data API, unless an address or a user is given; MySQL has no Data API.
 """
 
 from __future__ import annotations
@@ -16,12 +16,13 @@ from urllib.parse import urlsplit
 from boreal.client.control import command_identity
 from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import BadUsage, BorealError
+from boreal.identifiers import identifier_of
 from boreal.local.cluster import POSTGRES_PORT, ClusterConfig
 from boreal.loopback import Hosts
 from boreal.names import DATABASES, FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal_console.commands import AwsCommand, boreal, option
-from boreal_console.fleet import Fleet, described, identifier_of, primary_region_of
+from boreal_console.fleet import Fleet, described, primary_region_of
 from boreal_console.sql.data_api import DataApiSession
 from boreal_console.sql.execution import Login, Session
 from boreal_console.sql.mysql import MysqlSession
@@ -40,18 +41,19 @@ class Options:
 
 async def route(fleet: Fleet, cluster: str, given: Options, text: str) -> tuple[Session, str]:
     """A session, and the command that would run `text` in a shell. Raises BorealError."""
-    if config := fleet.config(cluster):
+    master, config = fleet.master_user(cluster), fleet.config(cluster)
+    if config and (given.user or master == MASTER_USER):
         return _local(fleet, await _in_its_role(fleet, config), given, text)
     entry = await fleet.entry(cluster)
     engine = entry.spec.engine or POSTGRES
     if given.user or given.password:
-        user, password, database = given.user or MASTER_USER, given.password, given.database
+        user, password, database = given.user or master, given.password, given.database
     else:
         found = await fleet.with_aws(lambda client: described(client, identifier_of(entry.spec)))
         if not (secret := found.get("MasterUserSecret", {}).get("SecretArn")):
-            raise BadUsage("no secret holds this cluster's password; enter a user and a password")
+            raise BadUsage(f"no secret holds the password of {master}; enter it, or another user")
         database = given.database or found.get("DatabaseName", "")
-        if engine == POSTGRES and not (given.address or primary_region_of(entry)):
+        if engine == POSTGRES and not (config or given.address or primary_region_of(entry)):
             return _data_api(fleet, found["DBClusterArn"], secret, database, text)
         stored = await fleet.aws("secretsmanager", "get_secret_value", SecretId=secret)
         user, password = map(json.loads(stored["SecretString"]).get, ("username", "password"))

@@ -61,6 +61,7 @@ class MetricsService(metrics_pb2_grpc.MetricsServicer):
             memory_bytes=usage.memory_bytes,
             memory_limit_bytes=usage.memory_limit_bytes,
             cpus=usage.cpus,
+            cpu_user_s=usage.user_s,
             meter=self._meter.read(usage.cpu_s, agent.io_counts(), agent.scaler.capacity_time()),
             capacity_acu=agent.scaler.acu,
             max_capacity_acu=agent.scaler.max_acu,

@@ -182,7 +182,9 @@ class Scaler:
 
     @property
     def _writer_acu(self) -> float:
-        follows = self._config.tier <= _LAST_FOLLOWING_TIER and self._view.age_s < _STALE_VIEW_S
+        own = self._view.instance(self._config.name)
+        tier = own.status.tier if own else self._config.tier
+        follows = tier <= _LAST_FOLLOWING_TIER and self._view.age_s < _STALE_VIEW_S
         writer = self._view.writer
         if not follows or writer is None or writer.status.instance == self._config.name:
             return 0.0

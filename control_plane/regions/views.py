@@ -7,6 +7,7 @@ from copy import deepcopy
 from typing import Final
 
 from boreal.eviction import eviction_limit_mib
+from boreal.identifiers import identifier_of
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import InstancePlacement, Placement
 from boreal.rpc.generated.region_messages_pb2 import Exchange
@@ -140,6 +141,9 @@ def own_state(member: Member) -> MemberState:
     state.instances.extend(
         _instance(each.status, placed, serving) for each in entry.service.instances() if each.alive
     )
+    chosen = {each.name: identifier_of(each) for each in entry.spec.instances}
+    for each in state.instances:
+        each.identifier = chosen.get(each.name, each.name)
     return state
 
 

@@ -7,6 +7,7 @@ current one, whichever front end caused it.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -22,6 +23,7 @@ from aws_api.rds.resources import (
     Inventory,
     Snapshot,
 )
+from boreal.identifiers import zone_of
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
 from boreal.rpc.generated.control_pb2 import Event as Logged
 
@@ -97,8 +99,10 @@ _BACKUP: Final[Mapping[bool, tuple[_Kind, _Kind]]] = {
     ),
 }
 """By whether the snapshot is automated: its start and its end."""
+_SAME_ZONE_FAILOVER: Final = 72
+_CROSS_ZONE_FAILOVER: Final = "RDS-EVENT-0073"
 _LOGGED_CODES: Final = {
-    Logged.FAILOVER_STARTED: 72,  # "same AZ": instances have no zones
+    Logged.FAILOVER_STARTED: _SAME_ZONE_FAILOVER,
     Logged.FAILOVER_COMPLETED: 71,
     Logged.FAILOVER_FAILED: 69,
     Logged.RESTORE_FAILED: 83,
@@ -185,7 +189,7 @@ def _event(seen: Observation, kind: _Kind, at: float) -> Event:
 
 def _logged_event(seen: Observation, entry: Logged, category: str) -> Event:
     number = _LOGGED_CODES.get(entry.kind, 0)
-    message = entry.message
+    message = entry.text or entry.message
     if category == "maintenance":  # these messages rely on the kind, which an RDS event lacks
         message = f"{Logged.Kind.Name(entry.kind).replace('_', ' ').capitalize()}: {message}"
     event = _event(seen, (category, number, message), entry.unix_ms / 1000)
@@ -211,9 +215,18 @@ def _read_log(
     for entry in logs.get(resource.resource_id, ()):
         name = Logged.Kind.Name(entry.kind) if entry.kind in Logged.Kind.values() else ""
         category = _LOGGED_CATEGORIES.get(name.partition("_")[0], "notification")
-        events.append(_logged_event(seen, entry, _LOGGED_CATEGORIES.get(name, category)))
+        event = _logged_event(seen, entry, _LOGGED_CATEGORIES.get(name, category))
+        if entry.kind == Logged.FAILOVER_STARTED and _spans_zones(entry, resource.spec):
+            event = replace(event, code=_CROSS_ZONE_FAILOVER)
+        events.append(event)
         seen = replace(seen, last_logged=entry.id)
     return seen
+
+
+def _spans_zones(entry: Logged, spec: ClusterSpec) -> bool:
+    """Whether the former and the new writer, which its message names, are in different zones."""
+    words = re.findall(r"[a-z0-9-]+", entry.message)
+    return len({zone_of(each) for each in spec.instances if each.name in words}) > 1
 
 
 def _read_instance_entry(

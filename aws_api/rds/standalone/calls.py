@@ -21,8 +21,7 @@ _FINAL: Final = "FinalDBSnapshotIdentifier"
 
 async def create(context: RdsContext, parameters: Parameters) -> Result:
     """CreateDBInstance."""
-    engine = engines.RDS_ENGINES.get(parameters["Engine"])
-    if engine is None or _CLUSTER in parameters:
+    if _CLUSTER in parameters or not (engine := engines.RDS_ENGINES.get(parameters["Engine"])):
         return await instances.create(context, parameters)
     return await _create(context, engine, {}, parameters, provisioning.create_empty)
 
@@ -76,6 +75,9 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
     of_cluster, of_instance = translation.split(owner.instance_engine, present, parameters)
     instances.check_status(instance, AVAILABLE, STOPPED)
     instances.accept(context, owner, of_instance)  # refuse before any change
+    if (new := parameters.get(instances.NEW_NAME, instance.name)).lower() != instance.name:
+        name = instances.free_name(await context.inventory(), new)
+        of_cluster[clusters.NEW_NAME] = names.STANDALONE + name
     with translation.errors():
         await clusters.modify(context, {**of_cluster, _CLUSTER: owner.name})
     return await instances.modify(context, of_instance)

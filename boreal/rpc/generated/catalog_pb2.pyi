@@ -920,7 +920,7 @@ class InstanceSpec(_message.Message):
     name: _builtins.str
     """empty in a new one: the control plane chooses"""
     tier: _builtins.int
-    """failover priority, 0 to 15; holds from its next start"""
+    """failover priority, 0 to 15"""
     restarts: _builtins.int
     """increase it to restart the instance"""
     deleting: _builtins.bool

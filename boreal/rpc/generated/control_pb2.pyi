@@ -1223,11 +1223,14 @@ class InstanceStatus(_message.Message):
     SILENT_MS_FIELD_NUMBER: _builtins.int
     PID_FIELD_NUMBER: _builtins.int
     STATUS_FIELD_NUMBER: _builtins.int
+    IDENTIFIER_FIELD_NUMBER: _builtins.int
     address: _builtins.str
     postgres_port: _builtins.int
     alive: _builtins.bool
     silent_ms: _builtins.int
     pid: _builtins.int
+    identifier: _builtins.str
+    """as its user chose (boreal.identifiers); else `status.instance`"""
     @_builtins.property
     def status(self) -> _compute_pb2.ComputeStatus: ...
     def __init__(
@@ -1239,10 +1242,11 @@ class InstanceStatus(_message.Message):
         silent_ms: _builtins.int = ...,
         pid: _builtins.int = ...,
         status: _compute_pb2.ComputeStatus | None = ...,
+        identifier: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "alive", b"alive", "pid", b"pid", "postgres_port", b"postgres_port", "silent_ms", b"silent_ms", "status", b"status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "alive", b"alive", "identifier", b"identifier", "pid", b"pid", "postgres_port", b"postgres_port", "silent_ms", b"silent_ms", "status", b"status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1824,6 +1828,8 @@ class Event(_message.Message):
     INSTANCE_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
     TOOK_MS_FIELD_NUMBER: _builtins.int
+    IDENTIFIER_FIELD_NUMBER: _builtins.int
+    TEXT_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     unix_ms: _builtins.int
     kind: Global___Event.Kind.ValueType
@@ -1832,6 +1838,9 @@ class Event(_message.Message):
     message: _builtins.str
     took_ms: _builtins.int
     """of what ended with this event; else 0"""
+    identifier: _builtins.str
+    """`instance` and `message` with the identifiers that users chose (boreal.identifiers)."""
+    text: _builtins.str
     def __init__(
         self,
         *,
@@ -1841,10 +1850,12 @@ class Event(_message.Message):
         instance: _builtins.str = ...,
         message: _builtins.str = ...,
         took_ms: _builtins.int = ...,
+        identifier: _builtins.str = ...,
+        text: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "instance", b"instance", "kind", b"kind", "message", b"message", "took_ms", b"took_ms", "unix_ms", b"unix_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "identifier", b"identifier", "instance", b"instance", "kind", b"kind", "message", b"message", "text", b"text", "took_ms", b"took_ms", "unix_ms", b"unix_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -93,6 +93,7 @@ class MetricsReading(_message.Message):
     MEMORY_BYTES_FIELD_NUMBER: _builtins.int
     MEMORY_LIMIT_BYTES_FIELD_NUMBER: _builtins.int
     CPUS_FIELD_NUMBER: _builtins.int
+    CPU_USER_S_FIELD_NUMBER: _builtins.int
     CAPACITY_ACU_FIELD_NUMBER: _builtins.int
     MAX_CAPACITY_ACU_FIELD_NUMBER: _builtins.int
     RECENT_CAPACITY_ACU_FIELD_NUMBER: _builtins.int
@@ -106,6 +107,8 @@ class MetricsReading(_message.Message):
     memory_limit_bytes: _builtins.int
     cpus: _builtins.float
     """of a serverless instance, this and memory_limit_bytes are the maximum's"""
+    cpu_user_s: _builtins.float
+    """the part in user mode of what this run has added to Meter.totals.cpu_s"""
     capacity_acu: _builtins.float
     """Of a serverless instance, also while it takes no clients; 0 for any other."""
     max_capacity_acu: _builtins.float
@@ -141,6 +144,7 @@ class MetricsReading(_message.Message):
         memory_bytes: _builtins.int = ...,
         memory_limit_bytes: _builtins.int = ...,
         cpus: _builtins.float = ...,
+        cpu_user_s: _builtins.float = ...,
         capacity_acu: _builtins.float = ...,
         max_capacity_acu: _builtins.float = ...,
         recent_capacity_acu: _abc.Iterable[_builtins.float] | None = ...,
@@ -151,7 +155,7 @@ class MetricsReading(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["meter", b"meter"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capacity_acu", b"capacity_acu", "cpus", b"cpus", "follower_lag_s", b"follower_lag_s", "incarnation", b"incarnation", "last", b"last", "max_capacity_acu", b"max_capacity_acu", "memory_bytes", b"memory_bytes", "memory_limit_bytes", b"memory_limit_bytes", "meter", b"meter", "recent_capacity_acu", b"recent_capacity_acu", "role", b"role", "values", b"values", "volume_bytes", b"volume_bytes", "volume_id", b"volume_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capacity_acu", b"capacity_acu", "cpu_user_s", b"cpu_user_s", "cpus", b"cpus", "follower_lag_s", b"follower_lag_s", "incarnation", b"incarnation", "last", b"last", "max_capacity_acu", b"max_capacity_acu", "memory_bytes", b"memory_bytes", "memory_limit_bytes", b"memory_limit_bytes", "meter", b"meter", "recent_capacity_acu", b"recent_capacity_acu", "role", b"role", "values", b"values", "volume_bytes", b"volume_bytes", "volume_id", b"volume_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -514,6 +514,7 @@ class MemberInstance(_message.Message):
     RECEIVED_LSN_FIELD_NUMBER: _builtins.int
     REPLAY_LAG_US_FIELD_NUMBER: _builtins.int
     INCARNATION_FIELD_NUMBER: _builtins.int
+    IDENTIFIER_FIELD_NUMBER: _builtins.int
     HOST_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     writer: _builtins.bool
@@ -523,6 +524,8 @@ class MemberInstance(_message.Message):
     replay_lag_us: _builtins.int
     """behind its own region's volume"""
     incarnation: _builtins.str
+    identifier: _builtins.str
+    """as in InstanceStatus"""
     host: _builtins.str
     """where clients reach it at its cluster's port; empty: at its name"""
     def __init__(
@@ -535,11 +538,12 @@ class MemberInstance(_message.Message):
         received_lsn: _builtins.int = ...,
         replay_lag_us: _builtins.int = ...,
         incarnation: _builtins.str = ...,
+        identifier: _builtins.str = ...,
         host: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["host", b"host", "incarnation", b"incarnation", "name", b"name", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "serving", b"serving", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["host", b"host", "identifier", b"identifier", "incarnation", b"incarnation", "name", b"name", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "serving", b"serving", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

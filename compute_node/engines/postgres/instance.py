@@ -503,7 +503,9 @@ class PostgresInstance(Instance):
                 os._exit(_EXIT_AS_IF_KILLED)  # PostgreSQL exits with its parent
             os.kill(self.postgres.pid, signal.SIGKILL)
         elif self._writer and isinstance(fault, ReplicaFailure):
-            self._writer.publisher.block(fault.replica, fault.share, fault.seconds)
+            replica = self._view.instance(fault.replica)
+            name = replica.status.instance if replica else fault.replica
+            self._writer.publisher.block(name, fault.share, fault.seconds)
         elif self._writer and isinstance(fault, DiskFault):
             self._writer.shipper.inject(fault)
 

@@ -38,12 +38,13 @@ class FakeCatalog:
         self.links = []
         self.builds = []
         self.upgrades = []
+        self.first_phase = ClusterState.AVAILABLE
         self.add(ClusterSpec(name=FIRST))
 
     def add(self, spec):
         if spec.name in self.entries:
             raise BadUsage(f"there is a cluster {spec.name} already")
-        state = ClusterState(phase=ClusterState.AVAILABLE, volume_id=uuid.uuid4().hex)
+        state = ClusterState(phase=self.first_phase, volume_id=uuid.uuid4().hex)
         if spec.origin.HasField("archive") or spec.origin.source_region:
             state = ClusterState(phase=ClusterState.CREATING, restore={})
         entry = self.entries[spec.name] = CatalogEntry(spec=spec, state=state)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
+from aws_api.cloudwatch.store import MetricStore
 from aws_api.insights.samples import Source, StreamDecoder
 from aws_api.insights.service import PerformanceInsights
 from aws_api.insights.store import InsightsStore
@@ -36,8 +37,13 @@ class Insights:
         self.now_s = 0
         self.limitations = {}
         self.store = InsightsStore(path, lambda: T0 + self.now_s, **options)
-        self.handler = PerformanceInsights(self.store, inventory, self.limitations)
+        self.metrics = MetricStore(path.parent, lambda: T0 + self.now_s)
+        self.handler = PerformanceInsights(self.store, self.metrics, inventory, self.limitations)
         self._decoder = StreamDecoder("aurora-postgresql")
+
+    async def close(self):
+        self.metrics.close()
+        await self.store.close()
 
     def add(self, offset_s, *active, source=ID, days=7, **members):
         ids = {name for each in active for name in (each.sql_id, each.tokenized_id) if name}

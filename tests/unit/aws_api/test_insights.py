@@ -9,20 +9,25 @@ import asyncio
 import random
 from collections import Counter
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 
 import pytest
 
+from aws_api.cloudwatch import instance_metrics
 from aws_api.insights import answers, queries
 from aws_api.insights.folding import Limits, fold
 from aws_api.insights.schema import DAY_S, HOURS
 from aws_api.insights.store import InsightsStore
+from aws_api.rds.attributes import set_options
+from aws_api.rds.resources import from_entry
 from aws_api.wire.errors import AwsError
 from bench import insights as bench
 from boreal.client import insights as client
 from boreal.client.aws import AwsClient
-from boreal.rpc.generated.catalog_pb2 import InstanceSpec
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, InstanceSpec
 from boreal.rpc.generated.insights_pb2 import StatementCounters, StatementStatistics
+from boreal.rpc.generated.metrics_pb2 import MetricsReading
 from tests.support.aws_api.insights import ID, T0, Insights, at, sessions
 from tests.support.aws_api.serving import ACCESS_KEY, REGION, SECRET, serving
 
@@ -34,7 +39,7 @@ LOCK = "Lock:tuple"
 async def pi(tmp_path, rds):
     service = Insights(tmp_path / "insights.sqlite", rds.context.inventory)
     yield service
-    await service.store.close()
+    await service.close()
 
 
 @pytest.fixture
@@ -206,7 +211,7 @@ async def test_a_full_file_gives_up_what_takes_the_room(tmp_path, hours_fill_it)
         await pi.pass_to(second)
     (hours,), (last,) = await pi.series(0, end_s, 3600), await pi.series(second - 2, second + 1, 1)
     size_bytes = await pi.store.read(bench.file_bytes)
-    await pi.store.close()
+    await pi.close()
     assert (3600 in hours, end_s in hours, len(last)) == (not hours_fill_it, True, 3)
     assert size_bytes <= 512 << 10
 
@@ -244,7 +249,9 @@ async def test_a_full_disk_loses_samples_and_reads_go_on(pi):
         ({"StartTime": at(-T0 - 1)}, "between the years"),
         ({"PeriodInSeconds": 0}, "one of 1, 60, 300"),
         ({"NextToken": "x"}, "token is invalid"),
-        ({"Metric": "os.cpuUtilization.user.avg"}, "no counter metrics"),
+        ({"Metric": "os.swap.in.avg"}, "lists for the type os"),
+        ({"Metric": "os.memory.free.avg", "Filter": {"db.name": "x"}}, "have no dimensions"),
+        ({"Metric": "db.Transactions.xact_commit.avg"}, "counters in CloudWatch"),
         ({"Metric": "db.load"}, "no metric db.load"),
         ({"Metric": "db.load.max", "Filter": {"db.name": "x"}}, "without GroupBy and Filter"),
         ({"Metric": f"{STATS}.count_star_per_sec.avg"}, "aurora-postgresql has no metric"),
@@ -305,3 +312,22 @@ async def test_the_client_stacks_the_waits_to_the_total(pi):
     (row,) = report.top
     assert (row.label, row.calls_per_s, row.latency_ms) == (text, 1, 5)
     assert sum(row.waits.values()) == row.load == 155
+
+
+async def test_os_counters_are_answered_beside_the_load(pi):
+    entry = CatalogEntry(spec={"name": "app", "instances": [{"name": "db-1"}]})
+    set_options(entry.spec, {"PerformanceInsightsEnabled": True})
+    instance = replace(from_entry(entry, T0).instances[0], resource_id=ID)
+    before, now = (
+        MetricsReading(
+            role=MetricsReading.WRITER,
+            cpus=2,
+            cpu_user_s=3 * step,
+            meter={"totals": {"running_s": 10 * step, "cpu_s": 4 * step}},
+        )
+        for step in (1, 2)
+    )
+    pi.add(30, sessions())
+    await pi.metrics.put(instance_metrics.samples(instance, before, now, T0 + 25, T0 + 30))
+    for name, percent in (("user", 15), ("system", 5), ("idle", 80)):
+        assert await pi.series(0, 60, 60, f"os.cpuUtilization.{name}.avg") == [{60: percent}]

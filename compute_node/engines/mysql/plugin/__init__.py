@@ -68,7 +68,7 @@ def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
         "plugin_load": _LIBRARY,
         "aurora": "FORCE_PLUS_PERMANENT",
         "aurora_version": AURORA_VERSION,
-        "aurora_server_id": config.name,
+        "aurora_server_id": config.identifier or config.name,
         "aurora_reader": "OFF" if writer else "ON",
         "aurora_status_file": str(status_file(config)),
         "aurora_global_status_file": str(global_status_file(config)),

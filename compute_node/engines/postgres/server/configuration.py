@@ -183,7 +183,7 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         "dynamic_shared_memory_type": "mmap",
         "logging_collector": "off",
         "log_line_prefix": "%m [%p] %b ",
-        "cluster_name": config.name,
+        "cluster_name": config.identifier or config.name,
         # AWS's drivers recognize Aurora by the first entry.
         "rds.extensions": ", ".join(("aurora_stat_utils", *sorted(binaries.extensions))),
         **(prewarm.SETTINGS if prewarm.EXTENSION in binaries.extensions else {}),

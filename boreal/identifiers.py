@@ -1,0 +1,78 @@
+"""The identifiers and zones that users chose through the AWS API, for all that shows them. Pure.
+
+The catalog's names (`db-1`) never change, so processes, files and metric labels have those.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any, Final
+
+from boreal.errors import BadUsage
+from boreal.names import ZONE_NAMES
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
+
+AWS_ATTRIBUTE: Final = "aws"
+"""The key in a spec's `attributes` of the AWS API's fields, a JSON object."""
+_WORD: Final = re.compile(r"[a-z0-9-]+")
+_NUMBER: Final = re.compile(r"\d+$")
+
+
+def identifier_of(spec: ClusterSpec | InstanceSpec) -> str:
+    """The identifier that its user chose, or else the catalog's name."""
+    return str(_aws_fields(spec).get("name") or spec.name)
+
+
+def chosen_master_user(spec: ClusterSpec) -> str:
+    """The master user that the AWS API has stored with a cluster; else empty."""
+    return str(_aws_fields(spec).get("master_username", ""))
+
+
+def zone_of(instance: InstanceSpec) -> str:
+    """Its zone among the storage nodes': as chosen, or else a for db-1, b for db-2, and so on."""
+    if chosen := _aws_fields(instance).get("options", {}).get("AvailabilityZone"):
+        return ZONE_NAMES[(ord(chosen[-1]) - ord("a")) % len(ZONE_NAMES)]  # AWS has up to f
+    number = _NUMBER.search(instance.name)
+    return ZONE_NAMES[(int(number[0]) - 1) % len(ZONE_NAMES) if number else 0]
+
+
+def find_instance(spec: ClusterSpec, given: str) -> InstanceSpec | None:
+    """The instance with that name or identifier.
+
+    The cluster's name may be added or left out: `db-1` of `dev` is `dev-db-1` on Kubernetes, and in
+    the AWS API unless its user chose an identifier.
+    """
+    prefixes = (f"{spec.name}-", f"{identifier_of(spec)}-")
+    by_identifier = {identifier_of(each): each for each in spec.instances}
+    known = by_identifier | {each.name: each for each in spec.instances}
+    candidates = (given, *(x + given for x in prefixes), *map(given.removeprefix, prefixes))
+    return next((known[each] for each in candidates if each in known), None)
+
+
+def get_instance(spec: ClusterSpec, given: str) -> InstanceSpec:
+    """As `find_instance`; BadUsage, with the instances there are, if there is none."""
+    if (found := find_instance(spec, given)) is None:
+        there = ", ".join(identifier_of(each) for each in spec.instances if not each.deleting)
+        raise BadUsage(
+            f"there is no instance {given[:80]} here; the instances are {there or 'none'}"
+        )
+    return found
+
+
+def with_identifiers(text: str, spec: ClusterSpec, unix_ms: int) -> str:
+    """A text of that time, with identifiers in place of the names of its instances.
+
+    A name that an earlier instance had then stays.
+    """
+    known = {x.name: identifier_of(x) for x in spec.instances if x.created_unix_ms <= unix_ms}
+    return _WORD.sub(lambda word: known.get(word[0], word[0]), text)
+
+
+def _aws_fields(spec: ClusterSpec | InstanceSpec) -> dict[str, Any]:
+    """Any client can write the attribute, and the control plane must not fail for it."""
+    try:
+        found = json.loads(spec.attributes.get(AWS_ATTRIBUTE, "{}"))
+    except ValueError:
+        return {}
+    return found if isinstance(found, dict) else {}
