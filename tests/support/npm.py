@@ -11,7 +11,7 @@ from pathlib import Path
 from tests.support.services import require
 
 
-def run(command: list[str], directory: Path, variables: Mapping[str, str]) -> None:
+def run(command: list[str], directory: Path, variables: Mapping[str, str]) -> str:
     done = subprocess.run(
         command,
         cwd=directory,
@@ -22,6 +22,7 @@ def run(command: list[str], directory: Path, variables: Mapping[str, str]) -> No
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
 
 
 def installed(source: Path, within: Path) -> Path:

@@ -28,7 +28,7 @@ from compute_node.engines.mysql import plugin, shim
 from compute_node.engines.mysql.bundles import DurableState
 from compute_node.engines.mysql.context import InstanceContext
 from compute_node.engines.mysql.data_directory import NewRedo
-from compute_node.engines.mysql.replication import conflicts, prewarm, replay_gate
+from compute_node.engines.mysql.replication import conflicts, prewarm, replay_gate, topology_gate
 from compute_node.engines.mysql.replication.follower import Follower, Source
 from compute_node.engines.mysql.replication.local_source import LocalSource
 from compute_node.engines.mysql.replication.progress import Mark, Progress
@@ -268,12 +268,18 @@ class Reader:
         context = self._context
         with (
             listen_for(context.binaries.account, plugin.replay_socket(context.config)) as listener,
+            listen_for(context.binaries.account, plugin.topology_socket(context.config)) as drivers,
             mysqld.own_session() as probing,
             mysqld.own_session() as session,
         ):
             listener.listen()
+            drivers.listen()
             async with task_group() as tasks:
                 tasks.spawn(replay_gate.serve(listener, probing), "replay gate")
+                gate = topology_gate.serve(
+                    drivers, lambda: context.view, context.write_replica_status
+                )
+                tasks.spawn(gate, "topology gate")
                 await self._replicate(session)
 
     async def _replicate(self, session: Session) -> NoReturn:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import subprocess
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
 
@@ -16,7 +17,9 @@ from boreal.local.cluster import directory_of
 from tests.e2e.mysql.cluster import MysqlCluster
 from tests.e2e.rds import add_instance, available, deleted, described, iso, snapshots
 from tests.e2e.roles import settled
+from tests.support import npm
 from tests.support.aws_account import Account
+from tests.support.command import BOREAL
 from tests.support.waiting import TIMEOUT_S, until
 
 VERSION = "8.0.mysql_aurora.3.08.2"
@@ -127,13 +130,19 @@ def test_the_description_is_true(rds, shop, mysql):
     ]
 
 
-@pytest.mark.long
-def test_the_api_follows_the_failover_from_a_killed_writer(local, rds, mysql):
-    mysql("create table sales (id int primary key); insert into sales values (1), (2)")
-    former = writer_of(rds)
-    local.boreal("kill", local.writer_name())
-    until(lambda: writer_of(rds) not in {None, former}, "the failover")
-    assert mysql("insert into sales values (3); select count(*) from sales") == ["3"]
+@pytest.mark.expects("restart", "failover")
+def test_node_clients_and_the_api_follow_a_failover(local, rds, shop, mysql, password, tmp_path):
+    mysql("create table sales (id int auto_increment primary key)")
+    (reader,) = {"shop-a", "shop-b"} - {writer_of(rds)}
+    login = {"host": shop["Endpoint"], "port": shop["Port"], "database": "orders"}
+    variables = {
+        "LOGIN": json.dumps({**login, "user": "admin", "password": password()}),
+        "KILL": json.dumps([BOREAL, "kill", f"--data-dir={local.directory}"]),
+    }
+    programs = npm.installed(Path(__file__).with_name("clients"), tmp_path)
+    found = json.loads(npm.run(["node", "failover.mjs"], programs, variables).splitlines()[-1])
+    assert found == dict.fromkeys(("mysql2", "failover", "failover2"), reader)
+    until(lambda: writer_of(rds) == reader, "the API to show the failover")
     settled(local)
     available(rds, "shop")
 

@@ -50,6 +50,11 @@ def replay_socket(config: ComputeConfig) -> Path:
     return config.run_dir / "replay"
 
 
+def topology_socket(config: ComputeConfig) -> Path:
+    """The socket on which a driver's topology query waits for a reader's agent."""
+    return config.run_dir / "topology"
+
+
 def link_libraries(config: ComputeConfig, binaries: MysqlBinaries) -> None:
     """Fill the server's plugin directory, in `run_dir`. Call it before a start."""
     directory = config.run_dir / _DIRECTORY
@@ -74,6 +79,7 @@ def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
         "aurora_global_status_file": str(global_status_file(config)),
         "aurora_login_socket": str(config.login_socket),
         "aurora_replay_socket": str(replay_socket(config)),
+        "aurora_topology_socket": str(topology_socket(config)),
         "aurora_agent_uid": str(os.geteuid()),
         "aurora_budget_file": str(budget_file(config)),
     }

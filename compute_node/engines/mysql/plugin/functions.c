@@ -1,4 +1,5 @@
 /* aurora_version(), the functions that return the agent's status files, and its malloc_trim(). */
+#include "agent.h"
 #include "plugin.h"
 
 #include <errno.h>
@@ -6,8 +7,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/socket.h>
 
-enum { VERSION_BYTES = 64, STATUS_BYTES = 64 * 1024 };
+enum { VERSION_BYTES = 64, STATUS_BYTES = 64 * 1024, TOPOLOGY_TIMEOUT_S = 10 };
 
 static bool
 begin(Call *call, const Arguments *arguments, char *error, size_t result_bytes)
@@ -81,6 +83,21 @@ status(Call *call, Arguments *arguments, char *short_result, unsigned long *leng
 	return read_status(options.status_file, call, length, failed);
 }
 
+/* As `status`, after any failover that is under way (replication/topology_gate.py). */
+static char *
+topology(Call *call, Arguments *arguments, char *short_result, unsigned long *length,
+		 unsigned char *is_null, unsigned char *failed)
+{
+	const Text nothing = {"", 0};
+	char refusal[ANSWER_BYTES];
+
+	/* The agent hangs up just before it ends the server. The driver must not get the old rows. */
+	if (options.reader && options.topology_socket &&
+		!ask_agent(options.topology_socket, TOPOLOGY_TIMEOUT_S, nothing, nothing, refusal))
+		shutdown(session_socket(current_session()), SHUT_RDWR);
+	return status(call, arguments, short_result, length, is_null, failed);
+}
+
 static char *
 global_status(Call *call, Arguments *arguments, char *short_result, unsigned long *length,
 			  unsigned char *is_null, unsigned char *failed)
@@ -117,6 +134,7 @@ register_functions(void)
 							  end) &&
 		   !register_function("aurora_replica_status_json", STRING_RESULT, status, begin_status,
 							  end) &&
+		   !register_function("aurora_topology_json", STRING_RESULT, topology, begin_status, end) &&
 		   !register_function("aurora_global_db_status_json", STRING_RESULT, global_status,
 							  begin_status, end);
 }
@@ -129,5 +147,6 @@ unregister_functions(void)
 	unregister_function("aurora_version", &was_present);
 	unregister_function("aurora_release_memory", &was_present);
 	unregister_function("aurora_replica_status_json", &was_present);
+	unregister_function("aurora_topology_json", &was_present);
 	unregister_function("aurora_global_db_status_json", &was_present);
 }

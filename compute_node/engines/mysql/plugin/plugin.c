@@ -45,6 +45,7 @@ static Variable *variables[] = {
 	OPTION(global_status_file, VARIABLE_STRING | VARIABLE_HIDDEN, "The rows of aurora_global_db_*"),
 	OPTION(login_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent checks IAM tokens"),
 	OPTION(replay_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent checks statements"),
+	OPTION(topology_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent checks the writer"),
 	OPTION(agent_uid, VARIABLE_STRING | VARIABLE_HIDDEN, "The OS account of the agent"),
 	OPTION(budget_file, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent sets the CPU limit"),
 	&millicores,

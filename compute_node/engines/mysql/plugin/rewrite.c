@@ -217,17 +217,17 @@ static const char instance_columns[] =
 
 typedef struct StatusTable
 {
-	const char *name, *rows;
+	const char *name, *rows, *rows_for_drivers; /* NULL: `rows` */
 	const char *first_column, *first_key, *first_key_for_drivers;
 	const char *other_columns;
 } StatusTable;
 
 static const StatusTable status_tables[] = {
-	{"replica_host_status", "aurora_replica_status_json(), '$[*]'", "SERVER_ID", "server_id",
-	 "host", replica_columns},
-	{"aurora_global_db_status", "aurora_global_db_status_json(), '$.regions[*]'", "AWS_REGION",
-	 "aws_region", "aws_region", region_columns},
-	{"aurora_global_db_instance_status", "aurora_global_db_status_json(), '$.instances[*]'",
+	{"replica_host_status", "aurora_replica_status_json(), '$[*]'",
+	 "aurora_topology_json(), '$[*]'", "SERVER_ID", "server_id", "host", replica_columns},
+	{"aurora_global_db_status", "aurora_global_db_status_json(), '$.regions[*]'", NULL,
+	 "AWS_REGION", "aws_region", "aws_region", region_columns},
+	{"aurora_global_db_instance_status", "aurora_global_db_status_json(), '$.instances[*]'", NULL,
 	 "SERVER_ID", "server_id", "host", instance_columns},
 	{0},
 };
@@ -309,8 +309,9 @@ append_status_table(char **output, const StatusTable *table, Lexer after_name, b
 		*output += sprintf(
 			*output,
 			" JSON_TABLE(%s COLUMNS (%s VARCHAR(100) CHARACTER SET utf8mb4 PATH '$.%s'%s)) ",
-			table->rows, table->first_column,
-			for_driver ? table->first_key_for_drivers : table->first_key, table->other_columns);
+			for_driver && table->rows_for_drivers ? table->rows_for_drivers : table->rows,
+			table->first_column, for_driver ? table->first_key_for_drivers : table->first_key,
+			table->other_columns);
 	if (next.kind == TOKEN_END || next.kind == TOKEN_SYMBOL || is_keyword(next, clauses))
 		*output += sprintf(*output, " `%s`", table->name);
 }
@@ -333,6 +334,28 @@ answer_existence_query(Text query)
 			!memcmp(query.start, start, strlen(start)) &&
 			!memcmp(query.start + strlen(start), names[i], strlen(names[i])))
 			overwrite(query.start + strlen(start), strlen(names[i]), "'TABLES'");
+}
+
+/*
+ * By this query AWS's drivers ask whether they are connected to the writer. They compare the answer
+ * with the topology's SERVER_ID, which for them is the host.
+ */
+static bool
+answer_writer_query(const ParseEvent *event)
+{
+	static const char query[] =
+		"SELECT server_id FROM information_schema.replica_host_status "
+		"WHERE SESSION_ID = 'MASTER_SESSION_ID' AND SERVER_ID = @@aurora_server_id";
+
+	if (event->query.length != strlen(query) ||
+		strncasecmp(event->query.start, query, strlen(query)))
+		return false;
+	replace_statement(
+		event,
+		"SELECT host AS server_id FROM JSON_TABLE(aurora_replica_status_json(), '$[*]' COLUMNS "
+		"(host TEXT PATH '$.host', name BLOB PATH '$.server_id', id BLOB PATH '$.session_id')) "
+		"AS status WHERE id = 'MASTER_SESSION_ID' AND name = @@aurora_server_id");
+	return true;
 }
 
 static void
@@ -402,7 +425,7 @@ rewrite_query(Session *session, const ParseEvent *event)
 		replace_set_password(lexer, event);
 	else if (is_keyword(first, "show") && !mentions_status_table(event->query))
 		replace_removed_show(lexer, event);
-	else if (mentions_status_table(event->query))
+	else if (mentions_status_table(event->query) && !answer_writer_query(event))
 	{
 		answer_existence_query(event->query);
 		replace_status_table(start, event);
