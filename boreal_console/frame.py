@@ -162,6 +162,7 @@ class _Frame:
 
     def _found(self, service: str, problem: Node | None) -> list[Node | None]:
         self._down[service] = problem
+        self._tab.has_outage = any(self._down.values())
         self._show()
         return [problem]
 

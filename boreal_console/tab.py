@@ -10,7 +10,7 @@ from typing import Final
 
 from nicegui import ui
 
-from boreal.errors import BorealError, UnknownOutcome
+from boreal.errors import BorealError, UnknownOutcome, Unreachable
 from boreal_console import dialogs
 from boreal_console.commands import Action
 from boreal_console.fleet import Fleet
@@ -34,6 +34,8 @@ class Tab:
         self.selection = selection
         self.on_select: Callable[[], None] = lambda: None
         """Updates the frame's links at once, even if a service is slow to answer."""
+        self.has_outage = False
+        """Whether the frame says that a service is down."""
         self._regions: list[_Region] = []
         self._root = ui.element("div")
         self._outcomes: dict[object, Node] = {}
@@ -49,9 +51,14 @@ class Tab:
         view = self.view(parent or ui.element("div").classes("stack"))
         if parent is None:
             view.show([node("p.quiet", "Loading …")])
-        self._regions.append(region := _Region(view, content))
+        self._regions.append(region := _Region(view, content, self._problem))
         with self._root:
             ui.timer(every_s, region.poll)
+
+    def _problem(self, error: BorealError) -> Node:
+        if self.has_outage and isinstance(error, Unreachable | UnknownOutcome):
+            return node("p.quiet", "This part waits for the service that is down.")
+        return notice(sentence(error.message))
 
     async def select(self, **changes: str) -> None:
         """Change the selection and the URL."""
@@ -118,7 +125,10 @@ class Tab:
 class _Region:
     """After an error it shows that, above the last content, which is dimmed."""
 
-    def __init__(self, view: View, content: Content) -> None:
+    def __init__(
+        self, view: View, content: Content, problem: Callable[[BorealError], Node]
+    ) -> None:
+        self._problem = problem
         self._view = view
         self._content = content
         self._last: Sequence[Node | None] = ()
@@ -136,7 +146,7 @@ class _Region:
         try:
             content, problem = await self._content(), None
         except BorealError as error:
-            content, problem = self._last, notice(sentence(error.message))
+            content, problem = self._last, self._problem(error)
         finally:
             self._running -= 1
         if number == self._started:  # a later one has a newer selection

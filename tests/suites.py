@@ -36,7 +36,7 @@ BUDGETS_S = {
     "e2e/backups": 770,
     "e2e/clusters": 540,
     "e2e/fleet": 520,
-    "e2e/imports": 520,
+    "e2e/imports": 610,
     "e2e/monitoring": 410,
     "e2e/mysql": 410,
     "e2e/postgres": 420,
@@ -46,7 +46,7 @@ BUDGETS_S = {
     "released": 440,
     "deploy": 1300,
     "kubernetes": 290,
-    "packaging": 140,
+    "packaging": 380,
 }
 """Every suite, by its directory in tests/, with its time beside another suite on two cores."""
 _PORTS = range(10000, 30000)

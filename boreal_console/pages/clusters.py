@@ -8,6 +8,7 @@ from typing import Final
 from boreal.engines import POSTGRES
 from boreal.identifiers import identifier_of
 from boreal.names import ENGINE_TITLES, FIRST
+from boreal.quorum import SIX_WAY
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterState
 from boreal.types import format_lsn
 from boreal_console import actions, upgrades
@@ -69,6 +70,7 @@ def _figures(entries: Sequence[CatalogEntry], alive: Sequence[bool]) -> Node:
     clusters = [each for each in entries if not each.spec.snapshot]
     instances = [each for cluster in clusters for each in cluster.state.instances]
     clones = sum(bool(each.spec.origin.source) for each in clusters)
+    has_quorum = sum(alive) >= SIX_WAY.write
     serving = sum(each.serving for each in instances)
     return node(
         ".figures",
@@ -78,8 +80,8 @@ def _figures(entries: Sequence[CatalogEntry], alive: Sequence[bool]) -> Node:
         figure(
             "Storage nodes",
             f"{sum(alive)} of {len(alive)}",
-            "up, shared by all clusters",
-            "" if all(alive) else WARNING,
+            "up, shared by all clusters" if has_quorum else "up: too few for commits",
+            "" if all(alive) else WARNING if has_quorum else BAD,
         ),
     )
 

@@ -48,7 +48,8 @@ def build(tab: Tab) -> None:
         entry = await fleet.entry(name)
         processes = fleet.processes(name, (each.name for each in entry.spec.instances))
         found = members_of(entry, status, processes)
-        can_fail_over = len(found.instances) > 1 and not found.primary_region
+        readers = [x for x in found.instances if x.condition is Condition.UP and not x.writer]
+        can_fail_over = readers and not found.primary_region
         failover = offer(actions.failover(fleet, name)) if can_fail_over else None
         aside = (offer(actions.add_reader(fleet, name)), failover)
         zones = card("Zones", _zones(fleet, name, found), node("p.quiet", _CAPTION), aside=aside)

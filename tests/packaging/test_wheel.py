@@ -18,6 +18,7 @@ import pytest
 from boreal import conda
 from boreal.accounts import Account
 from boreal.engines.downloads import cached_download
+from tests.support.manual import run_page
 from tests.support.ports import free_ports
 
 pytestmark = pytest.mark.timeout(1800)
@@ -26,7 +27,7 @@ ROOT = Path(__file__).parent
 while not (ROOT / "pyproject.toml").exists():
     ROOT = ROOT.parent
 NEWEST_PYTHON = "3.14"
-TOOLS = ("sh", "env", "git", "uname")
+TOOLS = ("sh", "bash", "date", "env", "git", "uname")
 INHERITED = ("PIP_", "SSL_CERT_", "BOREAL_PORTS", "BOREAL_CONDA_CHANNEL", "AWS_EC2_METADATA_")
 
 
@@ -65,7 +66,7 @@ def wheel(home):
     run(sys.executable, "-m", "pip", "wheel", "--no-deps", "-w", home, copy_of_checkout(home))
     shutil.rmtree(home / "source")
     (built,) = home.glob("boreal-*.whl")
-    return built
+    return built.as_uri()
 
 
 def git_url(home):
@@ -102,11 +103,11 @@ def check_the_extra_warehouse(user):
 
 
 @pytest.mark.parametrize("source", [wheel, pytest.param(git_url, marks=pytest.mark.long)])
-def test_an_installed_boreal_has_contrib_and_pgvector(home, source):
+def test_an_installed_boreal_has_its_extensions_and_runs_the_tutorial(home, source):
     requirement = source(home)
     user = as_ordinary_user(home)
     run(conda_python(), "-m", "venv", "venv", **user)
-    run("pip", "install", requirement, **user)
+    run("pip", "install", f"boreal[aws-cli] @ {requirement}", **user)
     shutil.rmtree(home / "source", ignore_errors=True)
     writer, reader = free_ports(2)
     up = ("up", "--postgres=bundled", f"--port={writer}", f"--reader-port={reader}")
@@ -118,8 +119,17 @@ def test_an_installed_boreal_has_contrib_and_pgvector(home, source):
             "current_setting('rds.force_ssl') is not null"  # defined by Boreal's extension
         )
         assert "32|2|t" in run("boreal", "psql", "--", "-At", "-c", query, **user)
+        run_page("tutorial.md", **user)
         if source is wheel:
             check_the_extra_warehouse(user)
     finally:
         run("boreal", "down", **user)
     assert list(home.glob(".cache/boreal/postgresql-16*/bin/postgres"))
+
+
+def test_the_smoke_suite_passes_on_the_newest_python(home):
+    home.chmod(0o755)  # the servers run under another account
+    make = ("make", "test", f"PYTHON={conda_python()}", "ARGS=tests/smoke")
+    own = ("PYTEST_", "VIRTUAL_ENV")
+    variables = {name: value for name, value in os.environ.items() if not name.startswith(own)}
+    assert " passed" in run(*make, cwd=copy_of_checkout(home), env=variables)
