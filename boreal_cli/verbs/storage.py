@@ -24,7 +24,7 @@ _GONE = click.option(
     "--gone",
     is_flag=True,
     help="Your word that the node is destroyed and never comes back. Three sound copies are then "
-    "enough to go on. If it does come back, commits can be lost.",
+    "enough to go on. If it does come back, reads can be stale.",
 )
 
 

@@ -48,8 +48,10 @@ def build(tab: Tab) -> None:
         entry = await fleet.entry(name)
         processes = fleet.processes(name, (each.name for each in entry.spec.instances))
         found = members_of(entry, status, processes)
-        readers = [x for x in found.instances if x.condition is Condition.UP and not x.writer]
-        can_fail_over = readers and not found.primary_region
+        # One that restarts counts, or the button would lose the focus during its own failover.
+        running = [x for x in found.instances if x.condition in {Condition.UP, Condition.BUSY}]
+        has_reader = len(found.instances) > 1 and any(not each.writer for each in running)
+        can_fail_over = has_reader and not found.primary_region
         failover = offer(actions.failover(fleet, name)) if can_fail_over else None
         aside = (offer(actions.add_reader(fleet, name)), failover)
         zones = card("Zones", _zones(fleet, name, found), node("p.quiet", _CAPTION), aside=aside)

@@ -18,6 +18,7 @@ from botocore.exceptions import ClientError
 from psycopg.conninfo import make_conninfo
 
 from aws_api.records import Records, Secret
+from boreal.identifiers import identifier_of
 from boreal.instance_size import Size
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState, InstanceSize
 from lab.workloads.ledger_run import LedgerRun
@@ -146,7 +147,7 @@ def test_max_capacity_bounds_processor_time_and_memory(cluster, rds, dsn, ask):
 
     def shrink(spec):  # AWS's smallest size would take gigabytes to exceed
         for each in spec.instances:
-            if each.name == writer:
+            if identifier_of(each) == writer:
                 each.serverless = False
                 each.size.CopyFrom(InstanceSize(cpus=2, memory_mib=256))
 
@@ -200,10 +201,10 @@ def test_a_custom_endpoint_leads_to_its_members(rds, app, dsn, ask):
     rds.create_db_cluster_endpoint(**APP, **name, EndpointType="any")
     (host,) = described(rds, "prod-app")["CustomEndpoints"]
     await_endpoint(dsn(host=host))
-    reaches({"db-1", "db-2"})
+    reaches({member(rds, writer=True), member(rds, writer=False)})
     reaches({True}, "select pg_is_in_recovery()", EndpointType="READER")
-    reaches({"db-1"}, EndpointType="ANY", StaticMembers=["prod-app-writer"])
-    reaches({"db-2"}, ExcludedMembers=["prod-app-writer"])
+    reaches({"prod-app-writer"}, EndpointType="ANY", StaticMembers=["prod-app-writer"])
+    reaches({"prod-app-reader"}, ExcludedMembers=["prod-app-writer"])
     (shown,) = rds.describe_db_cluster_endpoints(**name)["DBClusterEndpoints"]
     assert (shown["StaticMembers"], shown["ExcludedMembers"]) == ([], ["prod-app-writer"])
     with pytest.raises(ClientError, match="no instance of DB cluster prod-app"):

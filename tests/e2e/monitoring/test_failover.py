@@ -125,7 +125,7 @@ def failover(fleet, account, database):
 
 def test_a_failover_during_an_outage_of_the_service_is_delivered(database, failover, subscriber):
     until(lambda: "0071" in codes(subscriber, database.name), "the failover's end")
-    assert codes(subscriber, database.name) == ["0072", "0071"]
+    assert codes(subscriber, database.name) == ["0073", "0071"]  # to another zone
 
 
 def test_samples_outlive_a_failover_and_follow_the_roles(fleet, account, database, failover):
