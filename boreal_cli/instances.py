@@ -24,7 +24,7 @@ from boreal_cli.pausing import resumed
 from boreal_cli.regions.membership import is_secondary, refresh
 from boreal_cli.reporter import Reporter, Silent
 from boreal_cli.starting import Start
-from boreal_cli.status import missing_extensions
+from boreal_cli.status import entry_if_known, missing_extensions
 
 
 def add_reader(
@@ -131,14 +131,17 @@ async def fail_over(place: Place, target: str) -> control_pb2.FailoverResponse:
     The answer has the new writer's identifier.
     """
     async with connect(place) as remote:
-        entry = await of_control_plane(remote.catalog.get(place.name), place)
-        name = get_instance(entry.spec, target).name if target else ""
-        if is_secondary(entry):
+        entry = await entry_if_known(place, remote)
+        if target and entry:
+            target = get_instance(entry.spec, target).name
+        elif target and isinstance(place, ClusterConfig):
+            place.instance(target)
+        if entry and is_secondary(entry):
             raise BadUsage(
                 "this is a secondary, which has no writer. `boreal global switchover` makes its "
                 "region the primary"
             )
-        done = await of_control_plane(remote.failover(name), place)
-    if writer := find_instance(entry.spec, done.writer):
+        done = await of_control_plane(remote.failover(target), place)
+    if entry and (writer := find_instance(entry.spec, done.writer)):
         done.writer = identifier_of(writer)
     return done

@@ -103,7 +103,7 @@ async def gather_by(place: Place, remote: ControlClient) -> Gathered:
 async def _with_entry(found: Gathered, remote: ControlClient) -> Gathered:
     if found.cluster is None:
         return found
-    entry = await _entry(found.place, remote)
+    entry = await entry_if_known(found.place, remote)
     is_member = entry is not None and entry.state.HasField("membership")
     links = await if_reachable(remote.regions.links()) if is_member else None
     return replace(found, entry=entry, region=links.region if links else "")
@@ -113,10 +113,11 @@ async def entry_if_replicated(place: Place, remote: ControlClient) -> CatalogEnt
     """The cluster's entry, unless the fleet is known to have no replicator."""
     if isinstance(place, ClusterConfig) and not place.fleet.replicators:
         return None
-    return await _entry(place, remote)
+    return await entry_if_known(place, remote)
 
 
-async def _entry(place: Place, remote: ControlClient) -> CatalogEntry | None:
+async def entry_if_known(place: Place, remote: ControlClient) -> CatalogEntry | None:
+    """The cluster's entry, if the control plane answers and has one."""
     try:
         return await if_reachable(remote.catalog.find(place.name))
     except UnknownCall:  # a control plane from before the catalog

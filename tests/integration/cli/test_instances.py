@@ -133,6 +133,7 @@ async def test_events_for_programs(config: ClusterConfig, control: Control) -> N
         "at": "2023-11-14T22:13:20.123+00:00",
         "kind": "failover_started",
         "instance": "db-2",
+        "identifier": "db-2",
         "message": "go",
         "took_ms": None,
     }

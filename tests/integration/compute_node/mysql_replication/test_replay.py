@@ -78,6 +78,7 @@ async def replay(script, server, replica, charset="utf8mb4"):
         storage=VolumeClient("vol-1", 0),
         view=SimpleNamespace(is_secondary=False),
         report_now=lambda: None,
+        write_replica_status=lambda: None,
     )
     reader = Reader(context)
     reader.following(Source(host="127.0.0.1", port=server.config.postgres_port, password="secret"))
