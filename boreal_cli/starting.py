@@ -45,6 +45,7 @@ SERVED_BOUND_S = 180.0
 SQL_BOUND_S = 30.0
 LISTENS_BOUND_S = 20.0
 _POLL_S = 0.05
+_LONGEST_POLL_S = 0.25
 _FIRST_NOTICE_S = 10.0
 """The first progress notice comes after this long, each further one after three times as long."""
 _TOLERATED_DEATHS = 3
@@ -395,7 +396,8 @@ class Start:
                     f"{name} {what} yet, after {timeout.elapsed_s:.0f} s; still waiting"
                 )
                 notice_s *= 3
-            await asyncio.sleep(_POLL_S)
+            # Polling backs off, because the awaited processes need the CPU.
+            await asyncio.sleep(min(max(_POLL_S, timeout.elapsed_s / 10), _LONGEST_POLL_S))
         return value
 
     def _check_alive(self, name: str) -> None:

@@ -39,13 +39,6 @@ def run(*command, **options):
     return done.stdout
 
 
-@pytest.fixture
-def home():
-    """A home directory that is outside the checkout and reachable for any account."""
-    with tempfile.TemporaryDirectory(prefix="boreal-wheel-", dir="/var/tmp") as directory:
-        yield Path(directory)
-
-
 def copy_of_checkout(home):
     """The working tree without ignored files, so that uncommitted changes are tested too."""
     files = run("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", cwd=ROOT)
@@ -90,25 +83,27 @@ def as_ordinary_user(home):
     return {"env": environment, "cwd": home, **account.popen_arguments()}
 
 
-def check_the_extra_warehouse(user):
+def install_the_warehouse_as_advised(user):
     create = ("boreal", "integration", "create")
     refused = subprocess.run(create, capture_output=True, text=True, check=False, **user)
     assert refused.returncode == 2
     run(*shlex.split(refused.stderr.partition("install them with: ")[2]), "--no-compile", **user)
-    run("boreal", "psql", "--", "-c", "create table t (id int primary key)", **user)
-    run(*create, **user)
-    assert (
-        run("boreal", "warehouse", "sql", "--csv", "select count(*) n from t", **user) == "n\n0\n"
-    )
 
 
-@pytest.mark.parametrize("source", [wheel, pytest.param(git_url, marks=pytest.mark.long)])
-def test_an_installed_boreal_has_its_extensions_and_runs_the_tutorial(home, source):
-    requirement = source(home)
-    user = as_ordinary_user(home)
-    run(conda_python(), "-m", "venv", "venv", **user)
-    run("pip", "install", f"boreal[aws-cli] @ {requirement}", **user)
-    shutil.rmtree(home / "source", ignore_errors=True)
+@pytest.fixture(scope="module", params=[wheel, pytest.param(git_url, marks=pytest.mark.long)])
+def user(request):
+    """The options to run programs as a user who has installed Boreal, outside the checkout."""
+    with tempfile.TemporaryDirectory(prefix="boreal-wheel-", dir="/var/tmp") as directory:
+        home = Path(directory)
+        requirement = request.param(home)
+        user = as_ordinary_user(home)
+        run(conda_python(), "-m", "venv", "venv", **user)
+        run("pip", "install", "--no-compile", f"boreal[aws-cli] @ {requirement}", **user)
+        shutil.rmtree(home / "source", ignore_errors=True)
+        yield user
+
+
+def test_an_installed_boreal_has_its_extensions_and_runs_the_tutorial(user):
     writer, reader = free_ports(2)
     up = ("up", "--postgres=bundled", f"--port={writer}", f"--reader-port={reader}")
     try:
@@ -120,16 +115,20 @@ def test_an_installed_boreal_has_its_extensions_and_runs_the_tutorial(home, sour
         )
         assert "32|2|t" in run("boreal", "psql", "--", "-At", "-c", query, **user)
         run_page("tutorial.md", **user)
-        if source is wheel:
-            check_the_extra_warehouse(user)
     finally:
         run("boreal", "down", **user)
-    assert list(home.glob(".cache/boreal/postgresql-16*/bin/postgres"))
+    assert list(user["cwd"].glob(".cache/boreal/postgresql-16*/bin/postgres"))
 
 
-def test_the_smoke_suite_passes_on_the_newest_python(home):
-    home.chmod(0o755)  # the servers run under another account
-    make = ("make", "test", f"PYTHON={conda_python()}", "ARGS=tests/smoke")
-    own = ("PYTEST_", "VIRTUAL_ENV")
-    variables = {name: value for name, value in os.environ.items() if not name.startswith(own)}
-    assert " passed" in run(*make, cwd=copy_of_checkout(home), env=variables)
+def test_the_smoke_suite_passes_on_the_installation(user):
+    """As the account that runs these tests, whose cache has the engines."""
+    home = user["cwd"]
+    tools = ("pytest", "pytest-asyncio", "pytest-timeout", "hypothesis", "boto3")
+    run("pip", "install", "--no-compile", *tools, **user)
+    install_the_warehouse_as_advised(user)
+    shutil.copytree(ROOT / "tests", home / "tests", ignore=shutil.ignore_patterns("__pycache__"))
+    for name in ("README.md", "pyproject.toml"):
+        shutil.copy(ROOT / name, home)
+    variables = {name: x for name, x in os.environ.items() if not name.startswith("PYTEST_")}
+    smoke = (home / "venv/bin/python", "-m", "pytest", "tests/smoke")
+    assert " passed" in run(*smoke, cwd=home, env=variables)

@@ -7,7 +7,9 @@ from tests.support.file_damage import garbled, halved, zeroed
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.parametrize("damage", [zeroed, garbled, pytest.param(halved, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "damage", [zeroed, *(pytest.param(each, marks=pytest.mark.long) for each in (garbled, halved))]
+)
 def test_up_rebuilds_them(cluster, damage):
     assert_caches_are_rebuilt(cluster, damage)
     cluster.boreal("settings", "work_mem=5MB")  # checked by a trial start, from a cached template

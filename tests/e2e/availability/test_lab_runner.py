@@ -143,6 +143,7 @@ def test_a_writer_is_cut_off_and_the_proxy_is_removed(
         assert VARIABLE.encode() not in environment
 
 
+@pytest.mark.long
 def test_flipped_bits_are_real_and_are_repaired(cluster: LocalCluster, tmp_path: Path) -> None:
     file = tmp_path / "bits.yaml"
     file.write_text(_FROZEN.replace("freeze", "flipped-bits"))

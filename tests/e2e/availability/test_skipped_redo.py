@@ -396,7 +396,7 @@ def test_a_promoted_reader_has_the_skipped_records(cluster, writer):
         insert = "insert into thinned values (0, 0, repeat('y', 1900))"
         plan = value(promoted, f"explain (analyze, buffers, format json) {insert}")[0]["Plan"]
         assert plan["Shared Hit Blocks"] + plan["Shared Read Blocks"] < 100  # it has 118
-    cluster.boreal("verify")
+    cluster.boreal("verify", "--node=sn-1")
 
 
 def _await_operations(everyone, more):

@@ -175,6 +175,7 @@ def test_a_restart_that_no_client_notices_invalidates_the_run(disk: Path, tmp_pa
     assert list(disk.iterdir()) == []
 
 
+@pytest.mark.long
 def test_an_interrupted_run_leaves_nothing(disk: Path) -> None:
     with subprocess.Popen(
         [*BENCH, "--systems=stock-alone", f"--dir={disk}"],

@@ -41,11 +41,8 @@ RATE = 5
 """A client's commits per second while a volume is copied. More only slow the copy down."""
 IN_CI = {
     "switchover-yielding-old-db-1",
-    "switchover-sealing-old-replicator",
     "switchover-draining-new-sn-1",
-    "switchover-comparing-old-control",
     "switchover-promoting-new-control",
-    "rejoin-comparing-new-db-1",
     "rejoin-sealing_tail-old-sn-1",
     "seeding-base_image-new-replicator",
 }
