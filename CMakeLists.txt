@@ -31,7 +31,11 @@ boreal_library(boreal_clock_faults lab/faults/native/clock)
 boreal_library(boreal_network_faults lab/faults/native/network)
 
 set(shared_shim compute_node/engines/shim)
-boreal_library(boreal_shim compute_node/engines/postgres/shim ${shared_shim})
+set(postgres_shim compute_node/engines/postgres/shim)
+file(GLOB shim_sources CONFIGURE_DEPENDS ${postgres_shim}/*.c ${shared_shim}/*.c)
+list(FILTER shim_sources EXCLUDE REGEX "/pg_abi.c$")
+add_library(boreal_shim OBJECT ${shim_sources})
+target_include_directories(boreal_shim PRIVATE ${shared_shim})
 boreal_library(boreal_mysql_shim compute_node/engines/mysql/shim ${shared_shim}
   boreal/engines/mysql/innodb)
 target_sources(boreal_mysql_shim PRIVATE ${wal_scanner}/log.c)  # for its CRC-32C
@@ -42,8 +46,17 @@ foreach(shim boreal_shim boreal_mysql_shim)
   target_compile_options(${shim} PRIVATE -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=0)
 endforeach()
 
-boreal_library(boreal_module compute_node/engines/postgres/extension)
-target_include_directories(boreal_module SYSTEM PRIVATE "${POSTGRES_HEADERS}")
+# build_support/backend.py defines POSTGRES_MAJORS, and POSTGRES_HEADERS_N for each.
+foreach(major ${POSTGRES_MAJORS})
+  boreal_library(boreal_module_${major} compute_node/engines/postgres/extension)
+  add_library(boreal_shim_${major} MODULE ${postgres_shim}/pg_abi.c)
+  set_target_properties(boreal_shim_${major} PROPERTIES PREFIX "")
+  target_link_libraries(boreal_shim_${major} PRIVATE boreal_shim ${CMAKE_DL_LIBS})
+  install(TARGETS boreal_shim_${major} DESTINATION boreal_libraries)
+  foreach(library boreal_module_${major} boreal_shim_${major})
+    target_include_directories(${library} SYSTEM PRIVATE "${POSTGRES_HEADERS_${major}}")
+  endforeach()
+endforeach()
 
 boreal_library(boreal_mysql_plugin compute_node/engines/mysql/plugin)
 

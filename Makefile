@@ -61,7 +61,7 @@ install: $(STAMP)  ## install into .venv, build the C libraries, download Postgr
 
 setup: install $(DEV_STAMP)  ## that, with the tools for tests, checks and benchmarks
 
-$(STAMP): pyproject.toml constraints.txt CMakeLists.txt build_support/backend.py $(C_FILES)
+$(STAMP): pyproject.toml constraints.txt CMakeLists.txt $(wildcard build_support/*.py) $(C_FILES)
 	@test -x $(BIN)/pip || $(PYTHON) -m venv --clear $(VENV)
 	@echo "installing into $(VENV) ..."
 	@$(PIP) install --constraint constraints.txt uv
@@ -158,12 +158,13 @@ simulate: setup    ## the simulators of the quorum, of regions and of the contro
 	@$(BIN)/python -m tests.quorum.regions $(SEEDS)
 	@$(BIN)/python -m tests.control_plane $(SEEDS)
 
-oracle: setup      ## redo against PostgreSQL, many seeds of random SQL (SEEDS=1,2,3)
-	@BOREAL_REDO_SEEDS=$(SEEDS) $(BIN)/python -m pytest $(ORACLE) -q
+oracle: setup      ## redo against PostgreSQL, many seeds of random SQL (SEEDS=1,2,3 POSTGRES=18.6)
+	@BOREAL_REDO_POSTGRES=$(or $(POSTGRES),bundled) BOREAL_REDO_SEEDS=$(SEEDS) $(BIN)/python -m pytest $(ORACLE) -q
 
 image: $(STAMP)    ## the image of every process (IMAGE=boreal:dev, ENGINE_VERSIONS=16.13)
 	@$(DOWNLOAD) $(WHEELS)/postgresql
 	@$(BIN)/python -m boreal.engines.mysql.installation $(WHEELS)/mysql
+	@$(BIN)/python build_support/headers.py $(WHEELS)/headers
 	@$(BIN)/python -m boreal.local.install_builds --download-only deploy/builds $(ENGINE_VERSIONS)
 	docker build --force-rm --tag $(IMAGE) --build-arg ENGINE_VERSIONS="$(ENGINE_VERSIONS)" --file deploy/Dockerfile .
 

@@ -33,6 +33,7 @@ from aws_api.wire.server import application
 from boreal.access_keys import AccessKeys
 from boreal.client.control import RemoteCluster, connect
 from boreal.engines import MYSQL, POSTGRES
+from boreal.engines.postgres.majors import MAJORS
 from boreal.errors import BadUsage, BorealError, NotNow, UnknownOutcome, Unreachable
 from boreal.local import aws, cluster
 from boreal.local import warehouse as local_warehouse
@@ -158,7 +159,10 @@ async def _runner(stack: AsyncExitStack, served_application: web.Application) ->
 
 
 def _parameters(postgres: PostgresParameters) -> dict[str, EngineParameters]:
-    return {POSTGRES: postgres, MYSQL: MysqlParameters()}
+    others = {
+        each.volume_engine: replace(postgres, installation=each.bundled) for each in MAJORS.values()
+    }
+    return {**others, POSTGRES: postgres, MYSQL: MysqlParameters()}
 
 
 def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:

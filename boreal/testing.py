@@ -59,13 +59,15 @@ class Cluster:
         self,
         *,
         engine: str | None = None,
+        engine_version: str | None = None,
         readers: int = 0,
         settings: Mapping[str, str] | None = None,
         capacity: str | None = None,
         region: str | None = None,
         secondary_of: Cluster | None = None,
     ) -> None:
-        """`engine` is "postgres", the default, or "mysql". `settings` are the server's. With a
+        """`engine` is "postgres", the default, or "mysql". PostgreSQL's `engine_version` is "16",
+        the default, "17" or "18". `settings` are the server's. With a
         `capacity` such as "0.5:16" its instances are serverless.
 
         With `secondary_of`, which must be running by the start, it is a secondary of that cluster
@@ -74,7 +76,7 @@ class Cluster:
         self._capacity = None if capacity is None else CapacityRange.parse(capacity)
         self._region = region
         self._secondary_of = secondary_of
-        self._engine = engine
+        self._engine, self._engine_version = engine, engine_version
         self._readers = readers
         self._settings = dict(settings or {})
         self._data_dir: Path | None = None
@@ -89,6 +91,7 @@ class Cluster:
             options = UpOptions(
                 data_dir=self._data_dir,
                 engine=self._engine,
+                engine_version=self._engine_version,
                 postgres_port=port,
                 reader_port=reader_port,
                 readers=self._readers,

@@ -74,7 +74,7 @@ def add(
     check_running(place)
     if isinstance(place, ClusterConfig) and spec.engine:
         # Here the user sees the progress of a download; in an instance's log they would not.
-        installation = replace(place, engine=spec.engine).installation
+        installation = replace(place, engine=spec.engine, major=spec.major).installation
         check_prerequisites(spec.engine, installation, place.fleet.engine_dir)
 
     async def added() -> CatalogEntry:

@@ -16,6 +16,8 @@ class Login:
     host: str
     port: int
     password: str = field(repr=False)
+    major: int = 0
+    """`ClusterSpec.major`: pg_dump refuses a server that is newer than itself."""
 
     @property
     def dsn(self) -> str:

@@ -61,7 +61,7 @@ from boreal_cli.verbs.top import top
 )
 @click.pass_context
 def main(context: click.Context, control: str | None, tls_dir: Path | None, insecure: bool) -> None:
-    """PostgreSQL 16 or MySQL 8.4 on a log-structured volume, kept six ways over three zones."""
+    """PostgreSQL or MySQL 8.4 on a log-structured volume, kept six ways over three zones."""
     verb = context.invoked_subcommand or ""
     if on_command_line(context, "control") and verb in LOCAL_VERBS:
         raise BadUsage(

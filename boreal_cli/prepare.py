@@ -13,6 +13,8 @@ from boreal.capacity import STEP_ACU, CapacityRange
 from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.mysql import installation as mysql_installation
 from boreal.engines.postgres import installation as postgres_installation
+from boreal.engines.postgres import majors
+from boreal.engines.versions import chosen_major, is_version, release_of
 from boreal.errors import BadUsage
 from boreal.local import (
     allocation,
@@ -47,7 +49,16 @@ from boreal_cli.reporter import Reporter
 from boreal_cli.upgrades.tested_versions import check_installation, default_postgres
 
 _PORT_FREE_BOUND_S = 3.0
-_LIBRARIES = ("native", "redo", "append", "shim", "module", "innodb", "mysql_shim", "mysql_plugin")
+_LIBRARIES = (
+    "native",
+    "redo",
+    "append",
+    "shim_16",
+    "module_16",
+    "innodb",
+    "mysql_shim",
+    "mysql_plugin",
+)
 _AS_ASKED = (
     "history_bytes",
     "history_s",
@@ -109,6 +120,8 @@ class UpOptions:
     """Whether `postgres` and `mysql` may be newer than redo was tested with."""
     engine: str | None = None
     """The engine of a new cluster."""
+    engine_version: str | None = None
+    """Its major version, or a version of that major."""
     archive_url: str | None = None
     """The fleet's archive; empty: the one in its directory."""
     retention_days: int | None = None
@@ -155,7 +168,10 @@ def prepare_config(
     allow, had = options.allow_untested, before.fleet if before else None
     check_installation(POSTGRES, postgres, had.postgres if had else None, reporter, allow=allow)
     check_installation(MYSQL, mysql, had.mysql if had else None, reporter, allow=allow)
-    check_prerequisites(engine, mysql if engine == MYSQL else postgres, engine_dir)
+    major = major_of(options, before)
+    check_prerequisites(
+        engine, mysql if engine == MYSQL else postgres_for(major, postgres), engine_dir
+    )
     config = _with_ports(before, options, processes) if before else _new(options)
     _check_region(config, options)
     config = allocation.with_readers(config, options.readers or 0)
@@ -166,7 +182,7 @@ def prepare_config(
         **{name: value for name, value in asked.items() if value is not None}
     )
     config = _with_retention(config, options, before)
-    config = replace(config, engine=engine).with_fleet(postgres=postgres, mysql=mysql)
+    config = replace(config, engine=engine, major=major).with_fleet(postgres=postgres, mysql=mysql)
     if options.cache_bytes and engine == MYSQL:
         reporter.notice("--cache-size bounds only PostgreSQL instances; MySQL's keep all pages")
     copies = config.fleet.page_copies
@@ -298,13 +314,44 @@ def engine_of(asked: str | None, before: ClusterConfig | None) -> str:
     return engine
 
 
+def major_of(options: UpOptions, before: ClusterConfig | None) -> int:
+    """The `ClusterSpec.major` for `up`. BadUsage if the cluster exists, or must have another."""
+    fixed = before or (
+        cluster.load(options.secondary_of.absolute()) if options.secondary_of else None
+    )
+    asked = chosen_major(options.engine or (fixed and fixed.engine), options.engine_version)
+    if fixed and options.engine_version and asked != fixed.major:
+        raise BadUsage(
+            f"{'this cluster' if before else 'its primary'} runs PostgreSQL "
+            f"{majors.numbered(fixed.major).number}. For another major version, "
+            f"use `boreal create NAME --engine-version {options.engine_version}`"
+        )
+    return fixed.major if fixed else asked
+
+
+def postgres_for(major: int, fleets: str) -> str:
+    """The installation of a cluster with that `major`, in a fleet whose own is `fleets`."""
+    return majors.numbered(major).bundled if major else fleets
+
+
 def postgres_of(options: UpOptions, before: ClusterConfig | None) -> str:
     """The PostgreSQL to run: the requested one, else the recorded one. BadUsage if unusable."""
     if before and not options.postgres:
         return before.fleet.postgres
-    return (
-        postgres_installation.resolve(options.postgres) if options.postgres else default_postgres()
-    )
+    if not options.postgres:
+        return default_postgres()
+    chosen = postgres_installation.resolve(options.postgres)
+    if chosen != postgres_installation.BUNDLED:
+        version = (
+            chosen if is_version(chosen) else postgres_installation.locate(Path(chosen)).version
+        )
+        if release_of(version)[0] in majors.MAJORS.keys() - {majors.DEFAULT.number}:
+            raise BadUsage(
+                f"--postgres names the fleet's PostgreSQL {majors.DEFAULT.number}, and this is "
+                f"{version}. Use --engine-version {release_of(version)[0]}; `boreal engines add` "
+                "and `boreal upgrade --to` then move a cluster to your own build"
+            )
+    return chosen
 
 
 def _mysql_of(options: UpOptions, before: ClusterConfig | None) -> str:

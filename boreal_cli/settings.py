@@ -12,7 +12,7 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.fleet import ENGINE
 from boreal.rpc.generated import control_pb2
 from boreal_cli.pausing import resumed
-from boreal_cli.prepare import UpOptions, engine_of, former, postgres_of
+from boreal_cli.prepare import UpOptions, engine_of, former, major_of, postgres_for, postgres_of
 from boreal_cli.table import Cell, Column, Line, table
 
 _COLUMNS = (Column("setting"), Column("value", wraps=True), Column("state", wraps=True))
@@ -48,7 +48,12 @@ def validate_settings(options: UpOptions) -> None:
     if engine == POSTGRES:
         engine_dir = options.data_dir / ENGINE
         engine_dir.mkdir(exist_ok=True)
-        check(find_binaries(engine_dir, postgres_of(options, before)), options.settings)
+        check(
+            find_binaries(
+                engine_dir, postgres_for(major_of(options, before), postgres_of(options, before))
+            ),
+            options.settings,
+        )
 
 
 def to_lines(settings: Sequence[control_pb2.ChosenSetting], width: int) -> list[Line]:

@@ -320,7 +320,7 @@ class Agent:
     async def _serve(self, order: Order) -> None:
         if self._bundle_choice[0] != order.volume:
             self._bundle_choice = (order.volume, BundleChoice())
-        storage = VolumeClient(order.volume, order.epoch, engine=self.engine.name)
+        storage = VolumeClient(order.volume, order.epoch, engine=self.engine.volume_engine)
         try:
             await storage.set_members(self._view.members)
             if not self._stopping.is_set():

@@ -10,6 +10,7 @@ import click
 import uvloop
 
 from boreal.capacity import CapacityRange
+from boreal.engines.versions import chosen_major
 from boreal.errors import BadUsage, BorealError
 from boreal.files import allow_open_files
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX
@@ -85,6 +86,12 @@ def _first_range(text: str, runtime: Runtime) -> CapacityRange:
     help="The first cluster's engine, fixed at the first start.  [default: postgres]",
 )
 @click.option(
+    "--engine-version",
+    metavar="MAJOR",
+    default="",
+    help="Its major version of PostgreSQL, likewise.  [default: 16]",
+)
+@click.option(
     "--engine-dir",
     type=click.Path(path_type=Path, file_okay=False),
     help="Without --launch: where builds are checked before an upgrade, as for an instance.  "
@@ -138,6 +145,7 @@ def main(
     launch: Path | None,
     runtime: str | None,
     engine: str | None,
+    engine_version: str,
     engine_dir: Path | None,
     region: str | None,
     secondary_of: str,
@@ -165,6 +173,7 @@ def main(
             state=EtcdAddress.parse(state) if state else None,
             founder=founder,
             engine=engine,
+            major=chosen_major(engine, engine_version),
             region=check_region(region) if region else None,
             secondary_of=secondary_of,
             capacity=_first_range(capacity, chosen) if capacity else None,

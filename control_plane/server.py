@@ -103,6 +103,8 @@ class ControlConfig:
     """The first cluster's; None: the stored one, or PostgreSQL in a new store."""
     region: str | None = None
     """None: the stored one, or the default in a new store."""
+    major: int = 0
+    """The first cluster's `ClusterSpec.major`, likewise."""
     secondary_of: str = ""
     """The global cluster that the first cluster of a new store joins."""
     capacity: CapacityRange | None = None
@@ -232,7 +234,13 @@ async def _serve_catalog(
     async with asyncio.TaskGroup() as tasks:
         engine = config.engine or POSTGRES
         catalog = Catalog(
-            directory, open_cluster, tasks.create_task, backend, engine, config.secondary_of
+            directory,
+            open_cluster,
+            tasks.create_task,
+            backend,
+            engine,
+            config.secondary_of,
+            config.major,
         )
         with closing(catalog):
             if config.engine not in {None, stored := catalog.get(FIRST).spec.engine}:

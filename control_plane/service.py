@@ -17,7 +17,7 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec, DeleteEntryRequest, Or
 from boreal.rpc.generated.region_port_pb2 import Envelope
 from control_plane.catalog.capacity import is_serverless
 from control_plane.catalog.service import CatalogService
-from control_plane.catalog.upgrades.agents import assigned_build
+from control_plane.catalog.upgrades.agents import assigned_build, check_major
 from control_plane.cluster.replica import check_promoted
 from control_plane.cluster_service import ClusterService
 from control_plane.fleet.heartbeats import StorageHeartbeats
@@ -131,6 +131,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
                 f"the cluster {entry.spec.name} has the engine {entry.spec.engine}, and this "
                 f"instance runs {engine[:80]}; start it with --engine {entry.spec.engine}"
             )
+        check_major(entry, request, in_image=self._catalog_service.builds.in_image)
         if entry.service.withheld.update(request.status, entry.spec, time.monotonic()):
             entry.service.changed.notify()
         for each in entry.spec.instances:

@@ -49,7 +49,8 @@ FROM dependencies AS libraries
 COPY CMakeLists.txt ./
 COPY build_support/ build_support/
 COPY --from=source /c ./
-RUN python3 -m pip --python /opt/boreal install --quiet --no-deps . && rm -rf /root/.cache
+RUN BOREAL_POSTGRES_HEADERS=/wheels/headers \
+    python3 -m pip --python /opt/boreal install --quiet --no-deps . && rm -rf /root/.cache
 
 # --- PostgreSQL and MySQL --------------------------------------------------------------------------
 FROM dependencies AS engines
@@ -87,8 +88,10 @@ RUN set -eu; \
     python3 -m compileall -q -j 0 /opt/boreal/lib; \
     /opt/boreal/bin/python3 -c 'from pathlib import Path; \
 from boreal.engines.postgres.binaries import find_binaries; \
+from boreal.engines.postgres.majors import MAJORS; \
 from compute_node.engines.postgres import extension, shim; \
-engine = Path("/opt/boreal/engine"); shim.install(engine); extension.install(engine); find_binaries(engine); \
+engine = Path("/opt/boreal/engine"); find_binaries(engine); \
+[(shim.install(engine, each), extension.install(engine, each)) for each in MAJORS.values()]; \
 from compute_node.engines.mysql import plugin, shim; \
 shim.install(engine); plugin.install(engine)'; \
     [ -z "$ENGINE_VERSIONS" ] || \

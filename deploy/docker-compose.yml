@@ -115,6 +115,7 @@ services:
     environment:
       BOREAL_TLS_DIR: /etc/boreal/tls
       BOREAL_ENGINE: ${BOREAL_ENGINE:-postgres}
+      BOREAL_ENGINE_VERSION: ${BOREAL_ENGINE_VERSION:-}
       # Both count only at the first start. `make compose-global-up` sets them.
       BOREAL_REGION:
       BOREAL_SECONDARY_OF:

@@ -15,6 +15,7 @@ from boreal.capacity import CapacityRange
 from boreal.client.backups import restore_spec
 from boreal.client.capacity import PAUSE_AFTER_S, add_instance, set_range
 from boreal.client.recovery_target import RecoveryTarget, parse
+from boreal.engines.versions import chosen_major
 from boreal.errors import BadUsage
 from boreal.kubernetes_api import (
     ATTRIBUTE,
@@ -100,6 +101,7 @@ class Resource:
         entry = ClusterSpec(
             name=self.name, owner=self.owner, engine=self.body["spec"].get("engine")
         )
+        entry.major = chosen_major(entry.engine, self.body["spec"].get("engineVersion"))
         if origin := self.body["spec"].get("from"):
             target = (
                 parse(origin["at"], self._created_at()) if origin.get("at") else RecoveryTarget()
@@ -127,6 +129,14 @@ class Resource:
         if spec.get("engine", entry.engine) != entry.engine:
             raise BadUsage(
                 f"`engine`: {self.name} has the engine {entry.engine}, which cannot be changed. "
+                "Remove the field, or create another cluster"
+            )
+        if (
+            "engineVersion" in spec
+            and chosen_major(entry.engine, spec["engineVersion"]) != entry.major
+        ):
+            raise BadUsage(
+                f"`engineVersion`: {self.name} has another major version, which cannot be changed. "
                 "Remove the field, or create another cluster"
             )
         if annotation(self.body, ADOPT_ANNOTATION) == entry.uid:

@@ -57,6 +57,10 @@ class Family:
     """Those that are listed, oldest first. The last one is the default."""
     settings: Mapping[str, str] = field(default_factory=dict, hash=False)
     """Its defaults, where they differ from those of the engine that runs."""
+    runs: str
+    """The release that runs, whichever of its versions is asked for."""
+    catalog_major: int = 0
+    """`ClusterSpec.major` of its clusters."""
 
     @property
     def default_group(self) -> str:
@@ -71,8 +75,6 @@ class Engine:
     name: str
     catalog_name: str
     product: str
-    runs: str
-    """The release that runs, whichever version is asked for."""
     families: tuple[Family, ...]
     """Oldest first."""
     port: int
@@ -93,7 +95,11 @@ class Engine:
     @property
     def default_version(self) -> str:
         """The version of a cluster that names none."""
-        return self.families[-1].versions[-1]
+        return self.family_in_catalog(0).versions[-1]
+
+    def family_in_catalog(self, major: int) -> Family:
+        """The newest family whose clusters have this `ClusterSpec.major`."""
+        return next(each for each in reversed(self.families) if each.catalog_major == major)
 
     @property
     def is_aurora(self) -> bool:
@@ -110,9 +116,10 @@ class Engine:
             if each.accepted.fullmatch(version):
                 return each
         examples = " or ".join(each.versions[-1] for each in self.families)
+        runs = ", ".join(dict.fromkeys(each.runs for each in self.families))
         raise AwsError(
             "InvalidParameterCombination",
-            f"Cannot find version {version} for {self.name}. Boreal runs {self.runs}: ask for a "
+            f"Cannot find version {version} for {self.name}. Boreal runs {runs}: ask for a "
             f"version such as {examples}.",
         )
 

@@ -123,9 +123,9 @@ ENGINE: Final = Engine(
     name="aurora-mysql",
     catalog_name=MYSQL,
     product="MySQL",
-    runs="MySQL 8.4",
     families=(
         Family(
+            runs="MySQL 8.4",
             name="aurora-mysql8.0",
             major="8.0",
             accepted=re.compile(r"8\.0(\.mysql_aurora\.3\.\d\d(\.\d{1,2})?)?", re.ASCII),
@@ -134,6 +134,7 @@ ENGINE: Final = Engine(
             settings={"authentication_policy": "*:mysql_native_password"},
         ),
         Family(
+            runs="MySQL 8.4",
             name="aurora-mysql8.4",
             major="8.4",
             accepted=re.compile(r"8\.4(\.mysql_aurora\.8\.4\.\d{1,2})?", re.ASCII),

@@ -23,10 +23,11 @@ from aws_api.engines.interface import (
 )
 from boreal.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_SETTING
 from boreal.engines import POSTGRES
-from boreal.engines.postgres import settings
+from boreal.engines.postgres import majors, settings
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.installation import BUNDLED
 from boreal.engines.postgres.trial_start import Setting
+from boreal.engines.versions import release_of
 from boreal.errors import BadUsage, Failed
 from boreal.eviction import EVICTION_SETTING, MAX_EVICTION_MIB
 from boreal.names import DATABASE, MASTER_USER
@@ -34,7 +35,6 @@ from boreal.regions import MAX_RPO_S, RPO_SETTING
 
 _Session = psycopg.AsyncConnection[tuple[object, ...]]
 
-_LAST_MINOR: Final = 14
 _MANAGERS: Final = sql.Identifier("rds_superuser")
 _UNLOGGED: Final = (
     "set log_statement = none; set log_min_error_statement = panic;"
@@ -198,19 +198,23 @@ async def _create_database(session: _Session, name: str, owner: str) -> None:
         await session.execute(made.format(sql.Identifier(name), sql.Identifier(owner)))
 
 
+def _family(major: majors.Major) -> Family:
+    number, last = release_of(major.bundled)
+    return Family(
+        name=f"aurora-postgresql{number}",
+        major=str(number),
+        accepted=re.compile(rf"{number}(\.\d{{1,2}})?"),
+        versions=tuple(f"{number}.{minor}" for minor in range(1, last + 1)),
+        runs=f"PostgreSQL {major.bundled}",
+        catalog_major=majors.stored(major),
+    )
+
+
 ENGINE: Final = Engine(
     name="aurora-postgresql",
     catalog_name=POSTGRES,
     product="PostgreSQL",
-    runs=f"PostgreSQL 16.{_LAST_MINOR}",
-    families=(
-        Family(
-            name="aurora-postgresql16",
-            major="16",
-            accepted=re.compile(r"16(\.\d{1,2})?"),
-            versions=tuple(f"16.{minor}" for minor in range(1, _LAST_MINOR + 1)),
-        ),
-    ),
+    families=tuple(map(_family, majors.MAJORS.values())),
     port=5432,
     license_model="postgresql-license",
     log_file="error/postgresql.log",

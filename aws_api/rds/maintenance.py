@@ -13,6 +13,7 @@ from aws_api.rds.filters import matches
 from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Inventory
 from aws_api.wire.errors import AwsError
 from boreal.client.upgrades import UNDER_WAY
+from boreal.engines import POSTGRES
 from boreal.engines.versions import check_major, release_of, version_of
 from boreal.errors import BadUsage
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, Upgrade, UpgradeRequest
@@ -111,8 +112,10 @@ def _action(engine: Engine, entry: CatalogEntry) -> Result:
 
 
 def newer_builds(inventory: Inventory, engine: Engine, version: str = "") -> list[str]:
-    """The versions of the fleet's builds, oldest first; with a `version`, those above it."""
+    """The versions of the fleet's builds, oldest first; with a `version`, its upgrades."""
     own = {each.version for each in inventory.listing.builds if each.engine == engine.catalog_name}
+    if version and engine.catalog_name == POSTGRES:
+        own = {each for each in own if release_of(each)[:1] == release_of(version)[:1]}
     return sorted((each for each in own if _order(each) > _order(version)), key=_order)
 
 
@@ -129,7 +132,7 @@ def requested_upgrade(
     None unless it is a newer build of the fleet. Any other is only reported, as at creation.
     """
     engine, asked = cluster.engine, parameters.get("EngineVersion", "")
-    running = cluster.state.engine_version or engine.default_version
+    running = cluster.state.engine_version or cluster.family.versions[-1]
     _check_major(cluster, asked)
     if asked not in newer_builds(inventory, engine, running):
         return None

@@ -54,7 +54,7 @@ def _version(engine: Engine, family: Family, version: str, targets: Sequence[str
         "MajorEngineVersion": family.major,
         "DBParameterGroupFamily": family.name,
         "DBEngineDescription": f"Boreal: {engine.product} on a log-structured volume",
-        "DBEngineVersionDescription": f"{engine.runs}, whichever {family.major} is asked for",
+        "DBEngineVersionDescription": f"{family.runs}, whichever {family.major} is asked for",
         "ValidUpgradeTarget": [
             {
                 "Engine": engine.name,

@@ -18,8 +18,10 @@ from aws_api.rds.resources import DELETING, Cluster, Instance
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Group
 from aws_api.wire.errors import AwsError
+from boreal.engines import volume_engine
 from boreal.errors import BorealError
 from boreal.observability import logs
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 _NOT_FOUND: Final = "DBParameterGroupNotFoundFault"
 
@@ -173,7 +175,9 @@ def _engine_of(group: Group) -> str:
 
 
 def _parameters_of(context: RdsContext, group: Group) -> EngineParameters:
-    return context.deployment.parameters[_engine_of(group)]
+    engine, family = engines.family_named(group.family)
+    like = ClusterSpec(engine=engine.catalog_name, major=family.catalog_major)
+    return context.deployment.parameters[volume_engine(like)]
 
 
 def _describe(context: RdsContext, kind: _Kind, group: Group) -> Result:

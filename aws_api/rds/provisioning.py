@@ -57,13 +57,20 @@ def check_options(context: RdsContext, engine: Engine, given: Mapping[str, Any])
 
 
 def upgraded_family(source: Database, given: Mapping[str, Any]) -> Family:
-    """The family of a database with the `given` options. Raises AwsError for an older one."""
+    """The family of a database with the `given` options. Raises AwsError unless it can get it."""
     engine, present = source.engine, source.options["EngineVersion"]
     family = engine.family_of(given.get("EngineVersion", present))
     if engine.families.index(family) < engine.families.index(source.family):
         raise AwsError(
             "InvalidParameterCombination",
             f"Cannot upgrade {engine.name} from {present} to {given['EngineVersion']}",
+        )
+    if family.catalog_major != source.family.catalog_major:
+        raise AwsError(
+            "InvalidParameterCombination",
+            f"Cannot upgrade {engine.name} from {present} to {given['EngineVersion']}: Boreal "
+            "has no major upgrade in place. Create a DB cluster of that version, and bring the "
+            f"data there with {engine.dump_tool} or by logical replication.",
         )
     return family
 
@@ -111,6 +118,7 @@ def cluster_spec(
     spec = ClusterSpec(
         name=_catalog_name(inventory, name),
         engine=engine.catalog_name,
+        major=engine.family_of(given["EngineVersion"]).catalog_major,
         port=parameters.get("Port", 0),
         tags=given_tags(parameters),
     )

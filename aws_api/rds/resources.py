@@ -508,7 +508,8 @@ def from_entry(entry: CatalogEntry, now: float, source: Database | None = None) 
 def _unasked_version(entry: CatalogEntry) -> str:
     """The EngineVersion of an entry that RDS did not create: what runs, if AWS names it so."""
     engine, running = engines.in_catalog(entry.spec.engine), entry.state.engine_version
-    return running if engine.families[-1].accepted.fullmatch(running) else engine.default_version
+    family = engine.family_in_catalog(entry.spec.major)
+    return running if family.accepted.fullmatch(running) else family.versions[-1]
 
 
 def taken_of(source: Database | None, snapshot: ClusterSpec) -> dict[str, Any]:

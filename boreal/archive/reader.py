@@ -189,7 +189,7 @@ class BackupReader:
             return (await objects.wal(piece)).data
 
         if not record.spec.snapshot:
-            log = engines.lookup(record.spec.engine).log
+            log = engines.lookup(engines.volume_engine(record.spec)).log
             plan = plan.until(await find_end(plan, read, log, unix_us))
         return cls(objects, record, plan, image, settings)
 

@@ -84,7 +84,9 @@ class _JoinCheck:
         if self._continuity is None or name.volume != self._volume:
             history = self._histories[name.volume]
             self._volume = name.volume
-            self._continuity = Continuity(engines.lookup(history.record.spec.engine).log)
+            self._continuity = Continuity(
+                engines.lookup(engines.volume_engine(history.record.spec)).log
+            )
             for piece in pieces_until(history, name.volume, chunk.start)[:1]:  # a parent's
                 if before := await ObjectReader(self._archive, history).readable_wal(piece):
                     self._continuity.add(before)

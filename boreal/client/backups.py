@@ -134,5 +134,9 @@ def restore_spec(
     if target is not None:
         origin.lsn, origin.unix_us = target.lsn or 0, target.unix_us
     return ClusterSpec(
-        name=name, origin=origin, engine=backup.spec.engine, encrypted=bool(backup.master_key)
+        name=name,
+        origin=origin,
+        engine=backup.spec.engine,
+        major=backup.spec.major,
+        encrypted=bool(backup.master_key),
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from boreal.engines.versions import is_version
 from boreal.rpc.generated.catalog_pb2 import EngineBuild, Upgrade
 
 UNDER_WAY: Final = frozenset(
@@ -15,4 +16,4 @@ BUSY: Final = UNDER_WAY - {Upgrade.AT_NEXT_START}
 
 def title(build: EngineBuild) -> str:
     """Its name in a message."""
-    return build.version if build.source == build.version else f"{build.version} in {build.source}"
+    return build.source if is_version(build.source) else f"{build.version} in {build.source}"

@@ -239,7 +239,11 @@ class Engine(Protocol):
 
     @property
     def name(self) -> str:
-        """The name that volumes and clusters store."""
+        """The name that volumes store."""
+
+    @property
+    def wal_magic(self) -> int:
+        """The first two bytes of its WAL pages."""
 
     @property
     def log(self) -> LogFormat:

@@ -33,6 +33,7 @@ class Run(ctypes.Structure):
         ("log_count", c_uint32),
         ("logs", POINTER(c_int32)),
         *((name, c_uint64) for name in ("segment", "until", "end")),
+        ("variant", c_uint32),
     )
 
 
@@ -42,10 +43,12 @@ class BatchRedo:
     C declines what it does not implement, what is malformed, and what crosses a segment's end.
     """
 
-    def __init__(self, library: ctypes.CDLL, name: str, segment_at: SegmentAt) -> None:
+    def __init__(
+        self, library: ctypes.CDLL, name: str, segment_at: SegmentAt, variant: int = 0
+    ) -> None:
         """`name` is a `redo_function` (run.h) of the library."""
         self.function = _Function((name, library))
-        self._segment_at = segment_at
+        self._segment_at, self._variant = segment_at, variant
 
     def prepare(
         self, fork: RelationFork, block: int, entries: Sequence[int], until: Lsn
@@ -57,7 +60,8 @@ class BatchRedo:
         files = self._segment_at(entries)
         if files is None:
             return None
-        return Run(*fork, block, len(files.descriptors), files.descriptors, files.start, until)
+        logs = files.descriptors
+        return Run(*fork, block, len(logs), logs, files.start, until, 0, self._variant)
 
     def __call__(
         self, page: bytearray, key: PageKey, entries: Sequence[int], until: Lsn

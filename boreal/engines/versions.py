@@ -6,18 +6,25 @@ import re
 from typing import Final
 
 from boreal.engines import MYSQL, POSTGRES
+from boreal.engines.postgres import majors
 from boreal.errors import BadUsage
 from boreal.names import ENGINE_TITLES
 
 _NUMBER: Final = re.compile(r"[0-9]{1,4}(\.[0-9]{1,4}){0,2}")
-_MAJOR: Final = {POSTGRES: (16,), MYSQL: (8, 4)}
-TESTED: Final = {POSTGRES: "16.14", MYSQL: "8.4.2"}
-"""The newest versions whose own recovery the tests have compared Boreal's redo with."""
+POSTGIS: Final = "+postgis"
+"""After a version of PostgreSQL, it names that build with PostGIS."""
+_TESTED: Final = {
+    POSTGRES: tuple(each.bundled for each in majors.MAJORS.values()),
+    MYSQL: ("8.4.2",),
+}
+"""Of each major, the newest version whose own recovery Boreal's redo was compared with."""
+_MAJOR_PARTS: Final = {POSTGRES: 1, MYSQL: 2}
 
 
 def is_version(name: str) -> bool:
     """Whether an installation's name means conda-forge's build of that version."""
-    return _NUMBER.fullmatch(name) is not None
+    number = name.removesuffix(POSTGIS)
+    return _NUMBER.fullmatch(number) is not None and (number == name or number.count(".") == 1)
 
 
 def version_of(reported: str) -> str:
@@ -31,30 +38,41 @@ def release_of(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version_of(version).split(".") if part)
 
 
+def major_of(engine: str, version: str) -> tuple[int, ...]:
+    """The numbers of a version that name its major version."""
+    return release_of(version)[: _MAJOR_PARTS[engine]]
+
+
+def tested(engine: str, version: str) -> str:
+    """The newest tested version with the major of `version`; empty if Boreal does not run that."""
+    major = major_of(engine, version)
+    return next((each for each in _TESTED[engine] if major_of(engine, each) == major), "")
+
+
 def check_major(engine: str, name: str, *, exact: bool = False) -> None:
-    """Raise BadUsage if `name` is a version, and not of the major version that Boreal runs.
+    """Raise BadUsage if `name` is a version, and not of a major version that Boreal runs.
 
     With `exact`, also if it names no minor version.
     """
-    major = _MAJOR[engine]
-    if is_version(name) and release_of(name)[: len(major)] != major:
-        title, own = ENGINE_TITLES[engine], ".".join(map(str, major))
+    if is_version(name) and not tested(engine, name):
+        own = ", ".join(each.rpartition(".")[0] for each in _TESTED[engine])
         raise BadUsage(
-            f"{title} {name} is another major version, and Boreal runs only {own}: its storage "
-            "nodes decode and replay the WAL themselves, and that format changes between major "
-            f"versions. To move to {name}, replicate logically to a server outside of Boreal"
+            f"{ENGINE_TITLES[engine]} {name} is another major version, and Boreal runs only {own}: "
+            "its storage nodes decode and replay the WAL themselves, and that format changes "
+            f"between major versions. To move to {name}, replicate logically to a server outside "
+            "of Boreal"
         )
-    if exact and len(release_of(name)) != len(major) + 1:
+    if exact and len(release_of(name)) != _MAJOR_PARTS[engine] + 1:
         raise BadUsage(f"{name} is no minor version of {ENGINE_TITLES[engine]}")
 
 
 def untested(engine: str, version: str) -> str:
-    """The risk of running a minor version that is newer than `TESTED`; empty for any other."""
-    release, major = release_of(version), _MAJOR[engine]
-    if release[: len(major)] != major or release <= release_of(TESTED[engine]):
+    """The risk of running a minor version that is newer than the `tested` one; else empty."""
+    newest = tested(engine, version)
+    if not newest or release_of(version) <= release_of(newest):
         return ""
     return (
-        f"{ENGINE_TITLES[engine]} {version_of(version)} is newer than {TESTED[engine]}, the last "
+        f"{ENGINE_TITLES[engine]} {version_of(version)} is newer than {newest}, the last "
         "version that Boreal's redo was tested with. A minor release can change the WAL, and the "
         "storage nodes could then build wrong pages"
     )
@@ -64,6 +82,23 @@ def check_tested(engine: str, version: str) -> None:
     """Raise BadUsage if `version` is `untested`. A directory's name passes."""
     if risk := untested(engine, version):
         raise BadUsage(
-            f"{risk}. Use {TESTED[engine]} or a newer Boreal, or accept the risk with "
+            f"{risk}. Use {tested(engine, version)} or a newer Boreal, or accept the risk with "
             "--allow-untested-version"
         )
+
+
+def chosen_major(engine: str | None, version: str | None) -> int:
+    """The `ClusterSpec.major` for a user's --engine-version, which may be empty. BadUsage."""
+    if not version:
+        return 0
+    if version.endswith(POSTGIS):
+        raise BadUsage(
+            "--engine-version takes only a number. Afterwards, add PostGIS with `boreal upgrade "
+            f"--to {majors.of_version(version).bundled}{POSTGIS}`"
+        )
+    if not is_version(version):
+        raise BadUsage(f"{version[:80]!r} is no version, such as {max(majors.MAJORS)}")
+    if engine == MYSQL:
+        check_major(MYSQL, version)
+        return 0
+    return majors.stored(majors.of_version(version))

@@ -181,6 +181,7 @@ def another(
     *,
     encrypt: bool = False,
     engine: str = POSTGRES,
+    major: int = 0,
 ) -> ClusterConfig:
     """Choose ports for another cluster of the fleet, without instances. Writes nothing."""
     taken = ports_here(first)
@@ -198,6 +199,7 @@ def another(
         network=network,
         encrypt=encrypt,
         engine=engine,
+        major=major,
         compute=(),
     )
 

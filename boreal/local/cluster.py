@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from boreal.engines import POSTGRES
+from boreal.engines.postgres import majors
 from boreal.errors import BadUsage, NotNow
 from boreal.files import make_directory, write_atomic
 from boreal.local import prometheus
@@ -90,6 +91,8 @@ class ClusterConfig:
     """These two are from releases without a catalog, which imports them once."""
     engine: str = POSTGRES
     """As in the catalog; it never changes."""
+    major: int = 0
+    """Likewise."""
     encrypt: bool = False
     """Whether the volume that its first instance creates must be encrypted."""
     network: int = 0
@@ -114,7 +117,9 @@ class ClusterConfig:
 
     @property
     def installation(self) -> str:
-        """The installation that its instances run: the fleet's `postgres` or `mysql`."""
+        """The installation that its instances run unless their entries name another."""
+        if self.major:
+            return majors.numbered(self.major).bundled
         return self.fleet.postgres if self.engine == POSTGRES else self.fleet.mysql
 
     @property
@@ -222,6 +227,8 @@ class ClusterConfig:
         """Write cluster.json and the password file, atomically and readable by the owner only."""
         content = asdict(self)
         del content["data_dir"], content["fleet"]  # both follow from where the file is
+        if not self.major:
+            del content["major"]  # an earlier release refuses the file only if it must
         if self.is_first:
             content |= self.fleet.to_json()
         write_atomic(self.password_file, self.fleet.master_password + "\n")

@@ -42,7 +42,13 @@ async def log_in(place: RemoteCluster, entry: CatalogEntry, address: tuple[str, 
         async with connect(place) as control:
             passwords.insert(0, await control.regions.master_password(spec.name))
     logins = [
-        Login(engine=spec.engine or POSTGRES, host=address[0], port=address[1], password=password)
+        Login(
+            engine=spec.engine or POSTGRES,
+            host=address[0],
+            port=address[1],
+            password=password,
+            major=spec.major,
+        )
         for password in dict.fromkeys([*passwords, *_from_file()])
     ]
     if not logins:

@@ -8,11 +8,14 @@ from contextlib import AbstractContextManager, suppress
 from boreal.client.catalog import CatalogClient
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.upgrades import BUSY, title
+from boreal.engines.versions import POSTGIS, is_version
 from boreal.errors import Failed, UnknownOutcome
+from boreal.local.cluster import ClusterConfig
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, Upgrade, UpgradeRequest
 from boreal_cli.interrupt import on_interrupt
 from boreal_cli.printable import printable
 from boreal_cli.reporter import Reporter
+from boreal_cli.upgrades import builds
 
 _WAITS = 5
 """For one step: the control plane's timeout can be longer than that of a wait."""
@@ -31,6 +34,8 @@ def explaining_interrupts() -> AbstractContextManager[object]:
 async def upgrade(place: Place, request: UpgradeRequest, reporter: Reporter) -> CatalogEntry:
     """Send the request, and report each step until the control plane has no more to take."""
     request.name = place.name
+    if request.to.endswith(POSTGIS) and is_version(request.to) and isinstance(place, ClusterConfig):
+        await builds.change(place, "add", request.to)
     async with connect(place) as control:
         entry = await of_control_plane(control.catalog.upgrade(request), place)
         while entry.spec.upgrade.stage in BUSY:

@@ -26,6 +26,7 @@ from boreal_cli.common import (
 )
 from boreal_cli.local_verbs import LOCAL_VERBS
 from boreal_cli.regions.options import region_name
+from boreal_cli.verbs.fleet import version_option
 
 _PAUSE_S = 300
 _WHEN = f"{FORMS}. Local time, unless it says otherwise."
@@ -114,6 +115,7 @@ def history(data_dir: Path, as_json: bool) -> None:
     help=f"Clusters of both engines can share the storage nodes.  [default: {POSTGRES}]",
     default=POSTGRES,
 )
+@version_option
 def create(
     data_dir: Path,
     name: str,
@@ -123,12 +125,14 @@ def create(
     encrypt: bool,
     retention: int | None,
     engine: str,
+    engine_version: str | None,
 ) -> None:
     """Make another cluster with a new, empty database; return when it serves SQL.
 
     Prints its connection string; every verb about a cluster takes --cluster NAME.
     """
     from boreal.client.capacity import set_range
+    from boreal.engines.versions import chosen_major
     from boreal_cli.backups.defaults import default_retention
     from boreal_cli.clusters import create as run
     from boreal_cli.clusters import new_spec
@@ -136,6 +140,7 @@ def create(
 
     spec, place = new_spec(name, "", None), place_of(data_dir)
     spec.encrypted, spec.engine = encrypt, engine
+    spec.major = chosen_major(engine, engine_version)
     spec.backup_retention_days = default_retention(place, retention)
     set_range(spec, capacity)
     click.echo(run(place, spec, port, pause_with(capacity, pause_after), Terminal()))

@@ -9,6 +9,7 @@ import click
 from boreal.capacity import CapacityRange
 from boreal.client.durations import Duration, Timeout
 from boreal.engines.mysql.installation import MYSQL_HELP, MYSQL_VARIABLE
+from boreal.engines.postgres import majors
 from boreal.engines.postgres.installation import POSTGRES_HELP, SYSTEM
 from boreal.errors import BadUsage
 from boreal.local import cluster
@@ -34,6 +35,12 @@ engine_option = click.option(
     "--engine",
     type=click.Choice(list(ENGINE_TITLES)),
     help="For a new cluster.  [default: postgres]",
+)
+version_option = click.option(
+    "--engine-version",
+    metavar="MAJOR",
+    help=f"For a new cluster of PostgreSQL, of which Boreal runs {majors.LISTED}.  "
+    f"[default: {majors.DEFAULT.number}]",
 )
 region_option = click.option(
     "--region",
@@ -66,6 +73,7 @@ archive_option = click.option(
     help="Start one that `boreal clone` made.",
 )
 @engine_option
+@version_option
 @region_option
 @click.option(
     "--secondary-of",
@@ -205,6 +213,7 @@ def up(
     data_dir: Path,
     name: str,
     engine: str | None,
+    engine_version: str | None,
     region: str | None,
     secondary_of: Path | None,
     round_trip_ms: int | None,
@@ -283,6 +292,7 @@ def up(
         postgres=postgres,
         mysql=mysql,
         engine=engine,
+        engine_version=engine_version,
         archive_url=archive,
         retention_days=retention,
         archive_timeout_s=archive_timeout,

@@ -13,7 +13,13 @@ from boreal.local.exposure import EVERY_INTERFACE, Exposure
 from boreal.names import ENVIRONMENT_PREFIX, HOST
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import data_dir_option
-from boreal_cli.verbs.fleet import archive_option, engine_option, readers_option, region_option
+from boreal_cli.verbs.fleet import (
+    archive_option,
+    engine_option,
+    readers_option,
+    region_option,
+    version_option,
+)
 
 _PORT = click.IntRange(1, 65535)
 
@@ -21,6 +27,7 @@ _PORT = click.IntRange(1, 65535)
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})
 @data_dir_option
 @engine_option
+@version_option
 @region_option
 @readers_option
 @capacity_option("unlimited, or as before")
@@ -57,6 +64,7 @@ _PORT = click.IntRange(1, 65535)
 def serve(
     data_dir: Path,
     engine: str | None,
+    engine_version: str | None,
     region: str | None,
     readers: int | None,
     capacity: CapacityRange | None,
@@ -81,6 +89,7 @@ def serve(
     options = UpOptions(
         data_dir=data_dir,
         engine=engine,
+        engine_version=engine_version,
         region=region,
         readers=readers,
         capacity=capacity,

@@ -54,7 +54,9 @@ def _login(
     config = current.load(data_dir)
     _check_engine(program, config.engine, cluster.where_option(data_dir))
     host, port = _local_address(config, reader, instance, global_)
-    return Login(engine=config.engine, host=host, port=port, password=config.password)
+    return Login(
+        engine=config.engine, host=host, port=port, password=config.password, major=config.major
+    )
 
 
 def _check_engine(program: str | None, engine: str, where: str) -> None:
@@ -115,9 +117,10 @@ def _local_address(
 
 
 def _exec_postgres_client(login: Login, name: str, arguments: Sequence[str]) -> NoReturn:
+    from boreal.engines.postgres import majors
     from boreal.engines.postgres.installation import client_program
 
-    program = str(client_program(name))
+    program = str(client_program(name, majors.numbered(login.major)))
     environment = {
         **os.environ,
         "PGHOST": login.host,

@@ -175,7 +175,7 @@ class Engine(ABC):
     """A database engine on one compute node. It outlives the node's incarnations."""
 
     name: ClassVar[str]
-    """Its name in `boreal.engines`, which has its WAL and page formats."""
+    """The engine of its clusters."""
     errors: ClassVar[tuple[type[Exception], ...]] = ()
     """Exceptions of its client library. They end an incarnation, not the agent."""
     info: compute_pb2.Engine
@@ -186,6 +186,11 @@ class Engine(ABC):
     def __init__(self, config: ComputeConfig) -> None:
         """Subclasses locate their binaries here, and raise BadUsage if those are unusable."""
         self.config = config
+
+    @property
+    def volume_engine(self) -> str:
+        """Its name in `boreal.engines`, which has its WAL and page formats."""
+        return self.name
 
     @staticmethod
     @abstractmethod

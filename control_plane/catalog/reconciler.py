@@ -138,7 +138,7 @@ class Reconciler:
             self._service.store_settings(pending.settings)
         if not spec.snapshot and not spec.deleting:
             self._follow_members(spec)
-            follow_fleet(spec, self._runtime.builds.default(spec.engine))
+            follow_fleet(spec, self._runtime.builds.default_for(spec))
             complete_capacity(spec)
             complete_fleet(spec, before)
         if spec != before or not spec.generation:

@@ -229,7 +229,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
     def add_snapshot(self, source: Entry, name: str, uid: str, lsn: int) -> None:
         """Begin a snapshot that the control plane takes by itself, even beyond the limit."""
         spec = ClusterSpec(name=name, snapshot=True, origin=Origin(lsn=lsn))
-        spec.engine = source.spec.engine
+        spec.engine, spec.major = source.spec.engine, source.spec.major
         self._stamp(spec, source.spec)
         spec.uid = uid
         Reconciler.start(self.catalog, self._runtime, self.catalog.add(spec))
@@ -263,6 +263,8 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         source = self._source(request.origin).spec if validation.is_branch(request) else None
         spec = deepcopy(request)
         spec.engine = validation.engine_of(request, source)
+        spec.major = validation.major_of(spec, source)
+        self.builds.check_major(spec)
         spec = self._completed(spec, None)
         self._stamp(spec, source)
         return spec
@@ -278,7 +280,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             if spec.snapshot and source.HasField("capacity"):  # for the clusters restored from it
                 spec.capacity.CopyFrom(source.capacity)
         if not spec.snapshot:
-            choice.follow_fleet(spec, self.builds.default(spec.engine))
+            choice.follow_fleet(spec, self.builds.default_for(spec))
         if spec.snapshot and not spec.backup_retention_days:
             has_archive = bool(self.catalog.first.state.current.archive_url)
             inherited = source.backup_retention_days if source else 0

@@ -120,6 +120,7 @@ class Catalog:
         backend: StateBackend | None = None,
         first_engine: str = POSTGRES,
         secondary_of: str = "",
+        first_major: int = 0,
     ) -> None:
         """If the first cluster's store is new, it gets `first_engine`, and is a secondary of the
         global cluster `secondary_of` unless that is empty.
@@ -143,7 +144,7 @@ class Catalog:
             if not entry.spec.uid:
                 is_new = entry.spec.name == FIRST and not self.first.state.current.known_volumes
                 if is_new:
-                    self._migrate(entry, first_engine, secondary_of)
+                    self._migrate(entry, first_engine, secondary_of, first_major)
                 else:
                     self._migrate(entry, POSTGRES)
         spec, durable = self._entries[FIRST].spec, self.first.state.current
@@ -270,7 +271,7 @@ class Catalog:
         if affects_index(before, after):
             self._volumes = None
 
-    def _migrate(self, entry: Entry, engine: str, secondary_of: str = "") -> None:
+    def _migrate(self, entry: Entry, engine: str, secondary_of: str = "", major: int = 0) -> None:
         """Give a spec to a new store, or to one of format 4, which kept two fields in files.
 
         The generation stays 0, so that the runtime imports the instances (`Runtime.adopt`).
@@ -281,6 +282,7 @@ class Catalog:
         spec = ClusterSpec(
             name=name,
             engine=engine,
+            major=major,
             uid=new_uid(),
             created_unix_ms=summary.made_unix_ms or now_ms(),
             snapshot=(self._others / name / "snapshot").exists(),

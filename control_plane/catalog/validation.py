@@ -9,6 +9,7 @@ from typing import Final
 
 from boreal.archive.url import check_url
 from boreal.engines import POSTGRES
+from boreal.engines.postgres import majors
 from boreal.errors import BadUsage
 from boreal.instance_size import Size
 from boreal.maintenance import Window
@@ -40,7 +41,7 @@ _MAX_PORT: Final = 65_535
 _BACKUP_UID: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")
 _FIXED: Final = (
     *("created_unix_ms", "pending", "deleting", "final_snapshot", "snapshot", "origin"),
-    *("encrypted", "port", "port_at_localhost", "engine"),
+    *("encrypted", "port", "port_at_localhost", "engine", "major"),
 )
 
 
@@ -144,6 +145,23 @@ def engine_of(spec: ClusterSpec, source: ClusterSpec | None) -> str:
             f"for {engine}, create an empty cluster"
         )
     return engine
+
+
+def major_of(spec: ClusterSpec, source: ClusterSpec | None) -> int:
+    """The `major` of a new entry whose engine is filled in. BadUsage."""
+    if not spec.major:
+        return source.major if source else 0
+    if spec.engine != POSTGRES:
+        raise BadUsage("only PostgreSQL has several major versions")
+    major = majors.stored(majors.numbered(spec.major))
+    if source and major != source.major:
+        raise BadUsage(
+            f"{source.name} runs PostgreSQL {majors.numbered(source.major).number}, and so do its "
+            f"clones and snapshots; for {spec.major}, create an empty cluster"
+        )
+    if major and spec.origin.physical_import:
+        raise BadUsage(f"only PostgreSQL {majors.DEFAULT.number} can be imported by base backup")
+    return major
 
 
 def check_catalog_size(listing_bytes: int, spec: ClusterSpec, before: ClusterSpec | None) -> None:

@@ -55,7 +55,7 @@ class Joining:
         spec = deepcopy(request)
         if spec.origin.global_cluster:
             record = (await self._directory.find(spec.origin.global_cluster)).record
-            spec.engine = spec.engine or record.engine
+            spec.engine, spec.major = spec.engine or record.engine, record.major
             self._check_joinable(record, spec)
             if spec.encrypted and not record.encrypted:
                 raise BadUsage(f"{record.name} is not encrypted, so its secondaries are not")
@@ -88,6 +88,7 @@ class Joining:
         if spec.engine not in {"", source.spec.engine}:
             raise BadUsage(f"{origin.source} has the engine {source.spec.engine}, as its copies do")
         origin.source_uid, spec.engine = source.spec.uid, source.spec.engine
+        spec.major = source.spec.major
         spec.encrypted |= source.state.encrypted
 
     def _place_in(self, record: regions_pb2.GlobalCluster) -> tuple[str, list[str]]:

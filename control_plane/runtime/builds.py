@@ -5,8 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from boreal.engines import POSTGRES
+from boreal.engines.postgres import majors
+from boreal.engines.postgres.installation import BUNDLED
+from boreal.engines.versions import release_of
 from boreal.errors import BadUsage
-from boreal.rpc.generated.catalog_pb2 import EngineBuild
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild
 
 _FIXED = "the instances of this fleet run the database server that they were started with"
 
@@ -18,6 +22,20 @@ class Default:
     installation: str
     """As `boreal up` was given it: a directory, or `bundled`."""
     build: EngineBuild
+
+
+def bundled_build(major: int) -> EngineBuild:
+    """The build that Boreal downloads for a major version of PostgreSQL."""
+    version = majors.numbered(major).bundled
+    return EngineBuild(engine=POSTGRES, version=version, source=version)
+
+
+def has_major_of(spec: ClusterSpec, build: EngineBuild) -> bool:
+    """Whether the build has the cluster's engine and major version, and so can open its volume."""
+    if build.engine != spec.engine:
+        return False
+    own = (majors.numbered(spec.major).number,)
+    return spec.engine != POSTGRES or release_of(build.version)[:1] == own
 
 
 class Builds:
@@ -36,6 +54,30 @@ class Builds:
     def default(self, engine: str) -> Default | None:  # noqa: ARG002
         """The engine's, once `Runtime.adopt` has been called."""
         return None
+
+    def default_for(self, spec: ClusterSpec) -> Default | None:
+        """The one that a new cluster gets. The fleet's installation is of the default major."""
+        default = self.default(spec.engine)
+        if default is None or not spec.major:
+            return default
+        bundled = bundled_build(spec.major)
+        # An image may have another minor version only.
+        own = [each for each in self.known if has_major_of(spec, each)] if self.in_image else []
+        build = max(own, key=lambda each: release_of(each.version), default=bundled)
+        return Default(installation=BUNDLED, build=build)
+
+    def check_major(self, spec: ClusterSpec) -> None:
+        """Raise BadUsage if no instance could run the major version of a new cluster."""
+        if (
+            self.in_image
+            and spec.major
+            and not spec.snapshot
+            and not any(has_major_of(spec, each) for each in self.known)
+        ):
+            raise BadUsage(
+                f"the container image has no PostgreSQL {spec.major}. Deploy one from `make image "
+                f"ENGINE_VERSIONS={bundled_build(spec.major).version}`"
+            )
 
     def check_changeable(self) -> None:
         """Raise BadUsage, with the remedy, if clusters cannot get another build here."""

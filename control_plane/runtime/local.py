@@ -216,7 +216,12 @@ class LocalRuntime(Runtime):
             if spec.encrypted:
                 ensure_master_key(first.fleet)
             config = allocation.another(
-                first, spec.name, spec.port or None, encrypt=spec.encrypted, engine=spec.engine
+                first,
+                spec.name,
+                spec.port or None,
+                encrypt=spec.encrypted,
+                engine=spec.engine,
+                major=spec.major,
             )
             if config.network and spec.port_at_localhost:
                 raise BadUsage(f"port {spec.port} is taken; choose another --port, or leave it out")

@@ -132,12 +132,15 @@ read_request(const uint8_t *at, const uint8_t *end, struct request *request)
 	return true;
 }
 
-/* Whether every WAL page that begins in the data has the right magic and address. */
+/*
+ * Whether every WAL page that begins in the data has a magic and the right address. Python has
+ * checked the major version when it began the file.
+ */
 static bool
 valid_page_headers(const uint8_t *data, size_t bytes, uint64_t at)
 {
 	for (size_t first = -at % PAGE_BYTES; first + 16 <= bytes; first += PAGE_BYTES)
-		if (u16(data + first) != XLOG_PAGE_MAGIC || u64(data + first + 8) != at + first)
+		if (!has_page_magic(data + first) || u64(data + first + 8) != at + first)
 			return false;
 	return true;
 }

@@ -68,7 +68,8 @@ class Segment:
         self.layout = layout
         self._volume = layout.root.name.encode()
         stored = read_state(layout.state)
-        self.log_format = engines.lookup(stored.metadata.engine).log
+        self._engine = engines.lookup(stored.metadata.engine)
+        self.log_format = self._engine.log
         self.cipher = layout.cipher(encrypted=stored.encrypted)
         """Encrypts its files."""
         self._fast_append = fast_append()
@@ -297,7 +298,7 @@ class Segment:
         accepted = self._accept(Epoch(epoch), Lsn(at), len(data), Lsn(vdl))
         fresh = data[accepted.skip :] if accepted.skip else data
         if fresh:
-            check_wal_pages(accepted.at, fresh)
+            check_wal_pages(accepted.at, fresh, self._engine.wal_magic)
             try:
                 self._log.write(fresh)
             except OSError as error:

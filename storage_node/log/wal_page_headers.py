@@ -9,10 +9,9 @@ from boreal.types import PAGE_BYTES, Lsn, format_lsn
 
 _WAL_PAGE_START = struct.Struct("<HHIQ")
 """xlp_magic, xlp_info, xlp_tli, xlp_pageaddr (access/xlog_internal.h)."""
-_WAL_PAGE_MAGIC = 0xD113
 
 
-def check_wal_pages(at: Lsn, data: bytes) -> None:
+def check_wal_pages(at: Lsn, data: bytes, wal_magic: int) -> None:
     """Raise MalformedRequest unless every WAL page that begins in `data` says it belongs there.
 
     All-zero headers are right too: PostgreSQL leaves them behind an XLOG_SWITCH
@@ -21,10 +20,11 @@ def check_wal_pages(at: Lsn, data: bytes) -> None:
     first = -at % PAGE_BYTES
     for offset in range(first, len(data) - _WAL_PAGE_START.size + 1, PAGE_BYTES):
         magic, _, _, address = _WAL_PAGE_START.unpack_from(data, offset)
-        if magic == _WAL_PAGE_MAGIC and address == at + offset:
+        if magic == wal_magic and address == at + offset:
             continue
         if magic or address:
             raise MalformedRequest(
                 f"the bytes for {format_lsn(at + offset)} are not that WAL page: it has magic "
-                f"{magic:#06x} and says it is {format_lsn(address)}"
+                f"{magic:#06x} (the volume's is {wal_magic:#06x}) and says it is "
+                f"{format_lsn(address)}"
             )

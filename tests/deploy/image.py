@@ -65,6 +65,8 @@ def _downloads() -> Iterator[None]:
             if not (_WHEELS / name).exists():
                 added.callback(shutil.rmtree, _WHEELS / name)
                 shutil.copytree(cached.home, _WHEELS / name, symlinks=True)
+        if not (_WHEELS / "headers").exists():  # `make image` downloads them
+            added.callback(shutil.rmtree, _WHEELS / "headers", ignore_errors=True)
         if not any(_WHEELS.glob("*.whl")):
             added.callback(_remove_wheels)
         if sys.version_info[:2] == (3, 11):  # the image's; otherwise the build asks PyPI

@@ -63,7 +63,14 @@ def _initialized(engine: PostgresBinaries) -> Path:
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
     engine.account.own(directory)
     data = directory / "data"
-    engine.run("initdb", "--auth=trust", "--username=postgres", "--no-sync", f"--pgdata={data}")
+    engine.run(
+        "initdb",
+        "--auth=trust",
+        "--username=postgres",
+        "--no-sync",
+        f"--pgdata={data}",
+        *engine.major.initdb_options,
+    )
     return data
 
 

@@ -6,12 +6,14 @@ from functools import cached_property
 
 from boreal.engines import MYSQL
 from boreal.engines.interface import Engine, LogFormat, PageFormat, Redo, SettingRules
+from boreal.engines.postgres.majors import DEFAULT
 
 
 class MysqlEngine:
     """Imports each member on first use."""
 
     name = MYSQL
+    wal_magic = DEFAULT.wal_magic
 
     @cached_property
     def log(self) -> LogFormat:
@@ -43,3 +45,4 @@ class MysqlEngine:
 
 
 ENGINE: Engine = MysqlEngine()
+ENGINES = {MYSQL: ENGINE}

@@ -1,1 +1,1 @@
-"""PostgreSQL 16: WAL and page formats, redo, binaries and settings."""
+"""PostgreSQL: WAL and page formats, redo, binaries and settings."""

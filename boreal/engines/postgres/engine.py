@@ -1,17 +1,19 @@
-"""PostgreSQL 16 as a `boreal.engines.interface.Engine`."""
+"""Each major version of PostgreSQL as a `boreal.engines.interface.Engine`."""
 
 from __future__ import annotations
 
 from functools import cached_property
 
-from boreal.engines import POSTGRES
 from boreal.engines.interface import Engine, LogFormat, PageFormat, Redo, SettingRules
+from boreal.engines.postgres.majors import DEFAULT, MAJORS, Major
 
 
 class PostgresEngine:
     """Imports each member on first use."""
 
-    name = POSTGRES
+    def __init__(self, major: Major) -> None:
+        self.name, self.wal_magic = major.volume_engine, major.wal_magic
+        self._major = major
 
     @cached_property
     def log(self) -> LogFormat:
@@ -33,7 +35,7 @@ class PostgresEngine:
         from boreal.engines.postgres.redo.dispatch import RmgrRedo
         from boreal.engines.postgres.redo.postgres_redo import PostgresRedo
 
-        return PostgresRedo(RmgrRedo())
+        return PostgresRedo(RmgrRedo(self._major), self._major)
 
     @cached_property
     def settings(self) -> SettingRules:
@@ -43,4 +45,5 @@ class PostgresEngine:
         return settings
 
 
-ENGINE: Engine = PostgresEngine()
+ENGINES: dict[str, Engine] = {each.volume_engine: PostgresEngine(each) for each in MAJORS.values()}
+ENGINE = ENGINES[DEFAULT.volume_engine]

@@ -60,6 +60,7 @@ CONTRIB = {
     "pageinspect": _allow("its functions refuse all but superusers, in C"),
     "pg_buffercache": _allow("shows which pages are cached to pg_monitor"),
     "pg_freespacemap": _allow("shows free space to pg_stat_scan_tables"),
+    "pg_logicalinspect": _allow("its functions stay with pg_read_server_files"),
     "pg_prewarm": _allow("reads relations that the user may read"),
     "pg_stat_statements": _allow("shows other users' statements to pg_read_all_stats only",
                                inherits=True),
@@ -75,7 +76,7 @@ CONTRIB = {
     "sslinfo": _allow("shows the user's own connection"),
     "xml2": _allow("functions on XML; what it parses reaches neither files nor the network"),
 }  # fmt: skip
-"""PostgreSQL 16's contrib, except what is trusted upstream, languages and their transforms.
+"""PostgreSQL's contrib, except what is trusted upstream, languages and their transforms.
 
 Extensions whose functions stay superuser-only are allowed so that dumps with them restore."""
 

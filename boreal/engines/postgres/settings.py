@@ -60,6 +60,7 @@ _COMMITS = "it makes commits wait for four of six storage nodes"
 _CORRUPTION = "it would hide or cause corruption"
 _AGENT_SESSIONS = "Boreal keeps connections for its own sessions"
 _LOGINS = "Boreal's own sessions could not log in, or not in time"
+_READS = "every read of a table must pass Boreal, one page at a time"
 _DIRECTIVE = "it is a directive to read other files, not a setting"
 
 _RESERVED: Mapping[str, str] = MappingProxyType(
@@ -88,6 +89,12 @@ _RESERVED: Mapping[str, str] = MappingProxyType(
         **dict.fromkeys(("ignore_checksum_failure", "ignore_invalid_pages"), _CORRUPTION),
         **dict.fromkeys(("zero_damaged_pages", "ignore_system_indexes"), _CORRUPTION),
         **dict.fromkeys(("allow_system_table_mods", "allow_in_place_tablespaces"), _CORRUPTION),
+        # From PostgreSQL 17 or 18:
+        **dict.fromkeys(("io_method", "io_combine_limit", "file_copy_method"), _READS),
+        "extension_control_path": _PATHS,
+        "summarize_wal": _WAL,
+        "sync_replication_slots": "the volume stores logical slots, so they survive a failover",
+        "synchronized_standby_slots": _COMMITS,
         "superuser_reserved_connections": _AGENT_SESSIONS,
         "reserved_connections": _AGENT_SESSIONS,
         CONNECTION_LIMIT: "set max_connections instead",

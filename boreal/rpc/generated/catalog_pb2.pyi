@@ -353,6 +353,7 @@ class ClusterSpec(_message.Message):
     PORT_FIELD_NUMBER: _builtins.int
     PORT_AT_LOCALHOST_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
+    MAJOR_FIELD_NUMBER: _builtins.int
     POWER_FIELD_NUMBER: _builtins.int
     PAUSE_AFTER_S_FIELD_NUMBER: _builtins.int
     INSTANCES_FIELD_NUMBER: _builtins.int
@@ -396,6 +397,8 @@ class ClusterSpec(_message.Message):
     """postgres or mysql. Empty in a new one: that of its source, or else postgres. The control plane
     fills it in.
     """
+    major: _builtins.int
+    """PostgreSQL's major version, filled in likewise. The default, 16, is stored as 0."""
     power: Global___ClusterSpec.Power.ValueType
     pause_after_s: _builtins.int
     """auto-pause after so long without a connection; 0: never"""
@@ -478,6 +481,7 @@ class ClusterSpec(_message.Message):
         port: _builtins.int = ...,
         port_at_localhost: _builtins.bool = ...,
         engine: _builtins.str = ...,
+        major: _builtins.int = ...,
         power: Global___ClusterSpec.Power.ValueType = ...,
         pause_after_s: _builtins.int = ...,
         instances: _abc.Iterable[Global___InstanceSpec] | None = ...,
@@ -500,7 +504,7 @@ class ClusterSpec(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "origin", b"origin", "quotas", b"quotas", "upgrade", b"upgrade"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backup_retention_days", b"backup_retention_days", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "fleet_installation", b"fleet_installation", "generation", b"generation", "instances", b"instances", "integrations", b"integrations", "maintenance_window", b"maintenance_window", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backup_retention_days", b"backup_retention_days", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "fleet_installation", b"fleet_installation", "generation", b"generation", "instances", b"instances", "integrations", b"integrations", "maintenance_window", b"maintenance_window", "major", b"major", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,1 +1,1 @@
-"""The PostgreSQL engine of the compute node: stock PostgreSQL 16 on a Boreal volume."""
+"""The PostgreSQL engine of the compute node: stock PostgreSQL on a Boreal volume."""

@@ -28,7 +28,7 @@ from compute_node.sockets import check_socket_path
 
 
 class PostgresEngine(Engine):
-    """Stock PostgreSQL 16 with Boreal's shim and extension."""
+    """Stock PostgreSQL with Boreal's shim and extension."""
 
     name = POSTGRES
     errors = (psycopg.Error,)
@@ -39,12 +39,17 @@ class PostgresEngine(Engine):
             check_socket_path(config.handover_socket)
         config.engine_dir.mkdir(parents=True, exist_ok=True)
         binaries = self._binaries = find_binaries(config.engine_dir, resolve(config.postgres))
-        extension_library(config.engine_dir)  # fails now if it is missing
-        self._shim = shim.install(config.engine_dir)
+        extension_library(config.engine_dir, binaries.major)  # fails now if it is missing
+        self._shim = shim.install(config.engine_dir, binaries.major)
         self._settings = UserSettings(self.config, binaries)
         self.info = compute_pb2.Engine(
             version=binaries.version, origin=binaries.origin, extensions=binaries.extensions
         )
+
+    @property
+    def volume_engine(self) -> str:
+        """It depends on the major version."""
+        return self._binaries.major.volume_engine
 
     @staticmethod
     def parse_settings(items: Iterable[str]) -> Settings:

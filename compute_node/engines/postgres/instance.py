@@ -150,7 +150,10 @@ class PostgresInstance(Instance):
         )
         self._statistics = Statistics(self.postgres, regularly=config.metrics_port is not None)
         self._integration = IntegrationRole(
-            self.postgres, config.pgdata, extension_library(config.engine_dir), binaries.account
+            self.postgres,
+            config.pgdata,
+            extension_library(config.engine_dir, binaries.major),
+            binaries.account,
         )
         self._cache: BoundedCache | None = None
         self._reader: Reader | None = None

@@ -94,7 +94,7 @@ async def _replay(context: InstanceContext, plan: RecoveryPlan) -> None:
     context.storage.follow_lineage(plan.lineage.last.epoch)
     await context.source.extend(plan.end)
     session = await context.postgres.session()
-    conflicts = Conflicts(context.postgres, context.source)
+    conflicts = Conflicts(context.postgres, context.source, context.binaries.major)
     while True:
         # This query can itself conflict with recovery and be cancelled.
         with suppress(psycopg.errors.SerializationFailure):

@@ -87,7 +87,7 @@ async def _fill(job: ReplicaJob, upstream: Upstream) -> None:
 
 
 def _check_fit(job: ReplicaJob, source: Description) -> None:
-    spec, ours = job.task.spec, engines.lookup(job.task.spec.engine).name
+    spec, ours = job.task.spec, engines.volume_engine(job.task.spec)
     if source.wire.engine != ours:
         raise BadUsage(f"the source is of engine {source.wire.engine[:40]}, not {ours}")
     if source.wire.encrypted and not (spec.encrypted or job.context.config.keys):

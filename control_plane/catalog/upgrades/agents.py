@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from boreal.engines.postgres import majors
+from boreal.errors import BadUsage
 from boreal.rpc.generated.catalog_pb2 import EngineBuild, InstanceSpec, Placement
 from boreal.rpc.generated.control_pb2 import ComputeHeartbeatRequest
 from control_plane.catalog.plan import Observed
 from control_plane.catalog.status import running_versions
 from control_plane.catalog.store import Entry
+from control_plane.runtime.builds import has_major_of
 
 
 def assigned_build(entry: Entry, request: ComputeHeartbeatRequest) -> str:
@@ -20,6 +23,19 @@ def assigned_build(entry: Entry, request: ComputeHeartbeatRequest) -> str:
     if placed and placed.restarts != instance.restarts and request.HasField("known"):
         return ""  # the runtime is replacing this agent, so its server need not restart twice
     return instance.build or entry.spec.build.source
+
+
+def check_major(entry: Entry, request: ComputeHeartbeatRequest, *, in_image: bool) -> None:
+    """Raise BadUsage for an agent that neither runs the cluster's major nor can switch to it."""
+    spec, version = entry.spec, request.status.engine.version
+    if not version or has_major_of(spec, EngineBuild(engine=spec.engine, version=version)):
+        return
+    if not (in_image and spec.build.source in request.builds):
+        own = majors.numbered(spec.major)
+        raise BadUsage(
+            f"the cluster {spec.name} runs PostgreSQL {own.number}, and this instance has "
+            f"{version[:80]}; start it with --postgres {own.bundled}, or from an image with it"
+        )
 
 
 def as_reported(entry: Entry, seen: Observed) -> Observed:

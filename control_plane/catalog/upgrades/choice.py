@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from boreal.client.upgrades import UNDER_WAY, title
-from boreal.engines.versions import check_major, release_of
+from boreal.engines.versions import check_major, is_version, release_of
 from boreal.errors import BadUsage
 from boreal.maintenance import Window
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, PendingUpgrade, Upgrade
-from control_plane.runtime.builds import Builds, Default
+from control_plane.runtime.builds import Builds, Default, has_major_of
 
 
 def keep_records(spec: ClusterSpec, before: ClusterSpec) -> None:
@@ -77,7 +77,7 @@ def newest(spec: ClusterSpec, builds: Sequence[EngineBuild]) -> EngineBuild | No
     newer = (
         each
         for each in builds
-        if each.engine == spec.engine
+        if has_major_of(spec, each)
         and release_of(each.version) > release_of(spec.build.version)
         and each not in spec.failed_builds
     )
@@ -123,6 +123,17 @@ def check_possible(spec: ClusterSpec, to: str) -> None:
     if spec.deleting:
         raise BadUsage(f"the cluster {spec.name} is being deleted")
     check_major(spec.engine, to)
+    if is_version(to):
+        _check_same_major(spec, EngineBuild(engine=spec.engine, version=to))
+
+
+def _check_same_major(spec: ClusterSpec, build: EngineBuild) -> None:
+    if not has_major_of(spec, build):
+        raise BadUsage(
+            f"{build.version} is another major version than {spec.name} runs, and Boreal has no "
+            "major upgrade in place. Create a cluster of that version, and bring the data there "
+            "with pg_dump or by logical replication"
+        )
 
 
 def target_of(
@@ -146,6 +157,7 @@ def target_of(
             f"{spec.name} runs {title(spec.build)}, and no newer build is pending. "
             f"{remedy or how_to_add}"
         )
+    _check_same_major(spec, target)
     if target == spec.build:
         raise BadUsage(f"{spec.name} runs {title(target)} already")
     if release_of(target.version) < release_of(spec.build.version) and not allow_downgrade:

@@ -22,7 +22,7 @@ from control_plane.catalog.upgrades.transitions import DEFAULT_TIMEOUT_S, Situat
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.view import ReplicaStage
 from control_plane.runtime import Runtime
-from control_plane.runtime.builds import Builds
+from control_plane.runtime.builds import Builds, has_major_of
 
 _TOLERATED_INCARNATIONS: Final = 5
 """Of an instance that does not serve. A restart that succeeds shows up to three."""
@@ -121,7 +121,7 @@ class UpgradeDriver:
         is_gone = builds.in_image and spec.build not in builds.known
         for build in builds.known:
             if (
-                build.engine == spec.engine
+                has_major_of(spec, build)
                 and (is_gone or build.source == spec.build.source)
                 and build != spec.build
                 and spec.upgrade.stage not in UNDER_WAY

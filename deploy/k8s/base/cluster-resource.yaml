@@ -45,6 +45,14 @@ spec:
                 - rule: has(self.from) == has(oldSelf.from) && (!has(self.from) || self.from == oldSelf.from)
                   message: the field `from` cannot be changed; create another cluster
               properties:
+                engineVersion:
+                  description: >-
+                    PostgreSQL's major version. Without it, that of the source or the backup, or
+                    else 16. The image must have it.
+                  type: string
+                  enum: ["16", "17", "18"]
+                  x-kubernetes-validations:
+                    - {rule: self == oldSelf, message: engineVersion cannot be changed}
                 engine:
                   description: Without it, the engine of the source or the backup, or else postgres.
                   type: string

@@ -109,7 +109,7 @@ def test_a_damaged_byte_is_noticed(cluster: Cluster, at: int) -> None:
         control_file.as_standby(bytes(damaged), CONSISTENT)
 
 
-@pytest.mark.parametrize("version", [1201, 1301, 1700])
+@pytest.mark.parametrize("version", [1201, 1301, 1900])
 def test_another_version_is_none_of_ours(cluster: Cluster, version: int) -> None:
     other = bytearray(cluster.original)
     struct.pack_into("<I", other, 8, version)

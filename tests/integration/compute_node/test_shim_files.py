@@ -32,6 +32,27 @@ async def test_any_part_of_a_file_can_be_read(driver: Driver) -> None:
     assert driver.data.joinpath("base/5/100").read_bytes() == bytes(4 * PAGE_BYTES)
 
 
+async def test_a_vectored_read_is_filled_and_other_reads_are_refused(driver: Driver) -> None:
+    driver.relation("base/5/100", 3)
+    async with agent(driver.socket_path):
+        read, refused = await driver.run(
+            "import ctypes\n"
+            "from ctypes import c_size_t as size, c_void_p as pointer\n"
+            "c, fd = ctypes.CDLL(None, use_errno=True), opened('base/5/100', os.O_RDONLY)\n"
+            "pages = [ctypes.create_string_buffer(8192) for _ in range(2)]\n"
+            "parts = (size * 4)(*(x for page in pages for x in (ctypes.addressof(page), 8192)))\n"
+            "assert c.preadv(fd, parts, 2, size(8192)) == 2 * 8192\n"
+            "read, out = b''.join(pages).hex(), os.open(os.devnull, os.O_WRONLY)\n"
+            "result = read, [(call(), ctypes.get_errno()) for call in (\n"
+            "    lambda: c.readv(fd, parts, 2), lambda: c.preadv2(fd, parts, 2, size(0), 0),\n"
+            "    lambda: c.mmap(pointer(), size(8192), 1, 1, fd, size(0)),\n"
+            "    lambda: c.sendfile(out, fd, pointer(), size(8192)),\n"
+            "    lambda: c.copy_file_range(fd, pointer(), out, pointer(), size(8192), 0))]"
+        )
+    assert bytes.fromhex(read) == page_of(1) + page_of(2)
+    assert refused == [[-1, errno.ENOTSUP]] * 5
+
+
 async def test_a_page_is_stored_through_a_writable_file_and_only_where_it_was_missing(
     driver: Driver,
 ) -> None:

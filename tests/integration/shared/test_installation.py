@@ -91,10 +91,10 @@ def test_shared_files_are_found_where_packagers_put_them(tmp_path: Path, share: 
     assert {*lay_out(found)} == places
 
 
-@pytest.mark.parametrize("version", ["15.18 (Debian 15.18-0+deb12u1)", "17.0", "160.1"])
+@pytest.mark.parametrize("version", ["15.18 (Debian 15.18-0+deb12u1)", "19.0", "160.1"])
 def test_another_version_is_refused(tmp_path: Path, version: str) -> None:
     put(tmp_path, "share/postgres.bki", version=version)
-    with pytest.raises(BadUsage, match=r"PostgreSQL 1.*runs on version 16.*`bundled`"):
+    with pytest.raises(BadUsage, match=r"PostgreSQL 1.*runs on versions 16, 17 and 18.*`bundled`"):
         resolve(str(tmp_path))
 
 

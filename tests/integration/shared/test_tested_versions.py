@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import pytest
 
-from boreal.engines import MYSQL, POSTGRES
+from boreal.engines import MYSQL, POSTGRES, versions
 from boreal.engines.postgres import installation
-from boreal.engines.versions import TESTED, untested
+from boreal.engines.versions import untested
 from boreal.errors import BadUsage
 from boreal.local.builds import BUNDLED_VERSIONS
 from boreal_cli.imports.postgres.physical.checks import check_minor_version
@@ -25,9 +25,9 @@ def newer(tmp_path):
 
 
 def test_the_tested_versions_are_those_that_the_tests_of_redo_run():
-    assert TESTED == BUNDLED_VERSIONS
+    assert all(versions.tested(engine, each) == each for engine, each in BUNDLED_VERSIONS.items())
     assert not untested(POSTGRES, "16.9")
-    assert not untested(MYSQL, f"{TESTED[MYSQL]}-log")
+    assert not untested(MYSQL, f"{BUNDLED_VERSIONS[MYSQL]}-log")
 
 
 def test_up_needs_the_option_unless_the_fleet_has_the_installation(newer, capsys):

@@ -279,4 +279,6 @@ def test_bytes_that_are_not_wal_are_refused(segment: Segment, wal: Wal) -> None:
     segment.flush()
     append(segment, wal, wal.start + 30_000)
     assert_serves(segment, wal, wal.start + 30_000)
-    check_wal_pages(Lsn(wal.start + PAGE_BYTES), bytes(3 * PAGE_BYTES))  # behind an XLOG_SWITCH
+    check_wal_pages(
+        Lsn(wal.start + PAGE_BYTES), bytes(3 * PAGE_BYTES), ENGINE.wal_magic
+    )  # behind an XLOG_SWITCH

@@ -40,6 +40,7 @@ class Collecting(RmgrRedo):
     def __init__(
         self, rmgr: Rmgr, kind_of: Callable[[WalRecord], int] = lambda record: record.info
     ) -> None:
+        super().__init__()
         self._rmgr = rmgr
         self._kind_of = kind_of
         self.changes: dict[tuple[int, int], Change] = {}

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 
 import pytest
 
+from boreal.engines.postgres.installation import BUNDLED
 from tests.support.redo.oracle import OracleRun, oracle
 from tests.support.redo.record_types import Coverage
 
@@ -15,7 +17,7 @@ _COVERAGE = pytest.StashKey[Coverage]()
 @pytest.fixture(scope="session")
 def judged(pytestconfig: pytest.Config) -> Iterator[OracleRun]:
     """A server to run themes on, one after the other; `check` after each."""
-    with oracle() as run:
+    with oracle(postgres=os.environ.get("BOREAL_REDO_POSTGRES", BUNDLED)) as run:
         pytestconfig.stash[_COVERAGE] = run.coverage
         yield run
 

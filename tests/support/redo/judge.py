@@ -80,7 +80,7 @@ class Judge:
         theirs = shown.restore_image()
         page_kind = _record_kind(record, block)
         found = self._comparison.in_record(page, theirs, page_kind, block.page)
-        if found is not None:
+        if found is not None and block.page.relation not in self._maps_without_bits:
             self._differ(record, shown, found)
 
     def _note(self, record: WalRecord, block: BlockRef, step: Step) -> None:

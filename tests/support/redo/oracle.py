@@ -23,6 +23,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import LiteralString
 
+from boreal.engines.postgres.installation import BUNDLED
 from boreal.engines.postgres.pages import PageKind
 from boreal.engines.postgres.redo import BlockRedo
 from boreal.engines.postgres.redo.dispatch import RmgrRedo
@@ -127,15 +128,17 @@ class OracleRun:
 
 @contextmanager
 def oracle(
-    settings: Mapping[str, str] | None = None, redo: BlockRedo | None = None
+    settings: Mapping[str, str] | None = None,
+    redo: BlockRedo | None = None,
+    postgres: str = BUNDLED,
 ) -> Iterator[OracleRun]:
     """A fresh server, all of whose log from initdb on will be judged."""
-    with stock_postgres({**SETTINGS, **(settings or {})}) as server:
+    with stock_postgres({**SETTINGS, **(settings or {})}, postgres=postgres) as server:
         server.stop()
         lines = server.engine.run("pg_controldata", str(server.data)).splitlines()
         control = {key: value.strip() for key, _, value in (line.partition(":") for line in lines)}
         start = parse_lsn(control["Latest checkpoint location"])
-        judge = Judge(RelationFiles(server.data), redo or RmgrRedo())
+        judge = Judge(RelationFiles(server.data), redo or RmgrRedo(server.engine.major))
         server.start()
         yield OracleRun(server, judge, start)
 

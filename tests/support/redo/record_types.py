@@ -149,6 +149,13 @@ def _count(at: int) -> Callable[[WalRecord], bool]:
     return lambda record: any(record.main_data[at : at + 2])
 
 
+def _pruned(count_at: int, flag: int) -> Callable[[WalRecord], bool]:
+    """16's record has 9 bytes with counts. Those of later majors are shorter, and have flags."""
+    return lambda record: (_count(count_at) if len(record.main_data) > 6 else _flag(1, flag))(
+        record
+    )
+
+
 def _has_block(number: int) -> Callable[[WalRecord], bool]:
     return lambda record: record.block(number) is not None
 
@@ -195,7 +202,7 @@ VARIANTS: dict[tuple[Rmgr, int], dict[str, Callable[[WalRecord], bool]]] = {
         "suffix": _flag(7, 0x40),
     },
     (Rmgr.HEAP, 0x60): {"clears all-frozen": _flag(7, 0x01)},
-    (Rmgr.HEAP2, 0x10): {"redirects": _count(4), "dead": _count(6)},
+    (Rmgr.HEAP2, 0x10): {"redirects": _pruned(4, 0x20), "dead": _pruned(6, 0x40)},
     (Rmgr.HEAP2, 0x50): {
         "clears all-visible": _flag(0, 0x01),
         "all frozen": _flag(0, 0x20),

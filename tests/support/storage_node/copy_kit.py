@@ -41,6 +41,7 @@ ENGINE = SimpleNamespace(
     pages=engines.lookup().pages,
     redo=_Redo(HistoryRedo()),
 )
+ENGINES = {ENGINE.name: ENGINE}
 
 
 class _Service(PageService):

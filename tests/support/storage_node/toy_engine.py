@@ -47,6 +47,7 @@ ENGINE = SimpleNamespace(
     pages=PageFormat(PAGE_BYTES),
     redo=ToyRedo(),
 )
+ENGINES = {ENGINE.name: ENGINE}
 
 if __name__ == "__main__":
     from storage_node.__main__ import main

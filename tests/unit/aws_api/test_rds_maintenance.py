@@ -70,7 +70,9 @@ def test_a_bad_opt_in_is_refused(rds, entry, bad, code):
 
 def test_only_a_newer_version_that_the_fleet_has_is_an_upgrade(rds, entry):
     asked = {"EngineVersion": "17.4", "AllowMajorVersionUpgrade": True}
-    assert "format changes" in rds.refusal("ModifyDBCluster", **APP, **asked).message
+    assert "no major upgrade" in rds.refusal("ModifyDBCluster", **APP, **asked).message
+    asked["EngineVersion"] = "19.1"
+    assert "19" in rds.refusal("ModifyDBCluster", **APP, **asked).message
     for version in ("16", "16.8", "16.12", "16.14"):
         shown = rds("ModifyDBCluster", **APP, EngineVersion=version)["DBCluster"]
         assert (shown["EngineVersion"], shown["StatusInfos"][0]["Status"]) == (version, "16.9")

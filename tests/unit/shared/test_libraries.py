@@ -11,13 +11,13 @@ from boreal.errors import BadUsage
 def test_a_copy_is_made_once_and_is_readable_whatever_the_umask(tmp_path):
     previous = os.umask(0o077)
     try:
-        copy = libraries.install("boreal_shim", tmp_path)
+        copy = libraries.install("boreal_shim_16", tmp_path)
     finally:
         os.umask(previous)
     first = copy.stat()
     assert first.st_mode & 0o777 == 0o755
-    assert copy.read_bytes() == libraries.path("boreal_shim").read_bytes()
-    assert libraries.install("boreal_shim", tmp_path).stat().st_ino == first.st_ino
+    assert copy.read_bytes() == libraries.path("boreal_shim_16").read_bytes()
+    assert libraries.install("boreal_shim_16", tmp_path).stat().st_ino == first.st_ino
     assert list(tmp_path.iterdir()) == [copy]
 
 

@@ -41,6 +41,15 @@ add_cleared(struct scan *scan, const uint8_t *heap_key, uint64_t start, uint64_t
 	add_reference(scan, (struct scanned_page){map, KIND_MAP_CLEAR, end}, start, place << 2 | bits);
 }
 
+/* From 18.6, a heap record ends its block references with the map's pages whose bits it clears. */
+static inline bool
+is_cleared_map(const uint8_t *record, const uint8_t *at)
+{
+	return (record[17] == RMGR_HEAP || record[17] == RMGR_HEAP2) &&
+		   record + u32(record) - at >= NEXT_BLOCK_HEADER + 2 && at[0] <= MAX_BLOCK_ID &&
+		   at[1] == (SAME_RELATION | MAP_FORK) && !u16(at + 2);
+}
+
 /* Add a complete record's block references; false if it is not plain. */
 static bool
 scan_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t end)
@@ -65,7 +74,8 @@ scan_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t e
 	data_bytes = u16(at + 2);
 	at += BLOCK_HEADER;
 	/* The headers end where only data is left: a generic record has no main data. */
-	if ((size_t) (at - record) + data_bytes < length && at[0] <= MAX_BLOCK_ID)
+	if ((size_t) (at - record) + data_bytes < length && at[0] <= MAX_BLOCK_ID &&
+		!is_cleared_map(record, at))
 	{
 		const uint8_t flags = at[1] & ~HAS_DATA;
 		const int header_bytes = flags ? NEXT_BLOCK_HEADER : BLOCK_HEADER;
@@ -80,6 +90,8 @@ scan_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t e
 			memcpy(other + 12, at + 4, 4);
 		at += header_bytes;
 	}
+	while ((size_t) (at - record) + data_bytes < length && is_cleared_map(record, at))
+		at += NEXT_BLOCK_HEADER;
 	if ((size_t) (at - record) + data_bytes < length)
 	{
 		if (at[0] != MAIN_DATA_SHORT)

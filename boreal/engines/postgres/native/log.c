@@ -110,7 +110,7 @@ intact(const uint8_t *record)
 bool
 ordinary_page(const uint8_t *header, uint64_t at, uint32_t timeline, uint32_t remaining)
 {
-	return at % WAL_SEGMENT_BYTES && u16(header) == XLOG_PAGE_MAGIC &&
+	return at % WAL_SEGMENT_BYTES && has_page_magic(header) &&
 		   (u16(header + 2) & ~REMOVABLE) == (remaining ? CONTINUES : 0) &&
 		   (!timeline || u32(header + 4) == timeline) && u64(header + 8) == at &&
 		   u32(header + 16) == remaining;

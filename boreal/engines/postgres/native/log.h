@@ -12,7 +12,7 @@
 enum {
 	PAGE_BYTES = 8192,
 	WAL_SEGMENT_BYTES = 16 * 1024 * 1024,
-	XLOG_PAGE_MAGIC = 0xD113,
+	XLOG_PAGE_MAGIC = 0xD113, /* PostgreSQL 16's, which MySQL's WAL has too */
 	WAL_PAGE_HEADER = 24,
 	RECORD_HEADER = 24,
 	CRC_AT = 20,
@@ -62,6 +62,13 @@ u16(const uint8_t *at)
 
 	memcpy(&value, at, sizeof value);
 	return value;
+}
+
+/* Whether a WAL page begins with the magic of any major version (majors.py). */
+static inline bool
+has_page_magic(const uint8_t *header)
+{
+	return u16(header) == XLOG_PAGE_MAGIC || u16(header) == 0xD116 || u16(header) == 0xD118;
 }
 
 static inline uint32_t

@@ -13,6 +13,7 @@ struct run
 	const int32_t *logs;	 /* of consecutive segments; -1 for one that is not open */
 	uint64_t segment, until; /* where the first begins; the LSN the page is wanted as of */
 	uint64_t end;			 /* out: of the last record applied */
+	uint32_t variant;		 /* of the record formats, where an engine has several */
 };
 
 /* The file of the segment that has this LSN, or -1. */

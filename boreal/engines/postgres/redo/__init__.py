@@ -1,4 +1,4 @@
-"""A reimplementation of PostgreSQL 16's redo, one block reference at a time. No I/O.
+"""A reimplementation of PostgreSQL's redo, one block reference at a time. No I/O.
 
 `BlockRedo.step` classifies each block reference when its record is indexed. Materialization later
 calls `apply` for each record in a page's redo chain.

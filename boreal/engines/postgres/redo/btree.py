@@ -1,4 +1,4 @@
-"""Redo of B-tree records: what PostgreSQL 16 (btree_redo, nbtxlog.c) does to each of their blocks.
+"""Redo of B-tree records: what PostgreSQL (btree_redo, nbtxlog.c) does to each of their blocks.
 
 Plain insertions are redone in C (boreal.engines.postgres.redo.native).
 

@@ -11,13 +11,14 @@ import struct
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from boreal.engines.postgres.majors import DEFAULT, Major
 from boreal.engines.postgres.pages.layout import is_zero
 from boreal.engines.postgres.redo import Step, brin, btree, generic, gin, gist, native, seq, spgist
 from boreal.engines.postgres.redo import hash as hash_index
 from boreal.engines.postgres.redo.items import RedoMismatch
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord, XlogInfo
 from boreal.errors import CorruptWal, IngestStopped
-from boreal.types import PAGE_BYTES, format_lsn
+from boreal.types import PAGE_BYTES, Fork, format_lsn
 
 _LSN = struct.Struct("<II")
 _WITH_AFTER_IMAGES: Final = frozenset((Rmgr.GIN, Rmgr.SPGIST))
@@ -41,9 +42,18 @@ class _Manager(NamedTuple):
     """What PostgreSQL's redo still does to a page it restored from an image."""
 
 
+def _heap_changes(_record: WalRecord, block: BlockRef) -> bool:
+    """From 18.6, a record that clears visibility bits also registers the map's page.
+
+    `effects` clears them in either form, and the page keeps its LSN. Only VISIBLE, which sets bits,
+    has the map as block 0.
+    """
+    return block.id == 0 or block.page.relation.fork is not Fork.VM
+
+
 _MANAGERS: Final[dict[Rmgr, _Manager]] = {
-    Rmgr.HEAP2: _Manager(),
-    Rmgr.HEAP: _Manager(),
+    Rmgr.HEAP2: _Manager(changes=_heap_changes),
+    Rmgr.HEAP: _Manager(changes=_heap_changes),
     Rmgr.BTREE: _Manager(btree.apply),
     Rmgr.HASH: _Manager(hash_index.apply, changes=hash_index.changes),
     Rmgr.GIN: _Manager(gin.apply),
@@ -58,6 +68,9 @@ _MANAGERS: Final[dict[Rmgr, _Manager]] = {
 class RmgrRedo:
     """Implements `BlockRedo`."""
 
+    def __init__(self, major: Major = DEFAULT) -> None:
+        self._major = major
+
     def step(self, record: WalRecord, block: BlockRef) -> Step:
         """See `BlockRedo.step`."""
         if block.apply_image:
@@ -70,9 +83,10 @@ class RmgrRedo:
             return _step_without_redo(record, block)
         if block.will_init:
             return Step.BASE
-        if manager.changes is not None and not manager.changes(record, block):
-            return Step.NOTHING
-        return Step.CHANGE
+        changes = manager.changes is None or manager.changes(record, block)
+        if not self._major.stamps_idle_squeeze and hash_index.is_idle_squeeze(record, block):
+            changes = False
+        return Step.CHANGE if changes else Step.NOTHING
 
     def apply(self, page: bytearray, record: WalRecord, block: BlockRef) -> None:
         """See `BlockRedo.apply`.
@@ -82,7 +96,7 @@ class RmgrRedo:
         if block.apply_image or _has_after_image(record, block):
             _restore(page, record, block)
         else:
-            _redo(page, record, block)
+            _redo(page, record, block, self._major)
         if len(page) != PAGE_BYTES:
             raise _mismatch(record, block, f"the page got {len(page)} bytes long")
 
@@ -115,13 +129,13 @@ def _restore(page: bytearray, record: WalRecord, block: BlockRef) -> None:
         manager.after_image(page, record, block)
 
 
-def _redo(page: bytearray, record: WalRecord, block: BlockRef) -> None:
+def _redo(page: bytearray, record: WalRecord, block: BlockRef, major: Major) -> None:
     manager = _MANAGERS.get(record.rmgr)
     if manager is None:
         raise _mismatch(record, block, "such a record does not change pages")
     outcome = native.Outcome.UNSUPPORTED
     if record.rmgr in native.RMGRS:
-        outcome, why = native.redo(page, record, block)
+        outcome, why = native.redo(page, record, block, major)
         if outcome is native.Outcome.MISMATCH:
             raise _mismatch(record, block, why)
     if outcome is native.Outcome.UNSUPPORTED:

@@ -1,4 +1,4 @@
-"""Redo of GIN records: what PostgreSQL 16 (gin_redo, ginxlog.c) does to each of their blocks.
+"""Redo of GIN records: what PostgreSQL (gin_redo, ginxlog.c) does to each of their blocks.
 
 An index is a tree of keys, the entry tree; below a key with many rows hangs a posting tree
 (`gin_posting_tree`); new rows may wait in a list (`gin_pending`). Pages that are split, and entries

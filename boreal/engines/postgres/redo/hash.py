@@ -12,7 +12,7 @@ from typing import Final
 
 from boreal.engines.postgres.redo import hash_meta, hash_page
 from boreal.engines.postgres.redo.items import RedoMismatch, add_item, delete_items
-from boreal.engines.postgres.wal import BlockRef, WalRecord
+from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
 
 # access/hash_xlog.h
 _INIT_META_PAGE = 0x00
@@ -64,6 +64,14 @@ def changes(record: WalRecord, block: BlockRef) -> bool:
     also the page that changes, it is block 1 and there is no block 0 (hashovfl.c, hash.c).
     """
     return block.id != 0 or record.info not in _LOCKS_BLOCK_0
+
+
+def is_idle_squeeze(record: WalRecord, block: BlockRef) -> bool:
+    """Whether this is the page that receives a squeeze's tuples, and nothing on it changes."""
+    if (record.rmgr, record.info, block.id) != (Rmgr.HASH, _SQUEEZE_PAGE, 1):
+        return False
+    *_, count, _, to_predecessor = _SQUEEZED.unpack_from(record.main_data.ljust(_SQUEEZED.size))
+    return not count and not to_predecessor
 
 
 def apply(page: bytearray, record: WalRecord, block: BlockRef) -> None:

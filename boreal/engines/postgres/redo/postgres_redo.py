@@ -6,6 +6,7 @@ from typing import Final
 
 from boreal.engines.interface import EntryKind, IndexWriter
 from boreal.engines.native_redo import BatchRedo, SegmentAt
+from boreal.engines.postgres.majors import DEFAULT, Major
 from boreal.engines.postgres.pages import visibility
 from boreal.engines.postgres.redo import BlockRedo, Step
 from boreal.engines.postgres.redo.native import batch_redo
@@ -36,8 +37,8 @@ _STORED_FORKS: Final = (Fork.MAIN, Fork.VM, Fork.INIT)
 class PostgresRedo:
     """Implements `boreal.engines.interface.Redo`."""
 
-    def __init__(self, blocks: BlockRedo) -> None:
-        self._blocks = blocks
+    def __init__(self, blocks: BlockRedo, major: Major = DEFAULT) -> None:
+        self._blocks, self._major = blocks, major
 
     def index(self, record: WalRecord, into: IndexWriter) -> None:
         """See `Redo.index`."""
@@ -73,7 +74,7 @@ class PostgresRedo:
 
     def batch(self, segment_at: SegmentAt) -> BatchRedo:
         """See `Redo.batch`."""
-        return batch_redo(segment_at)
+        return batch_redo(segment_at, major=self._major)
 
 
 def _block_of(record: WalRecord, page: PageKey) -> BlockRef:

@@ -1,4 +1,4 @@
-"""PostgreSQL 16's WAL format: decodes bytes into records. Pure.
+"""PostgreSQL's WAL format: decodes bytes into records. Pure.
 
 `WalDecoder` decodes a stream, `whole_record` and `record_at` fetch one record, and
 `last_record_end` finds the end of a torn WAL. `block_refs` extracts the pages that records

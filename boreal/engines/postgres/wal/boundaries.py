@@ -14,6 +14,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterator
 
+from boreal.engines.postgres.majors import WAL_MAGICS
 from boreal.engines.postgres.wal.record import INFO_MASK, RECORD_HEADER
 from boreal.engines.postgres.wal.rmgr import Rmgr, XlogInfo
 from boreal.engines.postgres.wal.stream import MAX_RECORD_BYTES
@@ -22,7 +23,6 @@ from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 
 _PAGE = struct.Struct("<HHIQI")
 """XLogPageHeader: magic, flags, timeline, address, bytes of an earlier record that continue."""
-_MAGIC = 0xD113
 _SHORT_BYTES = 24
 _LONG_BYTES = 40
 _OVERWRITES = 0x0008
@@ -211,7 +211,7 @@ class _Scan:
         if len(self._data) - offset < _header_bytes(page):
             return None
         magic, flags, _, address, remaining = _PAGE.unpack_from(self._data, offset)
-        if magic != _MAGIC or address != page:
+        if magic not in WAL_MAGICS or address != page:
             raise _corrupt(page, "is not one")
         return flags, remaining
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import google_crc32c
 
+from boreal.engines.postgres.majors import DEFAULT, WAL_MAGICS
 from boreal.engines.postgres.wal.record import INFO_MASK, RECORD_HEADER
 from boreal.engines.postgres.wal.rmgr import Rmgr, XlogInfo
 from boreal.errors import CorruptWal
@@ -20,7 +21,6 @@ from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 MAX_RECORD_BYTES = 1020 * 1024 * 1024
 """XLogRecordMaxSize."""
 
-_PAGE_MAGIC = 0xD113
 _SHORT_HEADER = struct.Struct("<HHIQI4x")
 _LONG_HEADER = struct.Struct("<HHIQI4xQII")
 _FIRST_IS_CONTRECORD = 0x0001
@@ -42,13 +42,15 @@ class RawRecord(NamedTuple):
     raw: bytes
 
 
-def page_header(at: Lsn, remaining: int, timeline: int, system_identifier: int) -> bytes:
+def page_header(
+    at: Lsn, remaining: int, timeline: int, system_identifier: int, magic: int = DEFAULT.wal_magic
+) -> bytes:
     """The header of the WAL page at `at`, which continues a record by `remaining` bytes."""
     flags = _FIRST_IS_CONTRECORD if remaining else 0
     if at % WAL_SEGMENT_BYTES:
-        return _SHORT_HEADER.pack(_PAGE_MAGIC, flags, timeline, at, remaining)
+        return _SHORT_HEADER.pack(magic, flags, timeline, at, remaining)
     long = (system_identifier, WAL_SEGMENT_BYTES, PAGE_BYTES)
-    return _LONG_HEADER.pack(_PAGE_MAGIC, flags | _LONG, timeline, at, remaining, *long)
+    return _LONG_HEADER.pack(magic, flags | _LONG, timeline, at, remaining, *long)
 
 
 class RecordStream:
@@ -209,7 +211,7 @@ class RecordStream:
             self._buffer, self._offset
         )
         if (
-            magic != _PAGE_MAGIC
+            magic not in WAL_MAGICS
             or flags & ~_ALL_FLAGS
             or (flags & _LONG != 0) != first_of_segment
             or address != self._at

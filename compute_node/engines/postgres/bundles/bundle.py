@@ -144,6 +144,7 @@ def _with_preamble(
         redo=control_file.redo_of(control)[0],
         timeline=timeline,
         system_identifier=control_file.system_identifier_of(control),
+        wal_magic=control_file.major_of(control).wal_magic,
         checkpoint=lambda redo: control_file.checkpoint_data(control, redo),
     )
     pieces = [

@@ -72,10 +72,11 @@ def make_cluster(config: ComputeConfig, binaries: PostgresBinaries) -> FreshClus
         "--auth=reject",
         "--no-sync",
         "--no-instructions",
+        *binaries.major.initdb_options,
         "--set=dynamic_shared_memory_type=mmap",  # a kill leaves nothing in /dev/shm
     )
     for_all, roles = catalog.database_sql(), catalog.role_sql()
-    shared = catalog.new_volume_sql(config.master_password)
+    shared = catalog.new_volume_sql(config.master_password, binaries.major)
     _run_single_user(binaries, path, "template1", [*roles, *for_all])
     _run_single_user(binaries, path, "template0", for_all)
     _run_single_user(binaries, path, DATABASE, [*for_all, *shared])
@@ -141,7 +142,7 @@ async def create_volume(
     cluster = await asyncio.to_thread(make_cluster, config, binaries)
     _log.info("initdb done", seconds=round(time.monotonic() - began, 2))
     start = wal_segment_start(cluster.checkpoint)
-    storage = VolumeClient(volume, epoch, rule=EVERY_NODE)
+    storage = VolumeClient(volume, epoch, engine=binaries.major.volume_engine, rule=EVERY_NODE)
     try:
         await storage.set_members(members)
         await storage.create_volume(

@@ -12,6 +12,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from boreal import libraries
+from boreal.engines.postgres.majors import DEFAULT, Major
 
 SOCKET_VARIABLE = "BOREAL_LOGIN_SOCKET"
 """Names the socket where the agent checks IAM tokens (`server.logins`)."""
@@ -19,6 +20,6 @@ LOG_VARIABLE = "BOREAL_EXPORTED_LOG"
 """Names the file to which the extension copies the server's log."""
 
 
-def install(into: Path) -> Path:
+def install(into: Path, major: Major = DEFAULT) -> Path:
     """Copy the extension into a directory that PostgreSQL's account can read; return the copy."""
-    return libraries.install("boreal_module", into)
+    return libraries.install(f"boreal_module_{major.number}", into)

@@ -106,18 +106,18 @@ fail_statement(void)
 }
 
 static void
-on_run(QueryDesc *query, ScanDirection direction, uint64 count, bool once)
+on_run(RUN_PARAMETERS)
 {
 	const bool writes = query->operation != CMD_SELECT || query->plannedstmt->hasModifyingCTE;
 
 	if (!begin_statement(writes ? WRITE : OTHER))
 	{
-		next_run(query, direction, count, once);
+		next_run(RUN_ARGUMENTS);
 		return;
 	}
 	PG_TRY();
 	{
-		next_run(query, direction, count, once);
+		next_run(RUN_ARGUMENTS);
 	}
 	PG_CATCH();
 	{

@@ -42,6 +42,12 @@ _PG_init(void)
 {
 	if (!process_shared_preload_libraries_in_progress)
 		return; /* a user's LOAD: already initialized */
+#if HAS_ASYNCHRONOUS_IO
+	/* io_uring would bypass the shim, and take a hole for an empty page. */
+	if (getenv("BOREAL_PAGE_SOCKET") &&
+		strcmp(GetConfigOption("io_method", false, false), "sync") != 0)
+		elog(FATAL, "Boreal needs io_method = sync");
+#endif
 	/* Drivers look in pg_settings, which does not show placeholder variables. */
 	DefineCustomStringVariable("rds.extensions", "Lists the available extensions.",
 							   "AWS drivers detect Aurora by aurora_stat_utils in it.", &extensions,

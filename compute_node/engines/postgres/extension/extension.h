@@ -6,6 +6,8 @@
 #include "libpq/libpq-be.h"
 #include "nodes/parsenodes.h"
 
+#include "versions.h"
+
 #define RDS_IAM "rds_iam"
 #define RDS_REPLICATION "rds_replication"
 

@@ -100,13 +100,14 @@ reset_membership_cache(Oid iam_users)
 
 /* Sets system_user, as PostgreSQL's own methods do. */
 static void
-set_authn_id(const Port *port, UserAuth method)
+note_identity(const Port *port, UserAuth method)
 {
 	MyClientConnectionInfo.authn_id = MemoryContextStrdup(TopMemoryContext, port->user_name);
 	MyClientConnectionInfo.auth_method = method;
 }
 
-static pg_attribute_noreturn() void refuse(const Port *port, const char *why)
+static _Noreturn void
+refuse(const Port *port, const char *why)
 {
 	ereport(FATAL, (errcode(ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION),
 					errmsg("PAM authentication failed for user \"%s\"", port->user_name),
@@ -126,7 +127,7 @@ check_password(Port *port)
 		ereport(FATAL, (errcode(ERRCODE_INVALID_PASSWORD),
 						errmsg("password authentication failed for user \"%s\"", port->user_name),
 						why ? errdetail_log("%s", why) : 0));
-	set_authn_id(port, uaSCRAM);
+	note_identity(port, uaSCRAM);
 }
 
 static const char *
@@ -234,7 +235,7 @@ check_token(Port *port)
 								  " log in with a token, which others must not see."),
 						errhint("Connect with sslmode=require, or verify-full.")));
 	verify_token(port, receive_token(port));
-	set_authn_id(port, uaPAM);
+	note_identity(port, uaPAM);
 }
 
 /* --- the hook -------------------------------------------------------------------------------- */

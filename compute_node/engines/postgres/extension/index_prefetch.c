@@ -1,5 +1,5 @@
 /*
- * Heap prefetch for index scans, which PostgreSQL 16 lacks.
+ * Heap prefetch for index scans, which PostgreSQL lacks.
  *
  * A B-tree scan holds all matches of its current leaf, so it knows the next heap pages, also on the
  * inner side of a nested loop. It prefetches only after the process had to wait for a page, so a

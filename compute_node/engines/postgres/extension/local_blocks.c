@@ -65,7 +65,7 @@ block_extent(const DecodedBkpBlock *block)
 	/* The shim fills the files of no other tablespace. */
 	if (tablespace != DEFAULTTABLESPACE_OID && tablespace != GLOBALTABLESPACE_OID)
 		return BLOCK_NEEDS_REDO;
-	relation = smgropen(block->rlocator, InvalidBackendId);
+	relation = smgropen(block->rlocator, NO_TEMPORARY_OWNER);
 	if (smgrnblocks_cached(relation, MAIN_FORKNUM) == InvalidBlockNumber &&
 		!smgrexists(relation, MAIN_FORKNUM))
 		return BLOCK_NEEDS_REDO;
@@ -83,7 +83,7 @@ block_extent(const DecodedBkpBlock *block)
 bool
 extend_fork(const DecodedBkpBlock *block)
 {
-	SMgrRelation relation = smgropen(block->rlocator, InvalidBackendId);
+	SMgrRelation relation = smgropen(block->rlocator, NO_TEMPORARY_OWNER);
 	char path[MAXPGPATH];
 
 	if (block->blkno < smgrnblocks(relation, MAIN_FORKNUM))

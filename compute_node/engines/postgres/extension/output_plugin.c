@@ -387,7 +387,7 @@ typedef struct Values
 } Values;
 
 static Values
-deform(ReorderBufferTupleBuf *tuple, TupleDesc tuples)
+deform(DecodedTuple *tuple, TupleDesc tuples)
 {
 	Values values = {0};
 
@@ -395,7 +395,7 @@ deform(ReorderBufferTupleBuf *tuple, TupleDesc tuples)
 	{
 		values.datums = palloc(tuples->natts * sizeof(Datum));
 		values.nulls = palloc(tuples->natts * sizeof(bool));
-		heap_deform_tuple(&tuple->tuple, tuples, values.datums, values.nulls);
+		heap_deform_tuple(heap_tuple_of(tuple), tuples, values.datums, values.nulls);
 	}
 	return values;
 }
@@ -569,7 +569,7 @@ announce_set_logged(const AlterTableStmt *alter)
 	const Oid relation = RangeVarGetRelid(alter->relation, NoLock, true);
 
 	if (OidIsValid(relation) && OidIsValid(integration_role()))
-		LogLogicalMessage(SET_LOGGED, (const char *) &relation, sizeof relation, true);
+		log_transactional_message(SET_LOGGED, (const char *) &relation, sizeof relation);
 }
 
 static void

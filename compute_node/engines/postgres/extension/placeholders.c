@@ -14,6 +14,7 @@
 #include "access/xlogrecovery.h"
 #include "storage/buf_internals.h"
 #include "storage/latch.h"
+#include "utils/guc_tables.h"
 #include "utils/wait_event.h"
 
 StaticAssertDecl(MAX_PLACEHOLDERS > XLR_MAX_BLOCK_ID, "each block of a record may need one");
@@ -31,7 +32,7 @@ buffer_of(const char *page)
 
 /* ---- the startup process --------------------------------------------------------------------- */
 
-/* -1 for a page that redo reads on the side, such as one of the visibility map. */
+/* -1 for a page that redo reads on the side, and for one of the visibility map. */
 static int
 block_id_of(const BufferTag *tag)
 {
@@ -39,8 +40,8 @@ block_id_of(const BufferTag *tag)
 	{
 		const DecodedBkpBlock *block = XLogRecGetBlock(replaying, id);
 
-		if (block->in_use && block->forknum == tag->forkNum && block->blkno == tag->blockNum &&
-			BufTagMatchesRelFileLocator(tag, &block->rlocator))
+		if (block->in_use && block->forknum == MAIN_FORKNUM && tag->forkNum == MAIN_FORKNUM &&
+			block->blkno == tag->blockNum && BufTagMatchesRelFileLocator(tag, &block->rlocator))
 			return id;
 	}
 	return -1;
@@ -57,7 +58,7 @@ unmap(BufferDesc *buffer, int id)
 
 	LWLockAcquire(BufMappingPartitionLock(hash), LW_EXCLUSIVE);
 	state = LockBufHdr(buffer);
-	unused = BUF_STATE_GET_REFCOUNT(state) == 1;
+	unused = BUF_STATE_GET_REFCOUNT(state) == 1 + HAS_ASYNCHRONOUS_IO;
 	UnlockBufHdr(buffer, unused ? state + BUF_REFCOUNT_ONE : state);
 	if (unused)
 	{
@@ -153,3 +154,23 @@ await_placeholder(const char *page)
 }
 
 const struct placeholder_hooks placeholder_hooks = {fill_placeholder, await_placeholder};
+
+static bool
+choose_one_block(int *blocks, pg_attribute_unused() void **extra,
+				 pg_attribute_unused() GucSource source)
+{
+	*blocks = 1;
+	return true;
+}
+
+/*
+ * A query that reads several blocks at once could wait for the placeholder of one, while redo waits
+ * for the query's read of another. So whatever a session sets io_combine_limit to, it stays 1.
+ */
+void
+limit_reads_to_one_block(void)
+{
+	if (COMBINES_READS)
+		((struct config_int *) find_option("io_combine_limit", false, false, ERROR))->check_hook =
+			choose_one_block;
+}

@@ -1,7 +1,6 @@
 /*
  * The record types that may be skipped, and what their redo functions do beside changing blocks of
- * the main fork. The sources are heapam.c, xlog.c and the index methods' *xlog.c of PostgreSQL 16.
- * Record formats do not change within a major version.
+ * the main fork. The sources are heapam.c, xlog.c and the index methods' *xlog.c.
  */
 #include "redo_skip.h"
 
@@ -75,6 +74,38 @@ describe_heap(XLogReaderState *record, uint8 type, RedoEffects *effects)
 	}
 }
 
+#if PRUNES_AND_FREEZES
+static bool
+describe_pruning(XLogReaderState *record, uint8 type, RedoEffects *effects)
+{
+	const xl_heap_prune *prune = MAIN_DATA(xl_heap_prune);
+
+	if (type != XLOG_HEAP2_PRUNE_ON_ACCESS && type != XLOG_HEAP2_PRUNE_VACUUM_SCAN &&
+		type != XLOG_HEAP2_PRUNE_VACUUM_CLEANUP)
+		return false;
+	if (prune->flags & XLHP_HAS_CONFLICT_HORIZON) /* it is not aligned */
+		memcpy(&effects->conflict_horizon, XLogRecGetData(record) + SizeOfHeapPrune,
+			   sizeof effects->conflict_horizon);
+	effects->is_catalog = prune->flags & XLHP_IS_CATALOG_REL;
+	effects->space = type == XLOG_HEAP2_PRUNE_VACUUM_CLEANUP ? SPACE_FREED : SPACE_UNCHANGED;
+	return true;
+}
+#else
+static bool
+describe_pruning(XLogReaderState *record, uint8 type, RedoEffects *effects)
+{
+	if (type == XLOG_HEAP2_PRUNE)
+		DESCRIBE_CONFLICT(xl_heap_prune);
+	else if (type == XLOG_HEAP2_FREEZE_PAGE)
+		DESCRIBE_CONFLICT(xl_heap_freeze_page);
+	else if (type == XLOG_HEAP2_VACUUM)
+		effects->space = SPACE_FREED;
+	else
+		return false;
+	return true;
+}
+#endif
+
 static bool
 describe_heap2(XLogReaderState *record, uint8 type, RedoEffects *effects)
 {
@@ -89,23 +120,14 @@ describe_heap2(XLogReaderState *record, uint8 type, RedoEffects *effects)
 			effects->map_clears[0] =
 				frozen_bit_if(MAIN_DATA(xl_heap_lock_updated)->flags & XLH_LOCK_ALL_FROZEN_CLEARED);
 			return true;
-		case XLOG_HEAP2_PRUNE:
-			DESCRIBE_CONFLICT(xl_heap_prune);
-			return true;
-		case XLOG_HEAP2_FREEZE_PAGE:
-			DESCRIBE_CONFLICT(xl_heap_freeze_page);
-			return true;
 		case XLOG_HEAP2_VISIBLE:
 			effects->conflict_horizon = MAIN_DATA(xl_heap_visible)->snapshotConflictHorizon;
 			effects->is_catalog =
 				MAIN_DATA(xl_heap_visible)->flags & VISIBILITYMAP_XLOG_CATALOG_REL;
 			effects->map_sets = MAIN_DATA(xl_heap_visible)->flags & VISIBILITYMAP_VALID_BITS;
 			return true;
-		case XLOG_HEAP2_VACUUM:
-			effects->space = SPACE_FREED;
-			return true;
 		default:
-			return false;
+			return describe_pruning(record, type, effects);
 	}
 }
 
@@ -221,12 +243,13 @@ estimate_free_space(XLogReaderState *record)
 	const DecodedBkpBlock *heap = XLogRecGetBlock(record, 0);
 	Size length, space;
 	const OffsetNumber *freed = (const OffsetNumber *) XLogRecGetBlockData(record, 0, &length);
-	const Size count = length / sizeof *freed; /* 0 if the record has the page's image instead */
+	const Size words = length / sizeof *freed; /* 0 if the record has the page's image instead */
+	const Size count = words ? words - PRUNES_AND_FREEZES : 0; /* that form begins with a count */
 	Relation relation = CreateFakeRelcacheEntry(heap->rlocator);
 
 	space = GetRecordedFreeSpace(relation, heap->blkno);
 	FreeFakeRelcacheEntry(relation);
-	space += count ? BLCKSZ * count / freed[count - 1] : BLCKSZ / 2;
+	space += count ? BLCKSZ * count / freed[words - 1] : BLCKSZ / 2;
 	return Min(space, BLCKSZ - 1);
 }
 

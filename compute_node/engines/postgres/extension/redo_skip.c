@@ -33,19 +33,27 @@ struct last_written *last_written;
 
 static RedoFunction stock_redo[RM_N_BUILTIN_IDS];
 
+static bool
+clears_map(const RedoEffects *effects)
+{
+	return effects->map_clears[0] || effects->map_clears[1];
+}
+
 /* False if one of the blocks rules out skipping. */
 static bool
-collect_blocks(XLogReaderState *record, int first_id, Blocks *blocks)
+collect_blocks(XLogReaderState *record, const RedoEffects *effects, Blocks *blocks)
 {
 	blocks->count = 0;
 	blocks->extends_fork = false;
-	for (int id = first_id; id <= XLogRecMaxBlockId(record); id++)
+	for (int id = effects->map_sets ? 1 : 0; id <= XLogRecMaxBlockId(record); id++)
 	{
 		const DecodedBkpBlock *block = XLogRecGetBlock(record, id);
 		BufferTag *tag = &blocks->items[blocks->count].tag;
 		BlockExtent extent;
 
-		if (!block->in_use)
+		/* From 18.6, a record registers the map's pages whose bits `effects` clears. */
+		if (!block->in_use || (id > 0 && block->forknum == VISIBILITYMAP_FORKNUM &&
+							   !block->has_image && clears_map(effects)))
 			continue;
 		if (block->forknum != MAIN_FORKNUM || (extent = block_extent(block)) == BLOCK_NEEDS_REDO)
 			return false;
@@ -129,7 +137,7 @@ skip_or_redo_blocks(XLogReaderState *record, RedoFunction redo)
 	/* Outside standby mode the agent may read at a fixed LSN, which has no skipped record. */
 	const bool may_skip = StandbyMode && !(XLogRecGetInfo(record) & XLR_CHECK_CONSISTENCY) &&
 						  describe_effects(record, &effects) &&
-						  collect_blocks(record, effects.map_sets ? 1 : 0, &blocks);
+						  collect_blocks(record, &effects, &blocks);
 
 	if (may_skip && try_to_skip(record, &effects, &blocks))
 		return true;
@@ -201,6 +209,7 @@ init_redo_skip(void)
 	if (!enabled || !table || !hooks || !(last_written = *table))
 		return;
 	*hooks = &placeholder_hooks;
+	limit_reads_to_one_block();
 	for (int manager = 0; manager < RM_N_BUILTIN_IDS; manager++)
 	{
 		stock_redo[manager] = RmgrTable[manager].rm_redo;

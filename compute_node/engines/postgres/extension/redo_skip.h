@@ -38,6 +38,9 @@ extern void estimate_space(XLogReaderState *record, const RedoEffects *effects);
 
 extern const struct placeholder_hooks placeholder_hooks;
 
+/* Call once, if placeholders are used. */
+extern void limit_reads_to_one_block(void);
+
 /* Returns a bit for the ID of each block that was skipped. `redo` must take no cleanup lock. */
 extern uint64 redo_held_blocks(XLogReaderState *record, RedoFunction redo);
 

@@ -19,6 +19,7 @@ from typing import Self, cast
 
 from psycopg import sql
 
+from boreal.engines.postgres.majors import Major
 from boreal.observability import logs
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.postgres.names import DATABASE
@@ -148,12 +149,13 @@ def volume_sql(version: CatalogVersion) -> list[str]:
     ]
 
 
-def new_volume_sql(password: str) -> list[str]:
+def new_volume_sql(password: str, major: Major) -> list[str]:
     """The statements for a new volume's master user and shared objects, after `role_sql`."""
     literal = "'" + password.replace("'", "''") + "'"
     return [
         f"create role {MASTER} login createdb createrole password {literal}",
         f"alter database {DATABASE} owner to {MASTER}",
+        *(f"grant {each} to {MANAGERS}" for each in major.master_grants),
         *volume_sql(CatalogVersion()),
     ]
 

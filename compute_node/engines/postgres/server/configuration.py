@@ -13,6 +13,7 @@ import psutil
 
 from boreal.capacity import STEP_ACU, CapacityRange, size_of
 from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.engines.postgres.majors import Major
 from boreal.engines.postgres.settings import (
     CONNECTION_LIMIT,
     LEAST,
@@ -93,9 +94,9 @@ def _socket_dirs(config: ComputeConfig) -> tuple[Path, ...]:
 
 
 @cache
-def extension_library(engine_dir: Path) -> Path:
+def extension_library(engine_dir: Path, major: Major) -> Path:
     """Install Boreal's extension once per process, and return its path."""
-    return extension.install(engine_dir)
+    return extension.install(engine_dir, major)
 
 
 def _preloaded(config: ComputeConfig, binaries: PostgresBinaries, asked: str) -> str:
@@ -103,7 +104,9 @@ def _preloaded(config: ComputeConfig, binaries: PostgresBinaries, asked: str) ->
 
     The extension comes first so that its hooks are innermost, next to PostgreSQL's own code.
     """
-    return ", ".join((f'"{extension_library(config.engine_dir)}"', *preloaded(binaries, asked)))
+    return ", ".join(
+        (f'"{extension_library(config.engine_dir, binaries.major)}"', *preloaded(binaries, asked))
+    )
 
 
 def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, str]:
@@ -187,6 +190,7 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         # AWS's drivers recognize Aurora by the first entry.
         "rds.extensions": ", ".join(("aurora_stat_utils", *sorted(binaries.extensions))),
         **(prewarm.SETTINGS if prewarm.EXTENSION in binaries.extensions else {}),
+        **binaries.major.settings,
         **asked,
         PRELOADED: _preloaded(config, binaries, asked.get(PRELOADED, "")),
     }

@@ -19,6 +19,7 @@ from typing import Protocol, cast
 
 import psycopg
 
+from boreal.engines.postgres.majors import DEFAULT, Major
 from boreal.engines.postgres.wal import HEAP_OPERATION_MASK, Heap2Info, Rmgr, WalDecoder, WalRecord
 from boreal.observability import logs
 from boreal.types import Lsn, format_lsn, parse_lsn
@@ -76,12 +77,15 @@ _HORIZONS = {
     (Rmgr.SPGIST, 0x80): 4,  # VACUUM_REDIRECT
 }
 """The offset of `snapshotConflictHorizon` in each record's main data (access/*xlog*.h)."""
+_PRUNES = {(Rmgr.HEAP2, x) for x in (Heap2Info.PRUNE, Heap2Info.VACUUM, Heap2Info.FREEZE_PAGE)}
+_HAS_HORIZON, _PRUNE_HORIZON_AT = 0x08, 2
+"""Where those share one format: a flag in its second byte, and the offset."""
 _REUSES = {(Rmgr.BTREE, 0xD0), (Rmgr.GIST, 0x20)}
 _REUSE_HORIZON_AT = 16
 """Its offset in page reuse records, which register no block and start with a RelFileLocator."""
 
 
-def claim_of(record: WalRecord) -> Claim | None:
+def claim_of(record: WalRecord, major: Major = DEFAULT) -> Claim | None:
     """What the record may conflict with; None if it touches no relation."""
     info = record.info & HEAP_OPERATION_MASK if record.rmgr is Rmgr.HEAP2 else record.info
     kind, data = (record.rmgr, info), record.main_data
@@ -93,6 +97,8 @@ def claim_of(record: WalRecord) -> Claim | None:
         return None
     fork = record.blocks[0].page.relation
     at = _HORIZONS.get(kind)
+    if major.prunes_and_freezes and kind in _PRUNES:
+        at = _PRUNE_HORIZON_AT if data[1] & _HAS_HORIZON else None
     return Claim(
         database=fork.database,
         relation=fork.relation,
@@ -131,7 +137,8 @@ _USES_THE_RELATION = (
 class Conflicts:
     """Cancels the queries that block WAL replay in one PostgreSQL."""
 
-    def __init__(self, server: AdminSessions, log: Log) -> None:
+    def __init__(self, server: AdminSessions, log: Log, major: Major = DEFAULT) -> None:
+        self._major = major
         self._server = server
         self._log = log
         self._delay_disabled = False
@@ -186,7 +193,7 @@ class Conflicts:
         while at < durable:
             end = Lsn(min(at + _READ_BYTES, durable))
             for record in decoder.feed(await self._log.read(at, end)):
-                return claim_of(record)
+                return claim_of(record, self._major)
             at = end
         return None
 

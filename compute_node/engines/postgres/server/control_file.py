@@ -1,6 +1,7 @@
 """Reading and editing pg_control for bundles. Pure.
 
-Layout: ControlFileData in catalog/pg_control.h, PG_CONTROL_VERSION 1300 (PostgreSQL 13 to 16).
+Layout: ControlFileData in catalog/pg_control.h. Of its fields, only the checksum has moved
+between the major versions.
 """
 
 from __future__ import annotations
@@ -9,17 +10,18 @@ import struct
 
 import google_crc32c
 
+from boreal.engines.postgres.majors import DEFAULT, MAJORS, Major
 from boreal.errors import CorruptData
 from boreal.types import Lsn, Timeline
 
 PATH = "global/pg_control"
 
-_VERSION = 1300
+_MAJORS = {each.control_version: each for each in MAJORS.values()}
 _SHUT_DOWN = 1
 _SHUT_DOWN_IN_RECOVERY = 2
 _IN_ARCHIVE_RECOVERY = 5
 _VERSION_AT, _STATE_AT, _CHECKPOINT_AT, _REDO_AT, _TIMELINE_AT = 8, 16, 32, 40, 48
-_MINIMUM_AT, _CHECKSUMS_AT, _CRC_AT = 136, 252, 288
+_MINIMUM_AT, _CHECKSUMS_AT = 136, 252
 _NEEDED_AT = 180
 _NEEDED = (
     "max_connections",
@@ -122,15 +124,23 @@ def as_shut_down_standby(content: bytes) -> bytes:
 
 
 def _with_crc(changed: bytearray) -> bytes:
-    _CRC.pack_into(changed, _CRC_AT, google_crc32c.value(bytes(changed[:_CRC_AT])))
+    at = major_of(changed).control_crc_at
+    _CRC.pack_into(changed, at, google_crc32c.value(bytes(changed[:at])))
     return bytes(changed)
 
 
-def _check(content: bytes) -> None:
-    if len(content) < _CRC_AT + _CRC.size:
+def major_of(content: bytes | bytearray) -> Major:
+    """The major version that wrote it. Its checksum is not verified."""
+    version = int.from_bytes(content[_VERSION_AT : _VERSION_AT + 4], "little")
+    major = _MAJORS.get(version)
+    if len(content) < (major or DEFAULT).control_crc_at + _CRC.size:
         raise CorruptData(f"a control file of {len(content)} bytes is too short")
-    (version,) = struct.unpack_from("<I", content, _VERSION_AT)
-    if version != _VERSION:
-        raise CorruptData(f"control file version {version}; this is made for {_VERSION}")
-    if _CRC.unpack_from(content, _CRC_AT)[0] != google_crc32c.value(content[:_CRC_AT]):
+    if major is None:
+        raise CorruptData(f"control file version {version}; this is made for {[*_MAJORS]}")
+    return major
+
+
+def _check(content: bytes) -> None:
+    at = major_of(content).control_crc_at
+    if _CRC.unpack_from(content, at)[0] != google_crc32c.value(content[:at]):
         raise CorruptData("the control file's checksum does not hold")

@@ -20,6 +20,7 @@ from pathlib import Path
 
 import google_crc32c
 
+from boreal.engines.postgres.majors import MAJORS
 from boreal.errors import CorruptData
 from boreal.types import Lsn
 
@@ -32,7 +33,7 @@ DIRECTORY = "pg_replslot"
 _SNAPSHOTS, _MAPPINGS = "pg_logical/snapshots", "pg_logical/mappings"
 _STORED_WITHIN_S = 30.0
 
-_MAGIC, _VERSION = 0x1051CA1, 3
+_MAGIC, _VERSIONS = 0x1051CA1, {each.slot_version for each in MAJORS.values()}
 _HEADER = struct.Struct("<IIII")
 """Magic, checksum of what follows it, version, size of what follows the header."""
 _CHECKED_FROM = 8
@@ -60,8 +61,8 @@ class Slot:
         if len(state) != _HEADER.size + _DATA.size:
             raise CorruptData(f"the state of a replication slot has {len(state)} bytes")
         magic, checksum, version, length = _HEADER.unpack_from(state)
-        if (magic, version, length) != (_MAGIC, _VERSION, _DATA.size):
-            raise CorruptData("this is not the state of a replication slot of PostgreSQL 16")
+        if (magic, length) != (_MAGIC, _DATA.size) or version not in _VERSIONS:
+            raise CorruptData("this is not the state of a replication slot of PostgreSQL")
         if checksum != google_crc32c.value(state[_CHECKED_FROM:]):
             raise CorruptData("the state of a replication slot does not match its checksum")
         name, database, persistency, _, _, restart, invalidated, confirmed, *_ = _DATA.unpack_from(

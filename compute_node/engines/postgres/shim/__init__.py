@@ -1,4 +1,4 @@
-"""Environment and installation of the shim, a library that is LD_PRELOADed into PostgreSQL 16.
+"""Environment and installation of the shim, a library that is LD_PRELOADed into PostgreSQL.
 
 With `SOCKET_VARIABLE` set, the shim turns the relation files in PGDATA into a cache of the volume:
 a block that reads as all zeros is fetched from storage, and a failed fetch is EIO, never zeros. It
@@ -16,6 +16,7 @@ from functools import cache
 from pathlib import Path
 
 from boreal import libraries
+from boreal.engines.postgres.majors import DEFAULT, Major
 from boreal.errors import BadUsage
 
 SOCKET_VARIABLE = "BOREAL_PAGE_SOCKET"
@@ -95,6 +96,6 @@ def openssl() -> str:
     )
 
 
-def install(into: Path) -> Path:
+def install(into: Path, major: Major = DEFAULT) -> Path:
     """Copy the shim into a directory that PostgreSQL's account can read, and return the copy."""
-    return libraries.install("boreal_shim", into)
+    return libraries.install(f"boreal_shim_{major.number}", into)

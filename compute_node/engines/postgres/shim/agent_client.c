@@ -146,7 +146,7 @@ build_request(struct request *request, enum operation operation, const struct pa
 		.operation = (uint8_t) operation,
 		.fork = (uint8_t) tag->fork,
 		.flags = flags | (snapshot.in_recovery ? IN_RECOVERY : 0) |
-				 (*pg.MyBackendType == B_STARTUP ? STARTUP_PROCESS : 0),
+				 (*pg.MyBackendType == pg_abi.startup ? STARTUP_PROCESS : 0),
 		.count = (uint8_t) count,
 		.tablespace = tag->tablespace,
 		.database = tag->database,

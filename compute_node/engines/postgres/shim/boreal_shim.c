@@ -1,5 +1,5 @@
 /*
- * The page shim: LD_PRELOADed into stock PostgreSQL 16, it makes relation files a cache of the
+ * The page shim: LD_PRELOADed into stock PostgreSQL, it makes relation files a cache of the
  * volume, accepts connections from the endpoints, and enforces the writer's lease.
  *
  * A module calls only modules below it in this list (tests/unit/compute_node/test_shim_layers.py):
@@ -26,6 +26,7 @@
  *	interrupts				cancellation of waits
  *	openssl					libssl, loaded at run time
  *	pg_symbols				PostgreSQL's own symbols
+ *	pg_abi					constants that differ between major versions
  *	common					types, clocks, shared files
  *
  * PostgreSQL is single-threaded, and its signal handlers make none of the interposed calls.

@@ -118,8 +118,8 @@ wait_before_page_write(void)
 	const uint64_t written = *pg.XactLastRecEnd;
 
 	/* The checkpointer must go on: a shutdown waits for it. */
-	if (*pg.MyBackendType != B_BACKEND && *pg.MyBackendType != B_BG_WORKER &&
-		*pg.MyBackendType != B_AUTOVAC_WORKER)
+	if (*pg.MyBackendType != pg_abi.backend && *pg.MyBackendType != pg_abi.background_worker &&
+		*pg.MyBackendType != pg_abi.autovacuum_worker)
 		return;
 	while (written > MAX_AHEAD_BYTES && written - MAX_AHEAD_BYTES > durable_lsn() &&
 		   !*pg.CritSectionCount && !cancel_pending() && getppid() == postmaster_pid)

@@ -50,7 +50,7 @@ static bool
 is_eligible(const struct page_tag *tag)
 {
 	return shared && invalidations && tag->relation >= FirstNormalObjectId &&
-		   *pg.MyBackendType != B_STARTUP &&
+		   *pg.MyBackendType != pg_abi.startup &&
 		   !__atomic_load_n(&shared->truncated[tag->relation % TRUNCATION_SLOTS], __ATOMIC_SEQ_CST);
 }
 

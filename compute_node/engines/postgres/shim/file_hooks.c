@@ -3,6 +3,8 @@
 
 #include <fcntl.h>
 #include <stdarg.h>
+#include <sys/mman.h>
+#include <sys/sendfile.h>
 #include <sys/uio.h>
 
 #include "agent_client.h"
@@ -59,9 +61,73 @@ pread(int fd, void *buffer, size_t length, off_t offset)
 	if (!file)
 		return NEXT(pread)(fd, buffer, length, offset);
 	got = relation_read(fd, buffer, length, offset);
-	if (got == BLCKSZ && file->writable)
-		clear_dead_hints(buffer);
+	for (ssize_t at = 0; file->writable && at + BLCKSZ <= got; at += BLCKSZ)
+		clear_dead_hints((char *) buffer + at);
 	return got;
+}
+
+/* From version 17, a scan can read several blocks at once. */
+EXPORT ssize_t
+preadv(int fd, const struct iovec *parts, int count, off_t offset)
+{
+	ssize_t total = 0;
+
+	if (!relation_of(fd))
+		return NEXT(preadv)(fd, parts, count, offset);
+	for (const struct iovec *part = parts; part < parts + count; part++)
+	{
+		const ssize_t got = pread(fd, part->iov_base, part->iov_len, offset + total);
+
+		if (got < 0)
+			return -1;
+		total += got;
+		if ((size_t) got < part->iov_len)
+			break;
+	}
+	return total;
+}
+
+/* A read that the shim does not fill would take a hole for an empty page, and lose its rows. */
+static bool
+refuses_read(int fd, const char *function)
+{
+	if (!relation_of(fd))
+		return false;
+	dprintf(STDERR_FILENO, "boreal: %s() cannot read a relation file, which has holes\n", function);
+	errno = ENOTSUP;
+	return true;
+}
+
+EXPORT ssize_t
+readv(int fd, const struct iovec *parts, int count)
+{
+	return refuses_read(fd, __func__) ? -1 : NEXT(readv)(fd, parts, count);
+}
+
+EXPORT ssize_t
+preadv2(int fd, const struct iovec *parts, int count, off_t offset, int flags)
+{
+	return refuses_read(fd, __func__) ? -1 : NEXT(preadv2)(fd, parts, count, offset, flags);
+}
+
+EXPORT ssize_t
+copy_file_range(int fd, off64_t *from, int target, off64_t *to, size_t length, unsigned flags)
+{
+	return refuses_read(fd, __func__) ? -1
+									  : NEXT(copy_file_range)(fd, from, target, to, length, flags);
+}
+
+EXPORT ssize_t
+sendfile(int target, int fd, off_t *offset, size_t length)
+{
+	return refuses_read(fd, __func__) ? -1 : NEXT(sendfile)(target, fd, offset, length);
+}
+
+EXPORT void *
+mmap(void *address, size_t length, int protection, int flags, int fd, off_t offset)
+{
+	return refuses_read(fd, __func__) ? MAP_FAILED
+									  : NEXT(mmap)(address, length, protection, flags, fd, offset);
 }
 
 EXPORT ssize_t
@@ -88,15 +154,39 @@ pwrite(int fd, const void *buffer, size_t length, off_t offset)
 	return relation_write(fd, buffer, length, offset);
 }
 
+static bool
+are_zeros(const struct iovec *parts, int count)
+{
+	for (const struct iovec *part = parts; part < parts + count; part++)
+		if (part->iov_len && !is_zeros(part->iov_base, part->iov_len))
+			return false;
+	return true;
+}
+
 /* mdzeroextend adds a few blocks of zeros with this, and more with posix_fallocate. */
 EXPORT ssize_t
 pwritev(int fd, const struct iovec *parts, int count, off_t offset)
 {
-	const ssize_t written = NEXT(pwritev)(fd, parts, count, offset);
+	ssize_t total = 0;
 
-	if (relation_of(fd))
-		boreal_note_file_change();
-	return written;
+	if (!relation_of(fd) || are_zeros(parts, count))
+	{
+		total = NEXT(pwritev)(fd, parts, count, offset);
+		if (relation_of(fd))
+			boreal_note_file_change();
+		return total;
+	}
+	for (const struct iovec *part = parts; part < parts + count; part++)
+	{
+		const ssize_t written = pwrite(fd, part->iov_base, part->iov_len, offset + total);
+
+		if (written < 0)
+			return -1;
+		total += written;
+		if ((size_t) written < part->iov_len)
+			break;
+	}
+	return total;
 }
 
 EXPORT int
@@ -112,11 +202,12 @@ posix_fallocate(int fd, off_t offset, off_t length)
 EXPORT int
 posix_fadvise(int fd, off_t offset, off_t length, int advice)
 {
-	/* mdprefetch hints at one block at a time. */
-	if (relation_of(fd) && advice == POSIX_FADV_WILLNEED && length == BLCKSZ &&
-		relation_prefetch(fd, offset))
-		return 0;
-	return NEXT(posix_fadvise)(fd, offset, length, advice);
+	bool all_missing = relation_of(fd) && advice == POSIX_FADV_WILLNEED && length > 0 &&
+					   length <= MAX_WINDOW * BLCKSZ;
+
+	for (off_t at = 0, end = all_missing ? length : 0; at < end; at += BLCKSZ)
+		all_missing &= relation_prefetch(fd, offset + at);
+	return all_missing ? 0 : NEXT(posix_fadvise)(fd, offset, length, advice);
 }
 
 EXPORT int

@@ -6,14 +6,17 @@
 
 enum { POLL_INTERVAL_MS = 500 }; /* a signal may arrive just before poll() */
 
+bool is_reading_buffer;
+
 bool
 cancel_pending(void)
 {
-	if (*pg.CritSectionCount)
-		return false; /* an error here would be a PANIC */
-	if (*pg.MyBackendType == B_STARTUP)
+	/* An error here would be a PANIC. That of a buffer's read is raised after its own section. */
+	if (*pg.CritSectionCount > (is_reading_buffer ? pg_abi.read_critical_sections : 0))
+		return false;
+	if (*pg.MyBackendType == pg_abi.startup)
 	{
-		if (!*pg.ProcSignalBarrierPending)
+		if (!*pg.ProcSignalBarrierPending && !*pg.CritSectionCount)
 			pg.HandleStartupProcInterrupts(); /* exits on shutdown */
 		return false;
 	}
@@ -23,7 +26,7 @@ cancel_pending(void)
 bool
 process_interrupts(void)
 {
-	if (*pg.InterruptHoldoffCount || *pg.ProcSignalBarrierPending)
+	if (*pg.InterruptHoldoffCount || *pg.CritSectionCount || *pg.ProcSignalBarrierPending)
 		return false; /* a read error ends the query too, with a worse message */
 	pg.ProcessInterrupts();
 	return true;

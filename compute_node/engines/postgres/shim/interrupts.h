@@ -15,6 +15,9 @@
 #pragma once
 #include "common.h"
 
+/* Set while a page is fetched into a shared buffer. */
+extern bool is_reading_buffer;
+
 /* Whether PostgreSQL wants to end the query or the session. */
 bool cancel_pending(void);
 

@@ -1,8 +1,10 @@
-/* The variables and functions of PostgreSQL 16 that the shim uses, under their own names. */
+/* The variables and functions of PostgreSQL that the shim uses, under their names in version 16. */
 #pragma once
 #include "common.h"
 
 #include <signal.h>
+
+#include "pg_abi.h"
 
 #define POSTGRES_SYMBOLS(variable, function)                                                       \
 	variable(void *const, UsedShmemSegAddr) variable(char *const, BufferBlocks) variable(          \
@@ -41,13 +43,6 @@ extern struct pg_symbols
 #define FUNCTION_MEMBER(type, name, arguments) type(*name) arguments;
 	POSTGRES_SYMBOLS(VARIABLE_MEMBER, FUNCTION_MEMBER)
 } pg;
-
-enum {
-	B_AUTOVAC_WORKER = 3,
-	B_BACKEND = 4,
-	B_BG_WORKER = 5,
-	B_STARTUP = 10
-}; /* BackendType (miscadmin.h) */
 
 extern pid_t postmaster_pid;
 

@@ -5,6 +5,7 @@
 #include "agent_client.h"
 #include "cache_reuse.h"
 #include "disk_space.h"
+#include "interrupts.h"
 #include "invalidation.h"
 #include "last_written.h"
 #include "page_miss.h"
@@ -178,20 +179,22 @@ fill_holes(int fd, char *buffer, size_t length, off_t offset)
 		const off_t to = end < block_start + BLCKSZ ? end : block_start + BLCKSZ;
 		const size_t part = (size_t) (to - from);
 		const struct page_tag tag = tag_at(&files[fd], block_start);
+		char *const place = buffer + (from - offset);
 		const char *page;
 
-		if (!is_zeros(buffer + (from - offset), part) ||
-			(part < BLCKSZ && !is_hole(fd, block_start)))
+		if (!is_zeros(place, part) || (part < BLCKSZ && !is_hole(fd, block_start)))
 			continue;
-		if (placeholders && placeholders->fill(buffer))
+		if (placeholders && placeholders->fill(place))
 			continue;
+		is_reading_buffer = is_shared_buffer(buffer);
 		page =
-			get_missing_page(fd, block_start, &tag, placeholders ? placeholders->await(buffer) : 0);
+			get_missing_page(fd, block_start, &tag, placeholders ? placeholders->await(place) : 0);
+		is_reading_buffer = false;
 		if (!page)
 			return false;
 		if (is_zeros(page, BLCKSZ))
 			continue;
-		memcpy(buffer + (from - offset), page + (from - block_start), part);
+		memcpy(place, page + (from - block_start), part);
 		if (files[fd].writable && is_shared_buffer(buffer) && may_cache())
 			cache_page(fd, &tag, page, block_start);
 	}
@@ -232,14 +235,18 @@ relation_read(int fd, void *buffer, size_t length, off_t offset)
 ssize_t
 relation_write(int fd, const void *buffer, size_t length, off_t offset)
 {
-	const struct page_tag tag = tag_at(&files[fd], offset); /* md.c writes one block at a time */
 	ssize_t written;
 
 	if (eviction_enabled && !lock_range(fd, F_WRLCK, offset, length))
 		return -1;
 	advance_max_lsn();
 	written = counted_write(fd, buffer, length, offset);
-	note_file_write(&tag);
+	for (off_t at = offset - offset % BLCKSZ; at < offset + (off_t) length; at += BLCKSZ)
+	{
+		const struct page_tag tag = tag_at(&files[fd], at);
+
+		note_file_write(&tag);
+	}
 	if (eviction_enabled)
 		lock_range(fd, F_UNLCK, offset, length);
 	return written;

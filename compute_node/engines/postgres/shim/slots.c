@@ -16,42 +16,22 @@
  */
 #include "common.h"
 
-enum {
-	LWLOCK_PADDED_SIZE = 128,
-	ReplicationSlotAllocationLock = 36,
-	LW_EXCLUSIVE = 0
-}; /* storage/lwlock*.h */
-enum { RS_INVAL_WAL_REMOVED = 1 }; /* ReplicationSlotInvalidationCause (replication/slot.h) */
-
-/* Pg_magic_struct (fmgr.h). */
-struct magic
-{
-	int length, version, max_arguments, max_index_keys, name_bytes, float8_by_value;
-	char abi[32];
-};
-
-EXPORT const struct magic *
-Pg_magic_func(void)
-{
-	static const struct magic magic = {sizeof magic, 1600, 100, 32, 64, 1, "PostgreSQL"};
-
-	return &magic;
-}
+#include "pg_abi.h"
 
 /* The agent checks the result. An error here only ends the session. */
 static void
 load_slots(void)
 {
-	char (**locks)[LWLOCK_PADDED_SIZE] = dlsym(RTLD_DEFAULT, "MainLWLockArray");
+	char **locks = dlsym(RTLD_DEFAULT, "MainLWLockArray");
 	bool (*acquire)(void *, int) = (bool (*)(void *, int)) dlsym(RTLD_DEFAULT, "LWLockAcquire");
 	void (*release)(void *) = (void (*)(void *)) dlsym(RTLD_DEFAULT, "LWLockRelease");
 	void (*load)(void) = (void (*)(void)) dlsym(RTLD_DEFAULT, "StartupReplicationSlots");
 
 	if (!locks || !acquire || !release || !load || chdir("boreal/slots") != 0)
 		return;
-	acquire((*locks)[ReplicationSlotAllocationLock], LW_EXCLUSIVE);
+	acquire(*locks + pg_abi.slot_lock_offset, pg_abi.exclusive);
 	load();
-	release((*locks)[ReplicationSlotAllocationLock]);
+	release(*locks + pg_abi.slot_lock_offset);
 	if (chdir("../..") != 0)
 		die("the data directory is gone");
 }
@@ -73,7 +53,7 @@ _PG_init(void)
 		return;
 	oldest = option("boreal.oldest_segment", true, false);
 	if (oldest)
-		invalidate(RS_INVAL_WAL_REMOVED, strtoull(oldest, NULL, 10), 0, 0);
+		invalidate(pg_abi.wal_removed, strtoull(oldest, NULL, 10), 0, 0);
 	else if (option("boreal.stop_senders", true, false))
 		stop_senders();
 	else

@@ -43,10 +43,9 @@ charge(int64_t cpu_ns, int64_t millicores)
 static bool
 may_sleep(void)
 {
-	enum { NormalProcessing = 2 }; /* ProcessingMode: the session's user is known by then */
-
-	return (*pg.MyBackendType == B_BACKEND || *pg.MyBackendType == B_BG_WORKER) &&
-		   *pg.Mode == NormalProcessing && !*pg.session_auth_is_superuser &&
+	/* In normal processing the session's user is known. */
+	return (*pg.MyBackendType == pg_abi.backend || *pg.MyBackendType == pg_abi.background_worker) &&
+		   *pg.Mode == pg_abi.normal_processing && !*pg.session_auth_is_superuser &&
 		   !*pg.InterruptHoldoffCount && !*pg.CritSectionCount && !*pg.ProcDiePending &&
 		   !*pg.QueryCancelPending;
 }

@@ -34,10 +34,12 @@ from typing import Self
 
 import google_crc32c
 
+from boreal.engines.postgres.majors import DEFAULT
 from boreal.engines.postgres.wal import Rmgr
 from boreal.engines.postgres.wal.decoder import record_at
 from boreal.engines.postgres.wal.record import RECORD_HEADER
 from boreal.engines.postgres.wal.rmgr import XactInfo, XlogInfo
+from boreal.engines.postgres.wal.stream import page_header
 from boreal.errors import CorruptWal, NotNow
 from boreal.types import (
     PAGE_BYTES,
@@ -56,11 +58,8 @@ _ASSIGNMENT = struct.Struct("<Ii")
 _ASSIGNED_AT_ONCE = 4096
 _MAX_RECORDS_BETWEEN = 100_000
 
-_PAGE_MAGIC = 0xD113
-_CONTRECORD, _LONG = 0x0001, 0x0002
-_PAGE_HEADER = struct.Struct("<HHIQI4x")
-_LONG_PART = struct.Struct("<QII")
-_SHORT_BYTES, _LONG_BYTES = _PAGE_HEADER.size, _PAGE_HEADER.size + _LONG_PART.size
+_SHORT_BYTES, _LONG_BYTES = 24, 40
+"""Of a WAL page's header, and of a segment's first."""
 _CRC = struct.Struct("<I")
 _MIN_FILLER_BYTES = PAGE_BYTES
 
@@ -126,6 +125,7 @@ def write_preamble(
     redo: Lsn,
     timeline: Timeline,
     system_identifier: int,
+    wal_magic: int = DEFAULT.wal_magic,
     checkpoint: Callable[[Lsn], bytes],
 ) -> Preamble:
     """Build the preamble for `running` and their `subtransactions`.
@@ -149,7 +149,7 @@ def write_preamble(
     first_page = running.before_redo // PAGE_BYTES - pages
     if first_page < 1:
         raise NotNow("there is too little WAL yet to hold a subtransaction preamble")
-    log = _Writer(Lsn(first_page * PAGE_BYTES), timeline, system_identifier)
+    log = _Writer(Lsn(first_page * PAGE_BYTES), timeline, system_identifier, wal_magic)
     start = log.next_record()
     log.add(Rmgr.XLOG, XlogInfo.CHECKPOINT_ONLINE, checkpoint(start))
     for rmgr, info, data in records:
@@ -166,7 +166,8 @@ def _u32s(numbers: Sequence[int]) -> bytes:
 class _Writer:
     """Writes WAL, starting at a page boundary (access/xlog_internal.h, xlogrecord.h)."""
 
-    def __init__(self, start: Lsn, timeline: Timeline, system_identifier: int) -> None:
+    def __init__(self, start: Lsn, timeline: Timeline, system_identifier: int, magic: int) -> None:
+        self._magic = magic
         self._start = start
         self._timeline = timeline
         self._system_identifier = system_identifier
@@ -229,12 +230,7 @@ class _Writer:
         self._data += self._header(self._end, remaining)
 
     def _header(self, page: Lsn, remaining: int) -> bytes:
-        is_first = page % WAL_SEGMENT_BYTES == 0
-        flags = (_CONTRECORD if remaining else 0) | (_LONG if is_first else 0)
-        header = _PAGE_HEADER.pack(_PAGE_MAGIC, flags, self._timeline, page, remaining)
-        if is_first:
-            header += _LONG_PART.pack(self._system_identifier, WAL_SEGMENT_BYTES, PAGE_BYTES)
-        return header
+        return page_header(page, remaining, self._timeline, self._system_identifier, self._magic)
 
 
 def _header_bytes(page: int) -> int:

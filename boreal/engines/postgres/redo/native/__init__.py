@@ -11,6 +11,7 @@ from enum import IntEnum
 
 from boreal import libraries
 from boreal.engines.native_redo import BatchRedo, SegmentAt
+from boreal.engines.postgres.majors import DEFAULT, Major
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
 from boreal.types import PAGE_BYTES
 
@@ -43,6 +44,7 @@ class _Change(ctypes.Structure):
         ("rmgr", ctypes.c_uint8),
         ("info", ctypes.c_uint8),
         ("id", ctypes.c_uint8),
+        ("prunes_and_freezes", ctypes.c_bool),
         ("why", ctypes.c_char * 112),
     )
 
@@ -52,7 +54,7 @@ def library() -> ctypes.CDLL:
     return libraries.load("boreal_redo")
 
 
-def redo(page: bytearray, record: WalRecord, block: BlockRef) -> tuple[Outcome, str]:
+def redo(page: bytearray, record: WalRecord, block: BlockRef, major: Major) -> tuple[Outcome, str]:
     """Change `page` from before `record` to after it, all but its LSN; and why not, if MISFIT."""
     numbers = [-1, -1]
     for each in record.blocks:
@@ -68,11 +70,14 @@ def redo(page: bytearray, record: WalRecord, block: BlockRef) -> tuple[Outcome, 
         record.rmgr,
         record.info,
         block.id,
+        major.prunes_and_freezes,
     )
     outcome = Outcome(library().boreal_redo(_Page.from_buffer(page), ctypes.byref(change)))
     return outcome, change.why.decode()
 
 
-def batch_redo(segment_at: SegmentAt, by: ctypes.CDLL | None = None) -> BatchRedo:
+def batch_redo(
+    segment_at: SegmentAt, by: ctypes.CDLL | None = None, major: Major = DEFAULT
+) -> BatchRedo:
     """See `Redo.batch`. Tests pass another library as `by`."""
-    return BatchRedo(by or library(), "boreal_redo_run", segment_at)
+    return BatchRedo(by or library(), "boreal_redo_run", segment_at, major.prunes_and_freezes)

@@ -102,6 +102,7 @@ change_page(const struct run *run, uint8_t *page, const uint8_t *record, const s
 			.rmgr = record[17],
 			.info = record[16] & INFO_MASK,
 			.id = block->id,
+			.prunes_and_freezes = run->variant,
 			.blocks = {page_number(parts, 0), page_number(parts, 1)},
 		};
 

@@ -6,6 +6,7 @@
 #include "redo.h"
 
 enum { ALL_VISIBLE_CLEARED = 0x01, ALL_FROZEN_SET = 0x20 };
+enum { PLAN = 12 }; /* the size of a freeze plan */
 
 /* Set the flags and lengths of line pointers that are named one after another. */
 static bool
@@ -18,61 +19,33 @@ set_items(struct change *change, uint8_t *page, const uint8_t *numbers, size_t c
 	return true;
 }
 
-/*
- * xl_heap_prune: the conflict horizon, nredirected, ndead. The data: pairs of numbers, the dead,
- * the unused. Line pointers change, then tuples no longer pointed to go (heap_page_prune_execute).
- */
-static enum outcome
-prune(uint8_t *page, struct change *change)
+/* Item numbers in a record's data. Redirected items come in pairs. */
+struct list
 {
-	size_t count = change->data_bytes / 2, redirected, dead;
-	const uint8_t *number = change->data;
+	const uint8_t *numbers;
+	size_t count;
+};
 
-	if (change->main_bytes < 8)
-		return mismatch(change, "its main data is too short");
-	redirected = u16(change->main + 4);
-	dead = u16(change->main + 6);
-	if (2 * redirected + dead > count)
-		return mismatch(change, "the record names %zu items, not %zu", count,
-						2 * redirected + dead);
-	for (size_t pair = 0; pair < redirected; pair++, number += 4)
-		if (!set_item(change, page, u16(number), pointer_to(u16(number + 2), LP_REDIRECT, 0)))
-			return MISMATCH;
-	if (!set_items(change, page, number, dead, pointer_to(0, LP_DEAD, 0)) ||
-		!set_items(change, page, number + 2 * dead, count - 2 * redirected - dead, 0))
-		return MISMATCH;
-	return repair_fragmentation(change, page);
+static bool
+set_pruned_items(struct change *change, uint8_t *page, struct list redirected, struct list dead,
+				 struct list unused)
+{
+	for (const uint8_t *pair = redirected.numbers; redirected.count--; pair += 4)
+		if (!set_item(change, page, u16(pair), pointer_to(u16(pair + 2), LP_REDIRECT, 0)))
+			return false;
+	return set_items(change, page, dead.numbers, dead.count, pointer_to(0, LP_DEAD, 0)) &&
+		   set_items(change, page, unused.numbers, unused.count, 0);
 }
 
-/* xl_heap_vacuum: nunused. Dead items had no tuple any more: nothing moves. */
+/* Each plan says what its tuples' headers become. The tuples' numbers end the block's data. */
 static enum outcome
-vacuum(uint8_t *page, struct change *change)
+freeze(uint8_t *page, struct change *change, const uint8_t *plan, size_t plans,
+	   const uint8_t *number)
 {
-	if (change->main_bytes < 2 || change->data_bytes < 2 * (size_t) u16(change->main))
-		return mismatch(change, "the record names fewer items than it says");
-	if (!set_items(change, page, change->data, u16(change->main), 0))
-		return MISMATCH;
-	truncate_line_pointers(page);
-	return CHANGED;
-}
+	enum { FREEZE_XVAC = 0x02, INVALID_XVAC = 0x04, FROZEN_XID = 2 };
+	const uint8_t *end = change->data + change->data_bytes;
+	size_t length;
 
-/*
- * xl_heap_freeze_page: the conflict horizon, nplans. Each plan says what its tuples' headers
- * become; after the plans come all tuples' numbers.
- */
-static enum outcome
-freeze_page(uint8_t *page, struct change *change)
-{
-	enum { PLAN = 12, FREEZE_XVAC = 0x02, INVALID_XVAC = 0x04, FROZEN_XID = 2 };
-	const uint8_t *plan = change->data, *end = plan + change->data_bytes, *number;
-	size_t plans, length;
-
-	if (change->main_bytes < 6)
-		return mismatch(change, "its main data is too short");
-	plans = u16(change->main + 4);
-	if (plans * PLAN > change->data_bytes)
-		return mismatch(change, "the record has fewer than %zu plans", plans);
-	number = plan + plans * PLAN;
 	for (; plans--; plan += PLAN)
 		for (uint32_t tuples = u16(plan + 10); tuples--; number += 2)
 		{
@@ -90,6 +63,101 @@ freeze_page(uint8_t *page, struct change *change)
 			put16(tuple + INFOMASK_AT, u16(plan + 6));
 		}
 	return CHANGED;
+}
+
+/*
+ * Version 16's xl_heap_prune: the conflict horizon, nredirected, ndead. The data: the redirected,
+ * the dead, the unused. Then tuples no longer pointed to go (heap_page_prune_execute).
+ */
+static enum outcome
+prune(uint8_t *page, struct change *change)
+{
+	const size_t count = change->data_bytes / 2;
+	const uint8_t *numbers = change->data;
+	size_t redirected, dead, listed;
+
+	if (change->main_bytes < 8)
+		return mismatch(change, "its main data is too short");
+	redirected = u16(change->main + 4);
+	dead = u16(change->main + 6);
+	listed = 2 * redirected + dead;
+	if (listed > count)
+		return mismatch(change, "the record names %zu items, not %zu", count, listed);
+	if (!set_pruned_items(change, page, (struct list){numbers, redirected},
+						  (struct list){numbers + 4 * redirected, dead},
+						  (struct list){numbers + 2 * listed, count - listed}))
+		return MISMATCH;
+	return repair_fragmentation(change, page);
+}
+
+/* Version 16's xl_heap_vacuum: nunused. Dead items had no tuple any more: nothing moves. */
+static enum outcome
+vacuum(uint8_t *page, struct change *change)
+{
+	if (change->main_bytes < 2 || change->data_bytes < 2 * (size_t) u16(change->main))
+		return mismatch(change, "the record names fewer items than it says");
+	if (!set_items(change, page, change->data, u16(change->main), 0))
+		return MISMATCH;
+	truncate_line_pointers(page);
+	return CHANGED;
+}
+
+/* Version 16's xl_heap_freeze_page: the conflict horizon, nplans. The data: plans, numbers. */
+static enum outcome
+freeze_page(uint8_t *page, struct change *change)
+{
+	size_t plans;
+
+	if (change->main_bytes < 6)
+		return mismatch(change, "its main data is too short");
+	plans = u16(change->main + 4);
+	if (plans * PLAN > change->data_bytes)
+		return mismatch(change, "the record has fewer than %zu plans", plans);
+	return freeze(page, change, change->data, plans, change->data + plans * PLAN);
+}
+
+/* Passes a count, which takes `header` bytes, and so many entries; false if the data ends first. */
+static bool
+take_list(const struct change *change, size_t *at, size_t header, size_t entry, struct list *list)
+{
+	if (change->data_bytes - *at < header)
+		return false;
+	*list = (struct list){change->data + *at + header, u16(change->data + *at)};
+	*at += header + list->count * entry;
+	return *at <= change->data_bytes;
+}
+
+/*
+ * From version 17, xl_heap_prune replaces those three: a reason, and flags that say which lists the
+ * data has (heap_xlog_deserialize_prune_and_freeze, heapdesc.c).
+ */
+static enum outcome
+prune_and_freeze(uint8_t *page, struct change *change)
+{
+	enum { CLEANUP_LOCK = 0x04, PLANS = 0x10, REDIRECTED = 0x20, DEAD = 0x40, UNUSED = 0x80 };
+	struct list plans = {0}, redirected = {0}, dead = {0}, unused = {0};
+	size_t at = 0;
+	uint8_t flags;
+
+	if (change->main_bytes < 2)
+		return mismatch(change, "its main data is too short");
+	flags = change->main[1];
+	if ((flags & PLANS && !take_list(change, &at, 4, PLAN, &plans)) ||
+		(flags & REDIRECTED && !take_list(change, &at, 2, 4, &redirected)) ||
+		(flags & DEAD && !take_list(change, &at, 2, 2, &dead)) ||
+		(flags & UNUSED && !take_list(change, &at, 2, 2, &unused)))
+		return mismatch(change, "the record ends within a list");
+	if (!set_pruned_items(change, page, redirected, dead, unused))
+		return MISMATCH;
+	if (redirected.count || dead.count || unused.count)
+	{
+		if (!(flags & CLEANUP_LOCK))
+			truncate_line_pointers(page);
+		else if (repair_fragmentation(change, page) == MISMATCH)
+			return MISMATCH;
+	}
+	return plans.count ? freeze(page, change, plans.numbers, plans.count, change->data + at)
+					   : CHANGED;
 }
 
 /*
@@ -188,11 +256,11 @@ redo_heap2(uint8_t *page, struct change *change)
 	switch (change->info & HEAP_OPERATION)
 	{
 		case HEAP2_PRUNE:
-			return prune(page, change);
+			return (change->prunes_and_freezes ? prune_and_freeze : prune)(page, change);
 		case HEAP2_VACUUM:
-			return vacuum(page, change);
+			return (change->prunes_and_freezes ? prune_and_freeze : vacuum)(page, change);
 		case HEAP2_FREEZE_PAGE:
-			return freeze_page(page, change);
+			return (change->prunes_and_freezes ? prune_and_freeze : freeze_page)(page, change);
 		case HEAP2_VISIBLE:
 			return visible(page, change);
 		case HEAP2_MULTI_INSERT:

@@ -10,9 +10,10 @@ struct change
 	const uint8_t *main, *data; /* the record's data, and the block's */
 	size_t main_bytes, data_bytes;
 	uint32_t xid;
-	int64_t blocks[2];		/* the page numbers of its blocks 0 and 1; -1: it has none */
-	uint8_t rmgr, info, id; /* id: of the block */
-	char why[112];			/* what does not fit */
+	int64_t blocks[2];		 /* the page numbers of its blocks 0 and 1; -1: it has none */
+	uint8_t rmgr, info, id;	 /* id: of the block */
+	bool prunes_and_freezes; /* see majors.py */
+	char why[112];			 /* what does not fit */
 };
 
 enum outcome {
