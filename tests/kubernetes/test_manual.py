@@ -7,9 +7,12 @@ import json
 import re
 from pathlib import Path
 
+import pytest
+
 MANUAL = (Path(__file__).parents[2] / "docs" / "kubernetes.md").read_text().replace("\\\n", "")
 
 
+@pytest.mark.heavy
 def test_the_aws_commands_make_a_serverless_instance(k8s):
     for command in re.findall(r"^\$ aws (.*)", MANUAL, re.MULTILINE):
         k8s.account().aws(command.replace("shop", "manual"))  # another test has a shop

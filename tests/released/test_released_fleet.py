@@ -134,6 +134,7 @@ def test_the_aws_cluster_is_described_and_answers(fleet: Fleet) -> None:
     ] == expected("aws")
 
 
+@pytest.mark.heavy
 def test_a_node_is_replaced(fleet: Fleet) -> None:
     """The following tests restore and verify what it has copied."""
     fleet.main.boreal("storage", "replace", "sn-3")

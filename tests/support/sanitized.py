@@ -39,7 +39,7 @@ def run_sanitized(name: str, call: str) -> None:
             env={
                 **os.environ,
                 "LD_PRELOAD": " ".join(map(_runtime, _RUNTIMES)),
-                # Stack traces and a large quarantine for Python's allocations take most of the time.
+                # Stack traces and a large quarantine for Python's allocations are slow.
                 "ASAN_OPTIONS": "detect_leaks=0:malloc_context_size=0:quarantine_size_mb=4",
                 "PYTHONMALLOC": "malloc",  # else small objects have no red zones
                 "UBSAN_OPTIONS": "halt_on_error=1",

@@ -7,6 +7,8 @@ that the fixture runs is left out.
 import json
 import re
 
+import pytest
+
 from tests.deploy.compose.stack import await_containers, whole
 from tests.deploy.manual import example, run_commands
 from tests.support.ports import free_ports
@@ -24,6 +26,7 @@ def test_the_first_commands(running):
     assert f"writer {running.cluster.writer()}" in said
 
 
+@pytest.mark.heavy
 def test_a_clone_without_the_runtime(running):
     cluster, (port,) = running.cluster, free_ports(1)
     clone, delete = example("make compose-clone")
@@ -36,6 +39,7 @@ def test_a_clone_without_the_runtime(running):
     assert "dev" not in cluster.boreal("clusters")
 
 
+@pytest.mark.heavy
 def test_serverless_instances(running):
     cluster = running.cluster
     run_commands(cluster, example("BOREAL_CAPACITY=0.5:16"))

@@ -35,6 +35,7 @@ def _is_supervised(cluster, name):
     return "lab.faults.supervisor" in docker("top", cluster.prefix + name)
 
 
+@pytest.mark.heavy
 def test_network_and_disk_faults_take_effect(running, tmp_path):
     running.cluster.experiment(str(FAULTS_FILE), f"--report={tmp_path}/report.html")
     check_effects(tmp_path / "report.html")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 
 import psycopg
+import pytest
 
 from tests.deploy.compose.stack import INSTANCES, Running, await_containers, described, whole
 from tests.deploy.composed import ComposedCluster
@@ -20,6 +21,7 @@ def _has_server(cluster: ComposedCluster) -> bool:
     return any("checkpointer" in docker("top", cluster.prefix + name) for name in INSTANCES)
 
 
+@pytest.mark.heavy
 def test_the_first_cluster_pauses_and_stops(running: Running) -> None:
     cluster, rds = running.cluster, running.cluster.account().client("rds")
     running.ledger.stop()

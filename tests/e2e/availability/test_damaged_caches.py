@@ -8,7 +8,12 @@ from tests.support.file_damage import garbled, halved, zeroed
 
 @pytest.mark.expects("restart", "failover")
 @pytest.mark.parametrize(
-    "damage", [zeroed, *(pytest.param(each, marks=pytest.mark.long) for each in (garbled, halved))]
+    "damage",
+    [
+        zeroed,
+        pytest.param(garbled, marks=pytest.mark.heavy),
+        pytest.param(halved, marks=pytest.mark.long),
+    ],
 )
 def test_up_rebuilds_them(cluster, damage):
     assert_caches_are_rebuilt(cluster, damage)

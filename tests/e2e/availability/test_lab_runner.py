@@ -124,6 +124,7 @@ def test_overlapping_faults_and_a_clone(cluster: LocalCluster, tmp_path: Path) -
 
 
 @pytest.mark.expects("restart", "failover")
+@pytest.mark.heavy
 def test_a_writer_is_cut_off_and_the_proxy_is_removed(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:
@@ -143,7 +144,7 @@ def test_a_writer_is_cut_off_and_the_proxy_is_removed(
         assert VARIABLE.encode() not in environment
 
 
-@pytest.mark.long
+@pytest.mark.heavy
 def test_flipped_bits_are_real_and_are_repaired(cluster: LocalCluster, tmp_path: Path) -> None:
     file = tmp_path / "bits.yaml"
     file.write_text(_FROZEN.replace("freeze", "flipped-bits"))

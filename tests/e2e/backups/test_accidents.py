@@ -18,7 +18,7 @@ from tests.support.waiting import until
 
 
 @pytest.mark.expects("restart")
-@pytest.mark.long
+@pytest.mark.heavy
 def test_a_reverted_fleet_is_refused_and_both_histories_can_be_restored():
     def error_with(text):
         until(lambda: text in fleet.entry().state.backup.error, f"the error {text!r}")

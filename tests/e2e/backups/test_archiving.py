@@ -272,9 +272,8 @@ def test_mysql_is_archived_across_a_crash_a_backtrack_and_a_snapshot():
 
 
 @pytest.mark.expects("restart")
-@pytest.mark.parametrize("interrupted", [False, pytest.param(True, marks=pytest.mark.long)])
-def test_wal_is_retained_up_to_a_limit_and_a_gap_ends_with_a_base_image(interrupted):
-    """To be `interrupted` by the end of the page processes, the image needs many parts."""
+@pytest.mark.heavy
+def test_wal_is_retained_up_to_a_limit_and_a_gap_ends_with_a_base_image():
     options = ("--page-copies=3", "--history-size=0", "--window=1s", "--retain-log-mib=16")
     with (
         archive_directory() as archive,
@@ -294,8 +293,9 @@ def test_wal_is_retained_up_to_a_limit_and_a_gap_ends_with_a_base_image(interrup
 
         for node in NODES:
             fleet.restart_with(node, "--backup-retention-mib=16")
-        rows = f"generate_series(1, {100_000 if interrupted else 100}) n"
-        fleet.query(f"create table wide as select repeat(md5(n::text), 30) from {rows}")
+        fleet.query(
+            "create table wide as select repeat(md5(n::text), 30) from generate_series(1, 1e5) n"
+        )
         await_restorable(fleet)
         state = fleet.entry().state
         with failing(fleet, archive):
@@ -308,11 +308,10 @@ def test_wal_is_retained_up_to_a_limit_and_a_gap_ends_with_a_base_image(interrup
             parts = len(
                 objects(archive.with_name(f"{archive.name}-aside"), state.volume_id, "parts")
             )
-        if interrupted:
-            until(lambda: len(objects(archive, state.volume_id, "parts")) > parts + 1, "an export")
-            for node in NODES:
-                for page_process in psutil.Process(fleet.pid(node)).children():
-                    page_process.kill()
+        until(lambda: len(objects(archive, state.volume_id, "parts")) > parts + 1, "an export")
+        for node in NODES:
+            for page_process in psutil.Process(fleet.pid(node)).children():
+                page_process.kill()
         await_restorable(fleet)
         before, after = windows(fleet)
         assert before.to_unix_us < in_gap < after.from_unix_us

@@ -314,6 +314,7 @@ def test_another_fleets_password_is_replaced_once(fleet, archive, new_fleet):
 
 
 @pytest.mark.expects("restart")
+@pytest.mark.heavy
 def test_the_new_fleet_is_backed_up_and_its_replicator_keeps_its_credentials(new_fleet, tmp_path):
     fleet, secret = new_fleet, "BOREAL_ARCHIVE_SECRET_ACCESS_KEY"
     processes = LocalProcesses(fleet.directory)

@@ -170,7 +170,7 @@ def test_a_restored_cluster_works_like_any_other(fleet, restored, name):
 # --- another fleet -------------------------------------------------------------------------------
 
 
-@pytest.mark.long
+@pytest.mark.heavy
 def test_a_restored_volume_is_rebuilt_and_passes_the_offline_check(fleet, archive, name):
     """Its lineage begins in earlier WAL segments than its WAL, with several writers."""
     fleet.boreal("create", name, "--retention=0")

@@ -86,6 +86,7 @@ def copies(outcome: dict[str, Any]) -> float:
     return float(outcome["shipped_bytes_per_transaction"] / outcome["wal_bytes_per_transaction"])
 
 
+@pytest.mark.heavy
 def test_it_measures_a_lone_server(disk: Path, tmp_path: Path) -> None:
     (alone,) = measure(disk, tmp_path, "--clients=2", "--systems=stock-alone")
     assert alone["system"] == "stock-alone"
@@ -175,7 +176,7 @@ def test_a_restart_that_no_client_notices_invalidates_the_run(disk: Path, tmp_pa
     assert list(disk.iterdir()) == []
 
 
-@pytest.mark.long
+@pytest.mark.heavy
 def test_an_interrupted_run_leaves_nothing(disk: Path) -> None:
     with subprocess.Popen(
         [*BENCH, "--systems=stock-alone", f"--dir={disk}"],

@@ -62,6 +62,7 @@ def await_serving(dev, names):
 
 
 @pytest.mark.expects("restart", "failover")
+@pytest.mark.heavy
 def test_create_add_remove_and_delete_survive_a_kill_at_each_step(cluster):
     cluster.query("insert into ledger values ('before', 1)")
     dev = LocalCluster(directory_of(cluster.directory, "dev"))

@@ -72,7 +72,7 @@ def readable(cluster: LocalCluster, *nodes: str) -> set[str]:
     return {place if place.startswith("pages") else place.split("/")[0] for place in found}
 
 
-@pytest.mark.long
+@pytest.mark.heavy
 def test_a_plain_cluster_can_be_read_on_its_disks() -> None:
     """Else the next test could not fail. Its fleet is as new as the encrypted one."""
     with local_cluster("--postgres=bundled") as cluster:

@@ -13,7 +13,10 @@ from lab.faults import disk_image
 from tests.support.command import BOREAL
 from tests.support.services import only_if
 
-pytestmark = [pytest.mark.timeout(900), pytest.mark.parametrize("engine", [POSTGRES, MYSQL])]
+pytestmark = [
+    pytest.mark.timeout(900),
+    pytest.mark.parametrize("engine", [POSTGRES, pytest.param(MYSQL, marks=pytest.mark.heavy)]),
+]
 
 _ACCIDENTS = """\
 cluster: {history-size: 1MB}

@@ -139,6 +139,7 @@ def rebuilds(cluster, stranded_at):
     assert DEAD in verified
 
 
+@pytest.mark.heavy
 def test_the_others_stay_flat_across_a_failover(cluster):
     with LedgerRun(cluster.dsn, "eviction") as client:
         client.progress(5)

@@ -356,6 +356,7 @@ def test_a_cutover_that_fails_or_is_interrupted_can_be_repeated(fleet, name, set
         rows(app, "call p()")
 
 
+@pytest.mark.heavy
 def test_an_interrupted_copy_starts_over_and_later_grants_arrive(fleet, name):
     with stock_mysql() as source, ThreadPoolExecutor(1) as pool:
         url = url_of(source)

@@ -219,6 +219,7 @@ def test_a_copy_that_differs_is_not_reported_as_a_success(fleet, source, name, s
     assert name not in fleet.boreal("clusters")
 
 
+@pytest.mark.heavy
 def test_large_tables_are_compared_while_the_cluster_takes_writes(
     fleet, source, name, small, monkeypatch
 ):
@@ -245,6 +246,7 @@ def test_large_tables_are_compared_while_the_cluster_takes_writes(
     assert "WARNING: it found tables that differ" in fleet.boreal("import", name, "--finish")
 
 
+@pytest.mark.heavy
 def test_after_a_schema_change_or_a_backtrack_only_abort_works(fleet, source, name, small):
     assert "say --yes" in fleet.boreal("import", name, "--from", small, check=False)
     result = import_json(fleet, name, "--from", small, "--yes")
@@ -313,6 +315,7 @@ def held_up(fleet, source, name, url):
                 process.kill()
 
 
+@pytest.mark.heavy
 def test_dropping_a_killed_import_cleans_up_the_source(fleet, source, name, small):
     with held_up(fleet, source, name, small) as process:
         process.kill()
@@ -346,6 +349,7 @@ def test_ctrl_c_and_sigterm_leave_nothing(fleet, source, name, small, number):
     assert name not in fleet.boreal("clusters")
 
 
+@pytest.mark.heavy
 def test_the_copy_starts_over_when_the_source_restarts(fleet, source, name, small):
     with held_up(fleet, source, name, small) as process:
         source.server.stop()

@@ -287,6 +287,7 @@ def past(postgres):
 
 
 @pytest.mark.expects("restart", "failover")
+@pytest.mark.heavy
 async def test_snapshot_restore_backtrack_and_a_paused_clone(page, fleet, past):
     await visit(page, "/snapshots")
     await expect(page.get_by_text("No continuous backup")).to_be_visible()

@@ -46,7 +46,7 @@ def major_of(cluster):
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.parametrize("major", [18, 17])
+@pytest.mark.parametrize("major", [18, pytest.param(17, marks=pytest.mark.heavy)])
 def test_data_survives_cold_reads_a_failover_and_a_clone(fleet, major):
     cluster = fleet
     if major == 17:

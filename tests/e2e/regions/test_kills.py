@@ -46,12 +46,17 @@ IN_CI = {
     "rejoin-sealing_tail-old-sn-1",
     "seeding-base_image-new-replicator",
 }
+HEAVY = {
+    "switchover-sealing-old-replicator",
+    "switchover-comparing-old-control",
+    "rejoin-comparing-new-db-1",
+}
 _tables = (f"kills_{number}" for number in itertools.count())
 
 
 def case(change, step, side, process):
     name = f"{change}-{step}-{side}-{process}".replace(" ", "_")
-    marks = () if name in IN_CI else pytest.mark.long
+    marks = () if name in IN_CI else pytest.mark.heavy if name in HEAVY else pytest.mark.long
     return pytest.param(step, side, process, id=name, marks=marks)
 
 

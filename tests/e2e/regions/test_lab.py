@@ -9,6 +9,8 @@ from __future__ import annotations
 import json
 import subprocess
 
+import pytest
+
 from lab.history import END, SNAPSHOT, from_lines
 from tests.support.command import BOREAL
 
@@ -29,6 +31,7 @@ expectations:
 """
 
 
+@pytest.mark.heavy
 def test_the_commits_of_a_partitioned_primary_are_in_its_snapshot(tmp_path):
     (file := tmp_path / "partition.yaml").write_text(_PARTITION)
     command = (BOREAL, "experiment", "run", str(file), f"--report={tmp_path / 'run.html'}")

@@ -58,8 +58,8 @@ def test_a_running_cluster_changes_its_range_and_mixes_instances(shop):
         until(lambda: reported(shop) == {"db-1": 3, "db-2": None}, "the new range")
         assert " ACUs " in shop.boreal("status")
         assert json.loads(shop.boreal("capacity", "--json"))["instances"] == [
-            {"name": "db-1", "serverless": True, "capacity_acu": ANY},
-            {"name": "db-2", "serverless": False, "capacity_acu": 2},
+            {"name": "db-1", "identifier": "db-1", "serverless": True, "capacity_acu": ANY},
+            {"name": "db-2", "identifier": "db-2", "serverless": False, "capacity_acu": 2},
         ]
         shop.boreal("capacity", "--instance=db-2", "serverless")
         until(lambda: reported(shop) == {"db-1": 3, "db-2": 3}, "db-2 to be serverless")
@@ -72,6 +72,7 @@ def test_a_running_cluster_changes_its_range_and_mixes_instances(shop):
     assert "only while mixed has a capacity range" in refusal
 
 
+@pytest.mark.heavy
 def test_the_first_cluster_pauses_at_0_and_keeps_its_range_while_down():
     with local_cluster("--readers=0", "--capacity=0:2") as main:
         assert main.entry().spec.pause_after_s == 300

@@ -419,6 +419,7 @@ def binlogs(cluster):
     return [name for name, *_ in cluster.query("show binary logs")]
 
 
+@pytest.mark.heavy
 async def test_binlogs_are_held_through_a_failover_but_not_in_a_clone(two):
     cluster = two.cluster
     two.run("flush binary logs")
