@@ -319,7 +319,8 @@ def major_of(options: UpOptions, before: ClusterConfig | None) -> int:
     fixed = before or (
         cluster.load(options.secondary_of.absolute()) if options.secondary_of else None
     )
-    asked = chosen_major(options.engine or (fixed and fixed.engine), options.engine_version)
+    engine = options.engine or (fixed.engine if fixed else None)
+    asked = chosen_major(engine, options.engine_version)
     if fixed and options.engine_version and asked != fixed.major:
         raise BadUsage(
             f"{'this cluster' if before else 'its primary'} runs PostgreSQL "
