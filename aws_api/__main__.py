@@ -33,7 +33,7 @@ from aws_api.wire.server import application
 from boreal.access_keys import AccessKeys
 from boreal.client.control import RemoteCluster, connect
 from boreal.engines import MYSQL, POSTGRES
-from boreal.engines.postgres.majors import MAJORS
+from boreal.engines.majors import MAJORS
 from boreal.errors import BadUsage, BorealError, NotNow, UnknownOutcome, Unreachable
 from boreal.local import aws, cluster
 from boreal.local import warehouse as local_warehouse

@@ -10,10 +10,9 @@ from pathlib import Path
 from boreal import libraries
 from boreal.accounts import Account
 from boreal.capacity import STEP_ACU, CapacityRange
-from boreal.engines import MYSQL, POSTGRES
+from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.engines.mysql import installation as mysql_installation
 from boreal.engines.postgres import installation as postgres_installation
-from boreal.engines.postgres import majors
 from boreal.engines.versions import chosen_major, is_version, release_of
 from boreal.errors import BadUsage
 from boreal.local import (

@@ -88,7 +88,7 @@ RUN set -eu; \
     python3 -m compileall -q -j 0 /opt/boreal/lib; \
     /opt/boreal/bin/python3 -c 'from pathlib import Path; \
 from boreal.engines.postgres.binaries import find_binaries; \
-from boreal.engines.postgres.majors import MAJORS; \
+from boreal.engines.majors import MAJORS; \
 from compute_node.engines.postgres import extension, shim; \
 engine = Path("/opt/boreal/engine"); find_binaries(engine); \
 [(shim.install(engine, each), extension.install(engine, each)) for each in MAJORS.values()]; \

@@ -22,8 +22,8 @@ from aws_api.engines.interface import (
     WrongPassword,
 )
 from boreal.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_SETTING
-from boreal.engines import POSTGRES
-from boreal.engines.postgres import majors, settings
+from boreal.engines import POSTGRES, majors
+from boreal.engines.postgres import settings
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.installation import BUNDLED
 from boreal.engines.postgres.trial_start import Setting

@@ -12,8 +12,8 @@ from __future__ import annotations
 from importlib import import_module
 from typing import Final, Protocol
 
+from boreal.engines import majors
 from boreal.engines.interface import Engine
-from boreal.engines.postgres import majors
 from boreal.errors import MalformedRequest
 
 POSTGRES: Final = "postgres"

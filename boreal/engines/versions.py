@@ -5,8 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from boreal.engines import MYSQL, POSTGRES
-from boreal.engines.postgres import majors
+from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.errors import BadUsage
 from boreal.names import ENGINE_TITLES
 

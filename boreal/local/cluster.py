@@ -12,8 +12,7 @@ from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Any
 
-from boreal.engines import POSTGRES
-from boreal.engines.postgres import majors
+from boreal.engines import POSTGRES, majors
 from boreal.errors import BadUsage, NotNow
 from boreal.files import make_directory, write_atomic
 from boreal.local import prometheus

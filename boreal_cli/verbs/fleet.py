@@ -8,8 +8,8 @@ import click
 
 from boreal.capacity import CapacityRange
 from boreal.client.durations import Duration, Timeout
+from boreal.engines import majors
 from boreal.engines.mysql.installation import MYSQL_HELP, MYSQL_VARIABLE
-from boreal.engines.postgres import majors
 from boreal.engines.postgres.installation import POSTGRES_HELP, SYSTEM
 from boreal.errors import BadUsage
 from boreal.local import cluster

@@ -117,7 +117,7 @@ def _local_address(
 
 
 def _exec_postgres_client(login: Login, name: str, arguments: Sequence[str]) -> NoReturn:
-    from boreal.engines.postgres import majors
+    from boreal.engines import majors
     from boreal.engines.postgres.installation import client_program
 
     program = str(client_program(name, majors.numbered(login.major)))

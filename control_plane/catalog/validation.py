@@ -8,8 +8,7 @@ from copy import deepcopy
 from typing import Final
 
 from boreal.archive.url import check_url
-from boreal.engines import POSTGRES
-from boreal.engines.postgres import majors
+from boreal.engines import POSTGRES, majors
 from boreal.errors import BadUsage
 from boreal.instance_size import Size
 from boreal.maintenance import Window

@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from boreal.engines import POSTGRES
-from boreal.engines.postgres import majors
-from boreal.engines.postgres.installation import BUNDLED
+from boreal.engines import POSTGRES, majors
 from boreal.engines.versions import release_of
 from boreal.errors import BadUsage
+from boreal.local.builds import BUNDLED
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild
 
 _FIXED = "the instances of this fleet run the database server that they were started with"

@@ -6,7 +6,7 @@ from functools import cached_property
 
 from boreal.engines import MYSQL
 from boreal.engines.interface import Engine, LogFormat, PageFormat, Redo, SettingRules
-from boreal.engines.postgres.majors import DEFAULT
+from boreal.engines.majors import DEFAULT
 
 
 class MysqlEngine:

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from boreal import cached_files
 from boreal.accounts import Account
+from boreal.engines.majors import DEFAULT, Major
 from boreal.engines.postgres.installation import (
     BUNDLED,
     Content,
@@ -28,7 +29,6 @@ from boreal.engines.postgres.installation import (
     obtain,
     vector_for,
 )
-from boreal.engines.postgres.majors import DEFAULT, Major
 from boreal.errors import BadUsage, ProcessFailed
 
 TOOL_TIMEOUT_S = 600.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cached_property
 
 from boreal.engines.interface import Engine, LogFormat, PageFormat, Redo, SettingRules
-from boreal.engines.postgres.majors import DEFAULT, MAJORS, Major
+from boreal.engines.majors import DEFAULT, MAJORS, Major
 
 
 class PostgresEngine:

@@ -19,10 +19,10 @@ from importlib import util
 from pathlib import Path
 
 from boreal.cached_files import needs_check
-from boreal.engines import POSTGRES
+from boreal.engines import POSTGRES, majors
 from boreal.engines.downloads import cached_download, image_home
-from boreal.engines.postgres import extensions, majors
-from boreal.engines.postgres.majors import DEFAULT, Major
+from boreal.engines.majors import DEFAULT, Major
+from boreal.engines.postgres import extensions
 from boreal.engines.versions import POSTGIS, check_major, is_version, release_of, version_of
 from boreal.errors import BadUsage
 

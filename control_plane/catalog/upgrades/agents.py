@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from boreal.engines.postgres import majors
+from boreal.engines import majors
 from boreal.errors import BadUsage
 from boreal.rpc.generated.catalog_pb2 import EngineBuild, InstanceSpec, Placement
 from boreal.rpc.generated.control_pb2 import ComputeHeartbeatRequest

@@ -7,7 +7,7 @@ the control file, replication slots and the extension.
 import psycopg
 import pytest
 
-from boreal.engines.postgres.majors import MAJORS
+from boreal.engines.majors import MAJORS
 from boreal.local.cluster import directory_of
 from tests.e2e.local import LocalCluster, local_cluster
 from tests.support.waiting import until

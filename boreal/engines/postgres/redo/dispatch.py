@@ -11,7 +11,7 @@ import struct
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from boreal.engines.postgres.majors import DEFAULT, Major
+from boreal.engines.majors import DEFAULT, Major
 from boreal.engines.postgres.pages.layout import is_zero
 from boreal.engines.postgres.redo import Step, brin, btree, generic, gin, gist, native, seq, spgist
 from boreal.engines.postgres.redo import hash as hash_index

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from boreal.engines.interface import EntryKind, IndexWriter
+from boreal.engines.majors import DEFAULT, Major
 from boreal.engines.native_redo import BatchRedo, SegmentAt
-from boreal.engines.postgres.majors import DEFAULT, Major
 from boreal.engines.postgres.pages import visibility
 from boreal.engines.postgres.redo import BlockRedo, Step
 from boreal.engines.postgres.redo.native import batch_redo

@@ -14,7 +14,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterator
 
-from boreal.engines.postgres.majors import WAL_MAGICS
+from boreal.engines.majors import WAL_MAGICS
 from boreal.engines.postgres.wal.record import INFO_MASK, RECORD_HEADER
 from boreal.engines.postgres.wal.rmgr import Rmgr, XlogInfo
 from boreal.engines.postgres.wal.stream import MAX_RECORD_BYTES

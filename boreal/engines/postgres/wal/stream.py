@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import google_crc32c
 
-from boreal.engines.postgres.majors import DEFAULT, WAL_MAGICS
+from boreal.engines.majors import DEFAULT, WAL_MAGICS
 from boreal.engines.postgres.wal.record import INFO_MASK, RECORD_HEADER
 from boreal.engines.postgres.wal.rmgr import Rmgr, XlogInfo
 from boreal.errors import CorruptWal

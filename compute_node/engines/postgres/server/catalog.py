@@ -19,7 +19,7 @@ from typing import Self, cast
 
 from psycopg import sql
 
-from boreal.engines.postgres.majors import Major
+from boreal.engines.majors import Major
 from boreal.observability import logs
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.postgres.names import DATABASE

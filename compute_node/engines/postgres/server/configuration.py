@@ -12,8 +12,8 @@ from types import MappingProxyType
 import psutil
 
 from boreal.capacity import STEP_ACU, CapacityRange, size_of
+from boreal.engines.majors import Major
 from boreal.engines.postgres.binaries import PostgresBinaries
-from boreal.engines.postgres.majors import Major
 from boreal.engines.postgres.settings import (
     CONNECTION_LIMIT,
     LEAST,

@@ -19,7 +19,7 @@ from typing import Protocol, cast
 
 import psycopg
 
-from boreal.engines.postgres.majors import DEFAULT, Major
+from boreal.engines.majors import DEFAULT, Major
 from boreal.engines.postgres.wal import HEAP_OPERATION_MASK, Heap2Info, Rmgr, WalDecoder, WalRecord
 from boreal.observability import logs
 from boreal.types import Lsn, format_lsn, parse_lsn

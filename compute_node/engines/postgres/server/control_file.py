@@ -10,7 +10,7 @@ import struct
 
 import google_crc32c
 
-from boreal.engines.postgres.majors import DEFAULT, MAJORS, Major
+from boreal.engines.majors import DEFAULT, MAJORS, Major
 from boreal.errors import CorruptData
 from boreal.types import Lsn, Timeline
 

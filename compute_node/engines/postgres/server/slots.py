@@ -20,7 +20,7 @@ from pathlib import Path
 
 import google_crc32c
 
-from boreal.engines.postgres.majors import MAJORS
+from boreal.engines.majors import MAJORS
 from boreal.errors import CorruptData
 from boreal.types import Lsn
 

@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path
 
 from boreal import libraries
-from boreal.engines.postgres.majors import DEFAULT, Major
+from boreal.engines.majors import DEFAULT, Major
 from boreal.errors import BadUsage
 
 SOCKET_VARIABLE = "BOREAL_PAGE_SOCKET"

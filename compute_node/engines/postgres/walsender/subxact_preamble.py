@@ -34,7 +34,7 @@ from typing import Self
 
 import google_crc32c
 
-from boreal.engines.postgres.majors import DEFAULT
+from boreal.engines.majors import DEFAULT
 from boreal.engines.postgres.wal import Rmgr
 from boreal.engines.postgres.wal.decoder import record_at
 from boreal.engines.postgres.wal.record import RECORD_HEADER

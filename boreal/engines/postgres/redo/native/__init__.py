@@ -10,8 +10,8 @@ import ctypes
 from enum import IntEnum
 
 from boreal import libraries
+from boreal.engines.majors import DEFAULT, Major
 from boreal.engines.native_redo import BatchRedo, SegmentAt
-from boreal.engines.postgres.majors import DEFAULT, Major
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
 from boreal.types import PAGE_BYTES
 
