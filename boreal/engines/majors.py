@@ -40,6 +40,8 @@ class Major:
     """What instances set in addition."""
     master_grants: tuple[str, ...] = ()
     """The roles and settings that `rds_superuser` gets beyond those of 16, as GRANT names them."""
+    admin_settings: tuple[str, ...] = ()
+    """Defaults of Boreal's own role, for settings that 16 lacks. They outrank a database's."""
 
 
 _GRANTS_OF_17: Final = ("pg_maintain", "set on parameter event_triggers")
@@ -71,6 +73,7 @@ MAJORS: Final = {
             prunes_and_freezes=True,
             settings={"io_combine_limit": "1"},  # see extension/placeholders.c
             master_grants=_GRANTS_OF_17,
+            admin_settings=("transaction_timeout = 0",),
         ),
         Major(
             number=18,
@@ -86,6 +89,7 @@ MAJORS: Final = {
             # The shim must see every read, and in the process that waits for it.
             settings={"io_combine_limit": "1", "io_method": "sync"},
             master_grants=(*_GRANTS_OF_17, "pg_signal_autovacuum_worker"),
+            admin_settings=("transaction_timeout = 0",),
         ),
     )
 }
@@ -94,6 +98,11 @@ DEFAULT: Final = MAJORS[16]
 WAL_MAGICS: Final = frozenset(each.wal_magic for each in MAJORS.values())
 LISTED: Final = f"{', '.join(map(str, [*MAJORS][:-1]))} and {max(MAJORS)}"
 """For messages."""
+NO_TRANSACTION_TIMEOUT: Final = (
+    "select pg_catalog.set_config('transaction_timeout', '0', false) "
+    "where pg_catalog.current_setting('transaction_timeout', true) is not null"
+)
+"""For a new session on any major. As an option of the login, 16 would refuse the name."""
 
 
 def numbered(number: int) -> Major:

@@ -7,6 +7,7 @@ from typing import Any, Final, Self
 import psycopg
 
 from boreal.engines import POSTGRES
+from boreal.engines.majors import NO_TRANSACTION_TIMEOUT
 from boreal.engines.postgres.table_checksum import SETTINGS
 from boreal.errors import BorealError, Failed, NotNow, Refused, Unreachable
 from boreal.names import DATABASES
@@ -103,6 +104,7 @@ class PostgresInstance:
                     autocommit=True,
                     prepare_threshold=None,
                 )
+                await connection.execute(NO_TRANSACTION_TIMEOUT)
             except psycopg.Error as error:
                 kind = Unreachable if self._connection is None else Refused
                 reason = str(error).partition("\n")[0]

@@ -92,7 +92,7 @@ def add(
 
 def _prepare_fleet(config: ClusterConfig, record: GlobalCluster) -> None:
     if record.engine:
-        installation = replace(config, engine=record.engine).installation
+        installation = replace(config, engine=record.engine, major=record.major).installation
         check_prerequisites(record.engine, installation, config.fleet.engine_dir)
     if record.encrypted:
         with cluster.locked(config.fleet.directory):

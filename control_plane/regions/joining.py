@@ -5,6 +5,7 @@ from __future__ import annotations
 from copy import deepcopy
 from dataclasses import replace
 
+from boreal.engines import majors
 from boreal.errors import BadUsage, MalformedRequest, NotNow
 from boreal.regions import SAME_REGION
 from boreal.rpc.generated import regions_pb2
@@ -100,6 +101,12 @@ class Joining:
     def _check_joinable(self, record: regions_pb2.GlobalCluster, spec: ClusterSpec) -> None:
         region, linked = self._place_in(record)
         records.check_joinable(record, region, spec.engine, linked)
+        if spec.major != record.major:  # a fleet's first cluster has its major from the start
+            number = majors.numbered(record.major).number
+            raise BadUsage(
+                f"{record.name} runs PostgreSQL {number}, and {spec.name} another major version. "
+                f"Create this region again with BOREAL_ENGINE_VERSION={number}"
+            )
         if (member := self._members.find(record.uid, region)) is not None:
             raise BadUsage(
                 f"{record.name} has its member {member.entry.spec.name} in {self.region}; a "

@@ -8,6 +8,7 @@ from pathlib import Path
 from subprocess import SubprocessError
 
 from boreal.engines.downloads import image_versions
+from boreal.engines.versions import version_of
 from boreal.errors import BadUsage, BorealError
 from boreal.local import builds
 from boreal.rpc.generated.catalog_pb2 import EngineBuild
@@ -28,7 +29,7 @@ class ImageBuilds(Builds):
         bundled = builds.BUNDLED_VERSIONS
         added = ((engine, version) for engine in bundled for version in image_versions(engine))
         self._known = [
-            EngineBuild(engine=engine, version=version, source=version)
+            EngineBuild(engine=engine, version=version_of(version), source=version)
             for engine, version in (*bundled.items(), *added)
         ]
 

@@ -84,7 +84,7 @@ def describe(state: GlobalClusterState, local: Cluster | None) -> dict[str, Any]
         "GlobalClusterResourceId": names.resource_id("cluster", record.uid),
         "Status": _STATUSES.get(state.change, AVAILABLE),
         "Engine": engine.name,
-        "EngineVersion": engine.default_version,
+        "EngineVersion": engine.family_in_catalog(record.major).versions[-1],
         LIFECYCLE: "open-source-rds-extended-support",
         "StorageEncrypted": record.encrypted,
         **options_of(record),

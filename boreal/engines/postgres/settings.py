@@ -92,7 +92,7 @@ _RESERVED: Mapping[str, str] = MappingProxyType(
         # From PostgreSQL 17 or 18:
         **dict.fromkeys(("io_method", "io_combine_limit", "file_copy_method"), _READS),
         "extension_control_path": _PATHS,
-        "summarize_wal": _WAL,
+        **dict.fromkeys(("summarize_wal", "idle_replication_slot_timeout"), _WAL),
         "sync_replication_slots": "the volume stores logical slots, so they survive a failover",
         "synchronized_standby_slots": _COMMITS,
         "superuser_reserved_connections": _AGENT_SESSIONS,

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from boreal.engines import majors
+from boreal.engines.versions import version_of
 from boreal.errors import BadUsage
 from boreal.rpc.generated.catalog_pb2 import EngineBuild, InstanceSpec, Placement
 from boreal.rpc.generated.control_pb2 import ComputeHeartbeatRequest
@@ -47,7 +48,7 @@ def as_reported(entry: Entry, seen: Observed) -> Observed:
     spec, versions = entry.spec, running_versions(entry)
     external = {each.name for each in spec.instances if each.external}
     alive = external.intersection(entry.service.maybe_alive())
-    assigned = {each.name: each.build or spec.build.source for each in spec.instances}
+    assigned = {each.name: version_of(each.build or spec.build.source) for each in spec.instances}
     return replace(
         seen,
         started=seen.started | alive,

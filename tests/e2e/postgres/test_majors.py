@@ -110,3 +110,28 @@ def test_one_command_adds_postgis(fleet):
     assert fleet.query("select gis.st_srid(gis.st_transform(gis.st_point(7, 51, 4326), 3857))") == [
         (3857,)
     ]
+
+
+def test_a_transaction_timeout_ends_no_session_of_boreal(fleet):
+    with fleet.connect() as session:
+        session.execute("alter database postgres set transaction_timeout = '1ms'")
+        try:
+            assert fleet.take_bundle()
+        finally:
+            session.execute("alter database postgres reset transaction_timeout")
+
+
+def test_the_warehouse_leaves_out_a_virtual_column_instead_of_showing_nulls(fleet):
+    def copied():
+        return fleet.boreal("warehouse sql", "--csv", "select * from twice order by 1", check=False)
+
+    fleet.query("drop table if exists t, v")
+    fleet.query(
+        "create table twice (id int primary key, b int generated always as (id * 2), c int)"
+    )
+    fleet.query("insert into twice (id, c) values (1, 5)")
+    fleet.boreal("integration create")
+    fleet.query("insert into twice (id, c) values (2, 6)")
+    until(lambda: "\n2," in copied(), "the second row")
+    assert copied() == "id,c\n1,5\n2,6\n"
+    fleet.boreal("integration drop", "--yes")

@@ -11,6 +11,7 @@ from typing import Final, Self
 import psycopg
 from psycopg import pq
 
+from boreal.engines.majors import NO_TRANSACTION_TIMEOUT
 from boreal.errors import EngineError, Unreachable
 from boreal.load_aware_timeout import stretched_s
 from warehouse.interfaces import Access
@@ -66,7 +67,7 @@ class Connection:
             )
         connection = cls(session, access.volume)
         try:
-            await connection.query(_FORMATS)
+            await connection.query(f"{_FORMATS}; {NO_TRANSACTION_TIMEOUT}")
         except BaseException:
             connection.close()
             raise

@@ -150,7 +150,8 @@ list_columns(Oid relation)
 	{
 		Form_pg_attribute column = ROW(Form_pg_attribute, lfirst(cell));
 
-		if (column->attnum > 0 && !column->attisdropped)
+		/* A virtual generated column, from 18, is null in every tuple. */
+		if (column->attnum > 0 && !column->attisdropped && column->attgenerated != 'v')
 			columns = lappend(columns, column);
 	}
 	return columns;

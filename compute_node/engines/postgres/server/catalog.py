@@ -156,6 +156,7 @@ def new_volume_sql(password: str, major: Major) -> list[str]:
         f"create role {MASTER} login createdb createrole password {literal}",
         f"alter database {DATABASE} owner to {MASTER}",
         *(f"grant {each} to {MANAGERS}" for each in major.master_grants),
+        *(f"alter role {ADMIN} set {each}" for each in major.admin_settings),
         *volume_sql(CatalogVersion()),
     ]
 

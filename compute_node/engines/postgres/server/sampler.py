@@ -44,8 +44,8 @@ _SESSIONS: Final = f"""
     from pg_stat_activity
     where state in ('active', 'fastpath function call') and usename is distinct from '{ADMIN}'
         and wait_event_type is distinct from 'Activity'
-        and wait_event is distinct from 'WalSenderWaitForWAL'"""  # noqa: S608
-"""A walsender counts as active while it waits for more WAL."""
+        and lower(wait_event) is distinct from 'walsenderwaitforwal'"""  # noqa: S608
+"""A walsender counts as active while it waits for more WAL. 17 changed that event's case."""
 
 _AURORA_WAITS: Final = {("IPC", "SyncRep"): ("IO", "XactSync")}
 """The agent is the synchronous standby, so that wait is for the write quorum."""
