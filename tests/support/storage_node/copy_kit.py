@@ -37,6 +37,7 @@ class _Redo(PostgresRedo):
 
 ENGINE = SimpleNamespace(
     name="history",
+    wal_magic=engines.lookup().wal_magic,
     log=engines.lookup().log,
     pages=engines.lookup().pages,
     redo=_Redo(HistoryRedo()),

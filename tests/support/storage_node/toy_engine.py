@@ -40,6 +40,7 @@ class ToyRedo:
 _FRAMING = engines.lookup().log
 ENGINE = SimpleNamespace(
     name="toy",
+    wal_magic=engines.lookup().wal_magic,
     log=SimpleNamespace(
         **{name: getattr(_FRAMING, name) for name in _FRAMING.__all__}
         | {"index_decoder": lambda start, _on_batch: _FRAMING.decoder(start)}
