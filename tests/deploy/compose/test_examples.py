@@ -58,6 +58,7 @@ def test_break_it(running):
     whole(running.cluster)
 
 
+@pytest.mark.heavy
 def test_a_clone_gets_a_serverless_reader(cluster):
     _up, *commands, drop = example("--db-instance-identifier dev-reader")
     run_commands(cluster, commands)

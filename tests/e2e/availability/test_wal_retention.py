@@ -6,6 +6,8 @@ each node's WAL starts.
 
 from __future__ import annotations
 
+import pytest
+
 from boreal.types import WAL_SEGMENT_BYTES
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import LocalCluster
@@ -13,6 +15,7 @@ from tests.e2e.wal import go_on, moved_past, scl, starts
 from tests.support.waiting import until
 
 
+@pytest.mark.heavy
 def test_wal_is_collected_once_it_is_unneeded_and_not_before(cluster: LocalCluster) -> None:
     def most_kept_bytes() -> int:
         return max(node["log_kept_bytes"] for node in cluster.status()["storage"])

@@ -90,6 +90,7 @@ def test_nothing_can_be_read_of_an_encrypted_one(encrypted: LocalCluster) -> Non
     assert readable(encrypted) == set()
 
 
+@pytest.mark.heavy
 def test_it_starts_again_with_the_key_kept_elsewhere(
     encrypted: LocalCluster, tmp_path: Path
 ) -> None:
@@ -149,6 +150,7 @@ def test_a_node_without_the_right_key_says_so_and_touches_nothing(encrypted: Loc
     whole(encrypted)
 
 
+@pytest.mark.heavy
 def test_the_pages_are_right_and_unreadable_after_all_that(encrypted: LocalCluster) -> None:
     assert "0  pages differ" in encrypted.boreal("verify")
     assert readable(encrypted) == set()

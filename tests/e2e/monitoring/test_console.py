@@ -369,6 +369,7 @@ def managed(account):
     return name
 
 
+@pytest.mark.heavy
 async def test_with_only_the_apis(browser, fleet, account, managed):
     config = fleet.config
     remote = (

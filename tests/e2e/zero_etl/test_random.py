@@ -212,6 +212,7 @@ def source(request):
     ],
     indirect=["source"],
 )
+@pytest.mark.heavy
 def test_both_sides_end_equal_and_every_sum_is_conserved(fleet, account, source, seed, chosen):
     engine = source.config.engine
     name = f"random-{engine}-{seed}"
