@@ -84,10 +84,8 @@ def as_ordinary_user(home):
 
 
 def install_the_warehouse_as_advised(user):
-    create = ("boreal", "integration", "create")
-    refused = subprocess.run(create, capture_output=True, text=True, check=False, **user)
-    assert refused.returncode == 2
-    run(*shlex.split(refused.stderr.partition("install them with: ")[2]), "--no-compile", **user)
+    advice = "from boreal.extras import install_command; print(install_command('warehouse'))"
+    run(*shlex.split(run("python", "-c", advice, **user)), "--no-compile", **user)
 
 
 @pytest.fixture(scope="module", params=[wheel, pytest.param(git_url, marks=pytest.mark.long)])
@@ -115,6 +113,10 @@ def test_an_installed_boreal_has_its_extensions_and_runs_the_tutorial(user):
         )
         assert "32|2|t" in run("boreal", "psql", "--", "-At", "-c", query, **user)
         run_page("tutorial.md", **user)
+        create = ("boreal", "integration", "create")
+        refused = subprocess.run(create, capture_output=True, text=True, check=False, **user)
+        assert refused.returncode == 2
+        assert "install them with: " in refused.stderr
     finally:
         run("boreal", "down", **user)
     assert list(user["cwd"].glob(".cache/boreal/postgresql-16*/bin/postgres"))
