@@ -26,7 +26,10 @@ def ranged(fleet):
         yield cluster
 
 
+@pytest.mark.expects("restart", matching="a setting is lower than on the writer")
 def test_a_new_range_shows_in_cloudwatch_for_each_second(account, ranged):
+    """A small clone restarts once if it replays the WAL that raised its source's settings."""
+
     def capacity():
         return metrics.points("ServerlessDatabaseCapacity", since, period=1)
 
