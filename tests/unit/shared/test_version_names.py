@@ -1,4 +1,4 @@
-"""Goal: a version's name is told from a directory, and `+postgis` is never dropped silently."""
+"""Goal: version names are distinguished from directories, and `+postgis` is never ignored."""
 
 import pytest
 
