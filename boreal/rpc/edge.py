@@ -51,10 +51,14 @@ class Keepalive:
     """TCP_USER_TIMEOUT. The peer's kernel acknowledges for a slow process too, until its receive
     buffer is full.
     """
+    transparent_retries: bool = True
+    """Whether gRPC repeats a call that the server has not seen. If the server stops just after the
+    handshake, that can spin on the dead connection until the call's deadline.
+    """
 
 
 DEFAULT_KEEPALIVE = Keepalive()
-FAILOVER_KEEPALIVE = Keepalive(ask_after_ms=1200, unacknowledged_ms=700)
+FAILOVER_KEEPALIVE = Keepalive(ask_after_ms=1200, unacknowledged_ms=700, transparent_retries=False)
 """For a client on which a failover depends: a machine that loses power sends no TCP reset. Its
 requests must be small and safe to repeat. The ping is for a long poll, which sends nothing else.
 """
@@ -330,6 +334,7 @@ def open_channel(
     options = connection_options(keepalive, bulk=bulk)
     # The peer of an unused connection may lose power, and return at another address.
     options.append(("grpc.keepalive_permit_without_calls", 1))
+    options.append(("grpc.enable_retries", int(keepalive.transparent_retries)))
     if identity is None:
         return aio.insecure_channel(address, options=options)
     options.append(("grpc.ssl_target_name_override", PEER_NAME))

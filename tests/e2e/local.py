@@ -50,17 +50,22 @@ class LocalCluster:
         self.port = ports.free_ports(1)[0]
 
     def boreal(self, *arguments: str, timeout_s: float = TIMEOUT_S, check: bool = True) -> str:
-        """Run one `boreal` command on this cluster; return what it printed."""
+        """Run one `boreal` command on this cluster; return what it printed.
+
+        A successful `--json` gives only standard output: a slow command also shows its progress.
+        """
         verb, *rest = arguments
         expect(*_provoked_by(verb, rest))
         fleet_logs.open_new()
         done = self._run([*verb.split(), f"--data-dir={self.directory}", *rest], timeout_s)
+        printed = done.stdout + (done.stderr or "")
         if check and done.returncode != 0:
-            raise AssertionError(f"boreal {' '.join(arguments)} failed:\n{done.stdout}")
-        return done.stdout
+            raise AssertionError(f"boreal {' '.join(arguments)} failed:\n{printed}")
+        return printed if done.returncode else done.stdout
 
     def _run(self, arguments, timeout_s):
-        return run_boreal(*arguments, merged=True, timeout_s=timeout_s)
+        merged = "--json" not in arguments or arguments[0] == "import"  # its tests read both
+        return run_boreal(*arguments, merged=merged, timeout_s=timeout_s)
 
     def up(self, *options: str) -> None:
         """Start it, or what is missing of it."""
