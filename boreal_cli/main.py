@@ -14,6 +14,7 @@ from boreal_cli.local_verbs import LOCAL_VERBS
 from boreal_cli.verbs import (
     aws,
     backups,
+    blue_green,
     capacity,
     clusters,
     console,
@@ -78,6 +79,7 @@ _SECTIONS = {
     "Instances": (
         *(instances.add_reader, instances.remove_reader, instances.failover, capacity.capacity),
         *(settings.settings, upgrades.engines, upgrades.upgrade, upgrades.maintenance),
+        blue_green.blue_green,
     ),
     "Clusters": (clusters.clusters, clusters.create, clusters.clone, clusters.drop, quota.quota),
     "History and backups": (

@@ -324,7 +324,8 @@ def major_of(options: UpOptions, before: ClusterConfig | None) -> int:
         raise BadUsage(
             f"{'this cluster' if before else 'its primary'} runs PostgreSQL "
             f"{majors.numbered(fixed.major).number}. For another major version, "
-            f"use `boreal create NAME --engine-version {options.engine_version}`"
+            f"use `boreal create NAME --engine-version {options.engine_version}`, or `boreal "
+            "upgrade --allow-major-version-upgrade`"
         )
     return fixed.major if fixed else asked
 

@@ -1,9 +1,10 @@
-"""A cluster's minor version upgrade: available, scheduled, under way or rolled back. Pure."""
+"""A cluster's upgrade: available, scheduled, under way or rolled back. Pure."""
 
 from __future__ import annotations
 
 from typing import Final
 
+from boreal.client.upgrades import is_major
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, Upgrade
 from boreal_console import actions
 from boreal_console.fleet import Fleet
@@ -13,6 +14,8 @@ from boreal_console.nodes import IDLE, WARNING, Node, notice, offer
 _BEGUN: Final = {
     Upgrade.CHECKING: "being checked",
     Upgrade.APPLYING: "under way",
+    Upgrade.CONVERTING: "under way",
+    Upgrade.STARTING: "under way",
     Upgrade.AT_NEXT_START: "applied at the next start",
     Upgrade.ROLLING_BACK: "being rolled back",
 }
@@ -34,10 +37,13 @@ def notices(fleet: Fleet, entry: CatalogEntry) -> list[Node]:
     upgrade, text = entry.spec.upgrade, summary(entry)
     if not text:
         return []
-    text = f"Minor version {text}."
+    is_awaited = upgrade.stage in {Upgrade.SCHEDULED, *_BEGUN}
+    text = f"{'Major' if is_awaited and is_major(upgrade) else 'Minor'} version {text}."
     if upgrade.stage in _BEGUN:
         return [notice(f"{text} {upgrade.error or upgrade.step}".strip(), WARNING)]
     if upgrade.stage == Upgrade.FAILED:
         text += f" The last attempt, to {upgrade.target.version}, failed: {upgrade.error}"
+    if is_awaited and is_major(upgrade):
+        return [notice(text, IDLE)]
     build = entry.state.pending_upgrade.build
     return [notice(text, IDLE, offer(actions.upgrade(fleet, entry.spec.name, build)))]

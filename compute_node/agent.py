@@ -34,6 +34,7 @@ from compute_node.incarnation import Incarnation, IncarnationState
 from compute_node.login_service import LoginService
 from compute_node.metrics import IoCounts, agent_metrics, status_metrics
 from compute_node.orders import (
+    CREATION_EPOCH,
     ClusterIdentity,
     Order,
     OrderKind,
@@ -48,6 +49,7 @@ from compute_node.status import base_status
 from compute_node.storage.bundle_choice import BundleChoice
 from compute_node.storage.group_client import members_of
 from compute_node.storage.volume_client import VolumeClient
+from compute_node.tasks import task_group
 from compute_node.usage import UsageMeter
 
 _log = logs.Log()
@@ -84,6 +86,7 @@ class Agent:
         self._view = ClusterView()
         self._creating_under: ClusterView | None = None
         """While a volume is created: the view whose members get it."""
+        self._upgrade_step = ""
         self._bundle_choice = (VolumeId(""), BundleChoice())
         """For the volume that was served last."""
         self._starts = 0
@@ -149,6 +152,7 @@ class Agent:
         status.pausing = self.pause.is_announced
         status.capacity_acu = self.scaler.acu
         status.membership_epoch = self._membership_epoch
+        status.upgrade_step = self._upgrade_step
         return status
 
     @property
@@ -228,12 +232,14 @@ class Agent:
         # An order for an incarnation that has ended is void.
         if request.status.incarnation == self._incarnation.identity:
             identity = response.identity
-            self._orders.cluster = ClusterIdentity(
+            cluster = ClusterIdentity(
                 id=identity.id,
                 inherited=identity.inherited,
                 fleet=identity.fleet,
                 foreign=identity.foreign,
+                blue_green=identity.blue_green,
             )
+            self._orders.identify(cluster)
             self._orders.give(order_from_wire(response.order))
 
     def _follow_spec(self, own: control_pb2.InstanceStatus) -> None:
@@ -298,11 +304,43 @@ class Agent:
             system_identifier = await self.engine.bootstrap(order, self._creating_under)
         finally:
             self._creating_under = None
+        await self._report_created(order.volume, system_identifier)
+
+    async def _upgrade(self, instance: Instance, order: Order) -> None:
+        """Make the volume of a major upgrade, unless the order changes first."""
+        self._creating_under = self._view
+        try:
+            async with task_group() as tasks:
+                withdrawn = tasks.spawn(self._orders.other_than(order), "orders")
+                working = tasks.spawn(self._convert(instance, order.new_volume), "upgrade")
+                await asyncio.wait({withdrawn, working}, return_when=asyncio.FIRST_COMPLETED)
+                await tasks.end()
+        finally:
+            self._creating_under, self._upgrade_step = None, ""
+
+    async def _convert(self, instance: Instance, volume: VolumeId) -> None:
+        def progress(step: str) -> None:
+            if step != self._upgrade_step:
+                self._upgrade_step = step
+                self._heartbeats.report_now()
+
+        try:
+            system_identifier = await instance.upgrade(volume, self._view, progress)
+        except _FAILURES + self.engine.errors as error:
+            _log.warning("the major upgrade failed", reason=str(error))
+            await self._report_created(volume, 0, failure=str(error) or type(error).__name__)
+        else:
+            await self._report_created(volume, system_identifier)
+
+    async def _report_created(
+        self, volume: VolumeId, system_identifier: int, *, failure: str = ""
+    ) -> None:
         request = control_pb2.VolumeCreatedRequest(
-            volume=volume_ref(order.volume, order.epoch),
+            volume=volume_ref(volume, CREATION_EPOCH),
             instance=self._config.name,
             system_identifier=system_identifier,
             cluster=self._config.cluster,
+            failure=failure,
         )
         async with open_channel(self._config.control) as channel:
             stub: control_pb2_grpc.ControlAsyncStub = control_pb2_grpc.ControlStub(channel)
@@ -348,6 +386,9 @@ class Agent:
             self._ended_io = self.io_counts()
             self.instance = self.storage = None
             choice.ended(instance.bundle_end, served=instance.has_served or self._stopping.is_set())
+        order = self._orders.current
+        if order and order.kind is OrderKind.UPGRADE and not self._stopping.is_set():
+            await self._upgrade(instance, order)
 
 
 def _capacity(response: control_pb2.ComputeHeartbeatResponse) -> CapacityRange | None:

@@ -1,4 +1,4 @@
-"""Moves an agent between the engine builds of its container image, for a minor upgrade.
+"""Moves an agent between the engine builds of its container image, for an upgrade.
 
 A container's command line is fixed, and the control plane may be unable to restart it. So the
 heartbeats' responses name the build, and the agent replaces its engine between two incarnations.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum
 
@@ -11,6 +12,8 @@ from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import control_pb2
 from boreal.types import Epoch, VolumeId
 
+CREATION_EPOCH = Epoch(1)
+"""The epoch under which an instance creates a volume."""
 _NO_VOLUME = VolumeId("")
 _NO_EPOCH = Epoch(0)
 
@@ -23,6 +26,12 @@ class OrderKind(Enum):
     READ = "read"
     WRITE = "write"
     YIELD = "yield"
+    UPGRADE = "upgrade"
+    DRAIN = "drain"
+
+
+STEPPING_DOWN = frozenset({OrderKind.YIELD, OrderKind.UPGRADE, OrderKind.DRAIN})
+"""The orders after which a writer never takes clients again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,6 +44,7 @@ class Order:
     reason: str = ""
     former_gone: bool = False
     start_over: bool = False
+    new_volume: VolumeId = _NO_VOLUME
 
 
 def check_order(order: Order, volume: VolumeId, epoch: Epoch, *, writes: bool) -> None:
@@ -65,6 +75,7 @@ def order_from_wire(wire: control_pb2.Order) -> Order:
         reason=wire.reason,
         former_gone=wire.former_gone,
         start_over=wire.start_over,
+        new_volume=VolumeId(wire.new_volume),
     )
 
 
@@ -75,6 +86,7 @@ def order_to_wire(order: Order) -> control_pb2.Order:
         reason=order.reason,
         former_gone=order.former_gone,
         start_over=order.start_over,
+        new_volume=order.new_volume,
     )
     if order.volume:
         wire.volume.CopyFrom(volume_ref(order.volume, order.epoch))
@@ -93,6 +105,8 @@ class ClusterIdentity:
     """The fleet's id; empty like `id`."""
     foreign: bool = False
     """Whether catalogs that record no fleet came from elsewhere."""
+    blue_green: str = ""
+    """The deployment that it is a part of, if any."""
 
     def is_from_elsewhere(self, recorded_fleet: str | None) -> bool:
         """Whether catalogs that record this fleet lack our master password."""
@@ -108,6 +122,19 @@ class Orders:
         self.cluster = ClusterIdentity()
         """Sent with the current order."""
         self._changed = asyncio.Event()
+        self._cluster_changed = asyncio.Event()
+
+    def identify(self, cluster: ClusterIdentity) -> None:
+        """Set `cluster`."""
+        if cluster != self.cluster:
+            self.cluster = cluster
+            self._cluster_changed.set()
+            self._cluster_changed = asyncio.Event()
+
+    async def await_deployment(self, is_awaited: Callable[[str], bool]) -> None:
+        """Return once `cluster.blue_green` is as awaited."""
+        while not is_awaited(self.cluster.blue_green):
+            await self._cluster_changed.wait()
 
     def give(self, order: Order) -> None:
         """Set the current order."""

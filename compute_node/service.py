@@ -118,6 +118,20 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
         """The warehouse's login at the writer."""
         return await self._agent.writer.grant_integration()
 
+    async def CheckUpgrade(
+        self, request: compute_pb2.CheckUpgradeRequest, context: _Context
+    ) -> compute_pb2.CheckUpgradeResponse:
+        """Look for what would make a major upgrade fail, or lose something."""
+        await self._agent.writer.check_upgrade(request.build)
+        return compute_pb2.CheckUpgradeResponse()
+
+    async def ControlBlueGreen(
+        self, request: compute_pb2.BlueGreenRequest, context: _Context
+    ) -> compute_pb2.BlueGreenResponse:
+        """Take one step of a blue/green deployment."""
+        instance = self._agent.instance if request.drained else None
+        return await (instance or self._agent.writer).control_blue_green(request)
+
     async def Verify(
         self, request: compute_pb2.VerifyRequest, context: _Context
     ) -> AsyncIterator[compute_pb2.VerifyEvent]:

@@ -6,7 +6,7 @@ import asyncio
 import os
 import socket
 from collections.abc import AsyncIterator, Collection, Container, Mapping
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from typing import NoReturn
 
 from boreal.errors import (
@@ -121,7 +121,9 @@ class ClusterService:
         call = self._coordinator.instance_reported(member, report)
         self.storage.note_disks()
         self.storage.note_evictions(self._compute.get(member.name), request)
-        self._compute[member.name] = request
+        before, self._compute[member.name] = self._compute.get(member.name), request
+        if before and before.status.upgrade_step != request.status.upgrade_step:
+            self.changed.notify()
         try:
             order = await self._next_order(member.name, request)
         except asyncio.CancelledError:
@@ -220,6 +222,10 @@ class ClusterService:
         own = self._chosen.settings
         self._chosen.change(admissible(settings, engine), reset=own.keys() - settings.keys())
 
+    def replace_settings(self, settings: Mapping[str, str]) -> None:
+        """Replace the settings without asking the instances."""
+        self._chosen.change(settings, reset=self._chosen.settings.keys() - settings.keys())
+
     def check_own_settings(self, request: control_pb2.ChangeSettingsRequest) -> None:
         """Raise BadUsage if the request would change a secondary's settings. NotNow."""
         membership = self.state.current.membership
@@ -241,7 +247,7 @@ class ClusterService:
         former = durable.complete_volumes - {durable.volume}
         released = any(each in before and each not in volumes for each in former)
         if released and durable.switch is None:
-            self.state.abandon_old_volumes(volumes)
+            self._coordinator.abandon_old_volumes()
 
     def _replica_seeded(self, request: control_pb2.VolumeCreatedRequest, engine: str) -> None:
         volume, epoch = wire.seeded_volume(request)
@@ -372,7 +378,7 @@ class ClusterService:
         if origin.lsn or origin.unix_us:
             await self._check_within_wal(Lsn(origin.lsn))
         else:
-            await self._take_bundle()
+            await self.take_bundle()
 
     def begin_branch_of(self, source: ClusterService, origin: Origin) -> None:
         """Have the storage nodes make this new cluster's volume from `source`. BadUsage."""
@@ -450,20 +456,32 @@ class ClusterService:
                 )
             await asyncio.sleep(TICK_S)
 
-    async def _take_bundle(self) -> None:
+    @property
+    def writer_report(self) -> control_pb2.ComputeHeartbeatRequest | None:
+        """The last heartbeat of the instance that was assigned last."""
+        assigned = self.state.current.writer
+        return self._compute.get(assigned.instance) if assigned else None
+
+    @asynccontextmanager
+    async def writer_agent(self, call: str) -> AsyncIterator[compute_pb2_grpc.ComputeAsyncStub]:
+        """A client of the writer's agent, for the call of that name. NotNow if there is none."""
+        if (writer := self.writer_report) is None:
+            raise NotNow("there is no writer")
+        async with open_channel(writer.address) as channel:
+            with calling(writer.status.instance, call):
+                yield compute_pb2_grpc.ComputeStub(channel)
+
+    async def take_bundle(self) -> None:
         """Ask the writer for a bundle, on a best-effort basis. A clone replays the WAL since the
         last bundle, which takes seconds under load.
         """
-        assigned = self.state.current.writer
-        writer = self._compute.get(assigned.instance) if assigned else None
+        writer = self.writer_report
         if writer is None or writer.status.vdl - writer.status.bundle_end_lsn < _LITTLE_WAL_BYTES:
             return
         request = compute_pb2.TakeBundleRequest(volume=writer.status.volume)
         try:
-            async with open_channel(writer.address) as channel:
-                with calling(writer.status.instance, "TakeBundle"):
-                    stub: compute_pb2_grpc.ComputeAsyncStub = compute_pb2_grpc.ComputeStub(channel)
-                    await stub.TakeBundle(request, timeout=stretched_s(_BUNDLE_S))
+            async with self.writer_agent("TakeBundle") as stub:
+                await stub.TakeBundle(request, timeout=stretched_s(_BUNDLE_S))
         except BorealError as error:
             _log.info("a cluster begins with an older bundle", why=error.message)
 

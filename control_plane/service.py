@@ -8,6 +8,8 @@ from typing import Any, Final
 
 from grpc import aio
 
+from boreal.client.blue_green import replicating_id
+from boreal.client.upgrades import is_major
 from boreal.engines import POSTGRES, lookup
 from boreal.errors import BadUsage
 from boreal.identifiers import identifier_of, with_identifiers
@@ -15,9 +17,11 @@ from boreal.names import FIRST
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, DeleteEntryRequest, Origin
 from boreal.rpc.generated.region_port_pb2 import Envelope
+from control_plane.catalog.blue_green.rules import check_undeployed
 from control_plane.catalog.capacity import is_serverless
 from control_plane.catalog.service import CatalogService
 from control_plane.catalog.upgrades.agents import assigned_build, check_major
+from control_plane.catalog.upgrades.driver import take_conversion
 from control_plane.cluster.replica import check_promoted
 from control_plane.cluster_service import ClusterService
 from control_plane.fleet.heartbeats import StorageHeartbeats
@@ -131,7 +135,8 @@ class ControlService(control_pb2_grpc.ControlServicer):
                 f"the cluster {entry.spec.name} has the engine {entry.spec.engine}, and this "
                 f"instance runs {engine[:80]}; start it with --engine {entry.spec.engine}"
             )
-        check_major(entry, request, in_image=self._catalog_service.builds.in_image)
+        in_image = self._catalog_service.builds.in_image
+        check_major(entry, request, in_image=in_image)
         if entry.service.withheld.update(request.status, entry.spec, time.monotonic()):
             entry.service.changed.notify()
         for each in entry.spec.instances:
@@ -140,8 +145,10 @@ class ControlService(control_pb2_grpc.ControlServicer):
         answer = await entry.service.ComputeHeartbeat(request)
         _add_identifiers(answer.instances, entry.spec)
         await self._copies.check_orders(entry, request.status.volume.volume_id)
+        check_major(entry, request, in_image=in_image)  # an upgrade may have ended the long poll
+        answer.identity.blue_green = replicating_id(entry.spec)
         answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid
-        if self._catalog_service.builds.in_image:
+        if in_image:
             answer.build = assigned_build(entry, request)
         if is_serverless(entry.spec, request.status.instance):
             answer.capacity.CopyFrom(entry.spec.capacity)
@@ -156,6 +163,9 @@ class ControlService(control_pb2_grpc.ControlServicer):
         entry = self._catalog.get(request.cluster)
         if entry.service.state.current.membership.is_secondary:
             self._regions.members.of(entry).seeded(request)
+            return control_pb2.VolumeCreatedResponse()
+        if entry.service.state.current.volume and is_major(entry.spec.upgrade):
+            take_conversion(request, entry, self._catalog, self._catalog_service.builds)
             return control_pb2.VolumeCreatedResponse()
         return entry.service.VolumeCreated(request, entry.spec.engine)
 
@@ -199,6 +209,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
     ) -> control_pb2.BacktrackResponse:
         """Backtrack the cluster to an earlier state."""
         self._check_promoted(request.cluster, "a backtrack")
+        check_undeployed(self._catalog.get(request.cluster).spec, "backtracked")
         async with self._catalog_service.held(request.cluster) as entry:
             return await entry.service.Backtrack(request)
 

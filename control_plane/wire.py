@@ -23,13 +23,7 @@ from control_plane.cluster.view import (
 from control_plane.cluster.volume_switch import is_inherited
 from control_plane.fleet.model import StorageMember
 
-_ORDER_KIND = {
-    OrderKind.WAIT: control_pb2.Order.WAIT,
-    OrderKind.CREATE_VOLUME: control_pb2.Order.CREATE_VOLUME,
-    OrderKind.READ: control_pb2.Order.READ,
-    OrderKind.WRITE: control_pb2.Order.WRITE,
-    OrderKind.YIELD: control_pb2.Order.YIELD,
-}
+_ORDER_KIND = {kind: control_pb2.Order.Kind.Value(kind.name) for kind in OrderKind}
 _INSTANCE_STATE = {
     compute_pb2.COMPUTE_STATE_UNSPECIFIED: InstanceState.WAITING,
     compute_pb2.WAITING: InstanceState.WAITING,
@@ -179,6 +173,7 @@ def order(standing: Order) -> control_pb2.Order:
         reason=standing.reason,
         former_gone=standing.former_gone,
         start_over=standing.start_over,
+        new_volume=standing.new_volume or "",
     )
     if standing.volume is not None and standing.epoch is not None:
         wire.volume.CopyFrom(volume_ref(standing.volume, standing.epoch))

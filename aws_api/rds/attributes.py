@@ -60,6 +60,12 @@ class ClusterFields(ResourceFields):
     """None: that of the cluster's source."""
     set_up_at: float = 0.0
     branch: BranchFields | None = None
+    upgraded_options: Mapping[str, Any] = field(default_factory=dict)
+    """Those that hold once it runs the major version of their EngineVersion."""
+    switchover: str = ""
+    """The last blue/green deployment for which its options were exchanged."""
+    former_options: Mapping[str, Any] = field(default_factory=dict)
+    """Of a green cluster: those that blue is to get in that exchange."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -15,6 +15,7 @@ from aws_api.rds import (
     branches,
     describe,
     maintenance,
+    major_upgrade,
     master_user,
     monitoring,
     options,
@@ -31,7 +32,7 @@ from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import listed, with_identifier
 from aws_api.rds.global_database import members
 from aws_api.rds.options import SCALING
-from aws_api.rds.parameter_groups import CLUSTER, apply_group, check_group
+from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, apply_group, check_group
 from aws_api.rds.refusals import (
     require_monitoring_role,
     require_primary,
@@ -40,12 +41,14 @@ from aws_api.rds.refusals import (
 from aws_api.rds.resources import AVAILABLE, DELETING, RESTORE_FAILED, STOPPED, Cluster, Inventory
 from aws_api.rds.validation import MINIMUM
 from aws_api.wire.errors import AwsError
+from boreal.client.blue_green import is_deployed
 from boreal.errors import BorealError
 from boreal.names import FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 _NAME: Final = "DBClusterIdentifier"
 NEW_NAME: Final = "NewDBClusterIdentifier"
+_INSTANCES_GROUP: Final = "DBInstanceParameterGroupName"
 _MODIFIED_WITHIN_S: Final = 20.0
 
 
@@ -84,18 +87,18 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
     cluster = inventory.cluster(parameters[_NAME])
     context.check_status(cluster, AVAILABLE, STOPPED)
     name = _new_name(inventory, cluster, parameters)
-    handled = {_NAME, NEW_NAME, "RotateMasterUserPassword"}
+    handled = {_NAME, NEW_NAME, "RotateMasterUserPassword", _INSTANCES_GROUP}
     handled |= {*master_user.PARAMETERS, *monitoring.PARAMETERS}
     given = options.accept(parameters, options.CLUSTER, handled)
     upgrade = maintenance.requested_upgrade(inventory, cluster, parameters)
     version = {"EngineVersion": cluster.options["EngineVersion"]}
     provisioning.check_options(context, cluster.engine, version | given)
     _check_upgrade(context, cluster, parameters)
+    is_major = upgrade is not None and upgrade.allow_major
+    later = major_upgrade.postponed(given, parameters.get(_INSTANCES_GROUP)) if is_major else {}
+    given = {name: value for name, value in given.items() if name not in later}
     members.check_change(cluster, given)
-    if SCALING in given:
-        if given[SCALING].get(MINIMUM) == 0 and cluster.key != FIRST:  # whose agents can pause
-            require_runtime(inventory, "InvalidParameterCombination")
-        sizes.set_scaling(deepcopy(cluster.spec), given[SCALING])  # refuse before any change
+    _check_scaling(inventory, cluster, given)
     new_password = _new_password(context, cluster, parameters)
 
     def dependent(spec: ClusterSpec) -> dict[str, Any]:
@@ -119,6 +122,8 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         changes = dependent(spec)
         provisioning.store_options(spec, encrypted | given | changes)
         _rename(spec, cluster, name)
+        if later:
+            set_fields(spec, upgraded_options=later)
         for each in spec.instances if monitoring.overridden(changes) else ():
             set_options(each, monitoring.overridden(changes))
 
@@ -137,6 +142,14 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
             if new_password:
                 await master_user.reconcile(context, cluster)
     return {"DBCluster": await describe.cluster(context, cluster)}
+
+
+def _check_scaling(inventory: Inventory, cluster: Cluster, given: Parameters) -> None:
+    """Raise AwsError, before any change, if the range would be refused."""
+    if SCALING in given:
+        if given[SCALING].get(MINIMUM) == 0 and cluster.key != FIRST:  # whose agents can pause
+            require_runtime(inventory, "InvalidParameterCombination")
+        sizes.set_scaling(deepcopy(cluster.spec), given[SCALING])
 
 
 def _new_name(inventory: Inventory, cluster: Cluster, parameters: Parameters) -> str:
@@ -167,8 +180,13 @@ def _rename(spec: ClusterSpec, cluster: Cluster, name: str) -> None:
 
 
 def _check_upgrade(context: RdsContext, cluster: Cluster, parameters: Parameters) -> None:
-    """Raise AwsError if AWS would refuse the major version. Only the reported one changes."""
+    """Raise AwsError if AWS would refuse the major version, or its parameter groups."""
     family = provisioning.upgraded_family(cluster, parameters)
+    if group := parameters.get(_INSTANCES_GROUP):
+        if family.catalog_major == cluster.spec.major:
+            message = f"{_INSTANCES_GROUP} is only for a major version upgrade of PostgreSQL."
+            raise AwsError("InvalidParameterCombination", message)
+        check_group(context, INSTANCE, group, family)
     if family is cluster.family:
         return
     if not parameters.get("AllowMajorVersionUpgrade"):
@@ -296,6 +314,11 @@ def _check_deletable(context: RdsContext, cluster: Cluster, parameters: Paramete
         )
     context.check_status(cluster, AVAILABLE, STOPPED, "creating", RESTORE_FAILED)
     _check_no_member(cluster)
+    if is_deployed(cluster.spec):
+        raise AwsError(
+            "InvalidDBClusterStateFault",
+            f"{cluster.name} is a part of a blue/green deployment. Delete that first.",
+        )
     for key, each in sorted(cluster.spec.integrations.items()):
         raise AwsError(
             "InvalidDBClusterStateFault",

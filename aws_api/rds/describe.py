@@ -9,6 +9,7 @@ from typing import Any, Final
 from aws_api import names, tags
 from aws_api.engines.interface import Family
 from aws_api.rds import auto_upgrade, monitoring, restore_windows, storage_types
+from aws_api.rds.attributes import fields_of
 from aws_api.rds.context import RdsContext
 from aws_api.rds.global_database.lookup import member_fields
 from aws_api.rds.options import AUTO_UPGRADE, CLUSTER_GROUP, STANDALONE, WINDOW
@@ -17,6 +18,7 @@ from aws_api.rds.validation import CERTIFICATES
 from boreal.errors import BorealError
 from boreal.identifiers import zone_of
 from boreal.names import ZONE_NAMES
+from boreal.rpc.generated.catalog_pb2 import Upgrade
 
 _RESHAPED: Final = {
     *("VpcSecurityGroupIds", "DBSubnetGroupName", "DBParameterGroupName"),
@@ -99,6 +101,9 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
     }
     if record.database:
         shown["DatabaseName"] = record.database
+    awaited = fields_of(record.spec).upgraded_options.get("EngineVersion", options["EngineVersion"])
+    if awaited != options["EngineVersion"] and record.spec.upgrade.stage == Upgrade.SCHEDULED:
+        shown["PendingModifiedValues"] = {"EngineVersion": awaited}
     if record.is_restoring:
         shown["PercentProgress"] = str(_percent_copied(record))
     if secret := context.private(record.key).secret:

@@ -1,4 +1,4 @@
-"""Handlers for minor version upgrades. The control plane schedules them and carries them out."""
+"""Handlers for upgrades. The control plane schedules them and carries them out."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from aws_api.engines.interface import Engine
 from aws_api.rds import describe
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
+from aws_api.rds.major_upgrade import changes_major
 from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Inventory
 from aws_api.wire.errors import AwsError
 from boreal.client.upgrades import UNDER_WAY
@@ -129,16 +130,33 @@ def requested_upgrade(
 ) -> UpgradeRequest | None:
     """What the EngineVersion of ModifyDBCluster asks of the control plane. Raises AwsError.
 
-    None unless it is a newer build of the fleet. Any other is only reported, as at creation.
+    None if the version is only reported.
     """
-    engine, asked = cluster.engine, parameters.get("EngineVersion", "")
-    running = cluster.state.engine_version or cluster.family.versions[-1]
-    _check_major(cluster, asked)
-    if asked not in newer_builds(inventory, engine, running):
+    asked = parameters.get("EngineVersion", "")
+    if not (to := build_for(inventory, cluster, asked)):
         return None
     at_once = parameters.get("ApplyImmediately")
-    when = UpgradeRequest.IMMEDIATE if at_once else UpgradeRequest.NEXT_WINDOW
-    return UpgradeRequest(name=cluster.spec.name, uid=cluster.spec.uid, when=when, to=asked)
+    return UpgradeRequest(
+        name=cluster.spec.name,
+        uid=cluster.spec.uid,
+        when=UpgradeRequest.IMMEDIATE if at_once else UpgradeRequest.NEXT_WINDOW,
+        to=to,
+        allow_major=changes_major(cluster, asked),
+    )
+
+
+def build_for(inventory: Inventory, cluster: Cluster, asked: str) -> str:
+    """The `UpgradeRequest.to` for an EngineVersion. Raises AwsError.
+
+    Empty unless it is a newer build of the fleet, or another major version. Any other is only
+    reported, as at creation.
+    """
+    engine = cluster.engine
+    running = cluster.state.engine_version or cluster.family.versions[-1]
+    _check_major(cluster, asked)
+    if asked and changes_major(cluster, asked):
+        return asked if asked in newer_builds(inventory, engine) else engine.family_of(asked).major
+    return asked if asked in newer_builds(inventory, engine, running) else ""
 
 
 def _check_major(cluster: Cluster, asked: str) -> None:

@@ -64,6 +64,17 @@ def _version(engine: Engine, family: Family, version: str, targets: Sequence[str
                 "IsMajorVersionUpgrade": False,
             }
             for each in targets
+        ]
+        + [
+            {
+                "Engine": engine.name,
+                "EngineVersion": later.versions[-1],
+                "Description": f"{engine.product} {later.versions[-1]}",
+                "AutoUpgrade": False,
+                "IsMajorVersionUpgrade": True,
+            }
+            for later in engine.families
+            if later.catalog_major > family.catalog_major
         ],
         "ServerlessV2FeaturesSupport": {MINIMUM: 0, MAXIMUM: MAX_ACU} if engine.is_aurora else None,
         "SupportedEngineModes": ["provisioned"],

@@ -65,13 +65,6 @@ def upgraded_family(source: Database, given: Mapping[str, Any]) -> Family:
             "InvalidParameterCombination",
             f"Cannot upgrade {engine.name} from {present} to {given['EngineVersion']}",
         )
-    if family.catalog_major != source.family.catalog_major:
-        raise AwsError(
-            "InvalidParameterCombination",
-            f"Cannot upgrade {engine.name} from {present} to {given['EngineVersion']}: Boreal "
-            "has no major upgrade in place. Create a DB cluster of that version, and bring the "
-            f"data there with {engine.dump_tool} or by logical replication.",
-        )
     return family
 
 

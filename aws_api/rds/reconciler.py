@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, NoReturn
 
-from aws_api.rds import backup_deletions, backups, master_user
+from aws_api.rds import backup_deletions, backups, blue_green, major_upgrade, master_user
 from aws_api.rds.attributes import fields_of, set_fields
 from aws_api.rds.context import RdsContext
 from aws_api.rds.operations import APPLYING
@@ -97,6 +97,8 @@ async def _reconcile_cluster(context: RdsContext, cluster: Cluster) -> bool:
     master_user.follow_rename(context, cluster)
     if cluster.state.phase == ClusterState.CREATING:
         return True
+    cluster = await major_upgrade.settle(context, cluster)
+    await blue_green.exchange_options(context, cluster)
     await _apply_group(context, cluster)
     if any(each.transition and not each.transition.since for each in cluster.instances):
         cluster = await context.update(cluster, partial(_start_transitions, now=context.clock()))

@@ -15,7 +15,7 @@ from aws_api import engines, names
 from aws_api.engines.interface import Engine, Family
 from aws_api.rds.attributes import SnapshotFields, Transition, fields_of, options_of
 from aws_api.rds.monitoring import Monitoring, effective
-from aws_api.rds.options import DEFAULTS, RETENTION, SCALING, WINDOW
+from aws_api.rds.options import CLUSTER_GROUP, DEFAULTS, INSTANCE_GROUP, RETENTION, SCALING, WINDOW
 from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
 from aws_api.wire.errors import AwsError
 from boreal.capacity import MAX_ACU
@@ -380,6 +380,15 @@ class Inventory:
             return found
         raise AwsError("BranchNotFoundFault", f"Branch {names.plain(given)} not found.")
 
+    def deployment(self, given: str) -> Cluster:
+        """Find the blue cluster of a blue/green deployment, by the deployment's id or ARN."""
+        wanted = names.plain(given)
+        for each in self.clusters.values():
+            if wanted and each.spec.blue_green.id == wanted:
+                return each
+        message = f"BlueGreenDeployment {wanted} not found."
+        raise AwsError("BlueGreenDeploymentNotFoundFault", message)
+
     def endpoint(self, given: str) -> Endpoint:
         """Find by identifier or ARN."""
         return _find(self.endpoints, given, "DBClusterEndpoint")
@@ -471,6 +480,8 @@ def from_entry(entry: CatalogEntry, now: float, source: Database | None = None) 
     version = _unasked_version(entry)
     options = {**DEFAULTS, "EngineVersion": version, "StorageEncrypted": encrypted}
     options |= fields.options
+    if spec.former_majors:
+        _follow_major(options, fields.upgraded_options, spec, version)
     if not (spec.snapshot and RETENTION in options):
         options[RETENTION] = spec.backup_retention_days
     username, database = (source.master_username, source.database) if source else (MASTER_USER, "")
@@ -503,6 +514,23 @@ def from_entry(entry: CatalogEntry, now: float, source: Database | None = None) 
     cluster.instances += (_instance(cluster, each, entry, now) for each in spec.instances)
     cluster.endpoints += (_endpoint(cluster, key) for key in sorted(spec.endpoints))
     return cluster
+
+
+def runs_major_of(spec: ClusterSpec, options: Mapping[str, Any]) -> bool:
+    """Whether a PostgreSQL cluster has the major version of their EngineVersion."""
+    family = engines.in_catalog(spec.engine).family_in_catalog(spec.major)
+    return bool(family.accepted.fullmatch(options.get("EngineVersion", "")))
+
+
+def _follow_major(
+    options: dict[str, Any], upgraded: Mapping[str, Any], spec: ClusterSpec, unasked: str
+) -> None:
+    """The control plane changes the major version, also when another front end asks for it."""
+    if runs_major_of(spec, upgraded):
+        options |= {name: value for name, value in upgraded.items() if name != INSTANCE_GROUP}
+    elif not runs_major_of(spec, options):
+        options["EngineVersion"] = unasked
+        options.pop(CLUSTER_GROUP, None)
 
 
 def _unasked_version(entry: CatalogEntry) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import datetime
 from typing import Any, Final
 
@@ -13,6 +14,7 @@ from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Database, Invento
 from aws_api.wire.errors import AwsError
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.errors import BadUsage
+from boreal.former_majors import major_at
 from boreal.rpc.generated.catalog_pb2 import ArchiveOrigin, Origin
 
 _INVALID: Final = "InvalidRestoreFault"
@@ -120,6 +122,16 @@ def _in_archive(source: Database) -> Origin:
     return Origin(archive=ArchiveOrigin(backup=source.spec.uid))
 
 
+def _as_of(source: Database, origin: Origin) -> Database:
+    """The source with the version that it had at a time before a major upgrade."""
+    windows = source.state.backup.windows if origin.HasField("archive") else ()
+    major = major_at(source.spec, (origin.unix_us or windows[-1].to_unix_us) if windows else 0)
+    if major == source.spec.major:
+        return source
+    version = source.engine.family_in_catalog(major).versions[-1]
+    return replace(source, options={**source.options, "EngineVersion": version})
+
+
 async def _restore(
     context: RdsContext,
     inventory: Inventory,
@@ -133,7 +145,13 @@ async def _restore(
     """The new cluster has its source's databases, users and passwords. If a secret held the master
     password at that time, the new cluster gets its own secret with it.
     """
-    provisioning.upgraded_family(source, given)
+    source = _as_of(source, origin)
+    if provisioning.upgraded_family(source, given).catalog_major != source.family.catalog_major:
+        raise AwsError(
+            "InvalidParameterCombination",
+            f"That state of {source.name} is of version {source.options['EngineVersion']}. Restore "
+            "it without EngineVersion, and then upgrade the new DB cluster with ModifyDBCluster.",
+        )
     inherited = {name: source.options[name] for name in _INHERITED if source.options.get(name)}
     encryption = snapshots.encryption(context, source, parameters)
     database = parameters.get("DatabaseName") or source.database

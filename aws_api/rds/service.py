@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from aws_api.rds import (
     backups,
+    blue_green,
     branches,
     certificates,
     clusters,
@@ -63,6 +64,10 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "CreateBranch": branches.create,
     "DescribeBranches": branches.describe_all,
     "DeleteBranch": branches.delete,
+    "CreateBlueGreenDeployment": blue_green.create,
+    "DescribeBlueGreenDeployments": blue_green.describe_all,
+    "SwitchoverBlueGreenDeployment": blue_green.switch_over,
+    "DeleteBlueGreenDeployment": blue_green.delete,
     "CreateDBClusterSnapshot": snapshots.create,
     "DescribeDBClusterSnapshots": snapshots.describe_all,
     "DeleteDBClusterSnapshot": snapshots.delete,

@@ -4,25 +4,33 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, MutableMapping
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.events.model import EventSubscription
 from aws_api.rds.global_database import lookup
 from aws_api.rds.refusals import require_in_catalog
-from aws_api.rds.resources import Database, Endpoint, Instance, Integration, Inventory
+from aws_api.rds.resources import Cluster, Database, Endpoint, Instance, Integration, Inventory
 from aws_api.records import Group
 from aws_api.tags import added, listed
 from aws_api.wire.errors import AwsError
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
 
+
+class _Deployment(NamedTuple):
+    """A blue/green deployment."""
+
+    blue: Cluster
+
+
 _Stored = Group | EventSubscription
-_Tagged = Database | Instance | Endpoint | Integration | GlobalCluster | _Stored
+_Tagged = Database | Instance | Endpoint | Integration | GlobalCluster | _Deployment | _Stored
 _GROUPS: Final = {"subgrp": "subnet", "cluster-pg": "cluster-parameters", "pg": "parameters"}
 _IN_INVENTORY: Final[Mapping[str, Callable[[Inventory, str], _Tagged]]] = {
     "cluster": Inventory.cluster,
     "db": Inventory.instance,
     "branch": Inventory.branch,
+    "deployment": lambda inventory, given: _Deployment(inventory.deployment(given)),
     "cluster-endpoint": Inventory.endpoint,
     "integration": Inventory.integration,
     "cluster-snapshot": Inventory.snapshot,
@@ -65,6 +73,8 @@ async def _change(
         context.records.put(replace(found, tags=tags))
     elif isinstance(found, GlobalCluster):
         await lookup.update(context, found, lambda record: change(record.tags))
+    elif isinstance(found, _Deployment):
+        await context.update(found.blue, lambda spec: change(spec.blue_green.tags))
     elif isinstance(found, Instance):
         await context.update_instance(found, lambda spec: change(spec.tags))
     elif isinstance(found, Endpoint):
@@ -100,6 +110,8 @@ async def remove(context: RdsContext, parameters: Parameters) -> Result:
 async def list_tags(context: RdsContext, parameters: Parameters) -> Result:
     """ListTagsForResource."""
     found = await _find(context, parameters["ResourceName"])
+    if isinstance(found, _Deployment):
+        return {"TagList": listed(found.blue.spec.blue_green.tags)}
     return {
         "TagList": listed(
             found.tags if isinstance(found, _Stored | GlobalCluster) else found.spec.tags

@@ -16,6 +16,7 @@ from boreal.archive.objects import Archive, parsed, prefetched, settings_name, v
 from boreal.archive.plan import Piece, Plan, plan_for
 from boreal.archive.target import find_end
 from boreal.errors import DamagedObject, Internal, MissingObject, NewerFormat, WrongMasterKey
+from boreal.former_majors import engine_of_volume
 from boreal.quorum import Lineage
 from boreal.rpc.generated import archive_pb2 as pb
 from boreal.rpc.generated.storage_pb2 import ImportPagesRequest
@@ -161,6 +162,8 @@ class BackupReader:
         self.record = record
         self.settings = settings
         self.system_identifier = image.system_identifier
+        self.engine = engine_of_volume(record.spec, plan.volume)
+        """The engine name of the volume that it restores."""
         self.start = plan.image.start
         """A WAL segment boundary."""
         self.end = plan.end
@@ -189,7 +192,7 @@ class BackupReader:
             return (await objects.wal(piece)).data
 
         if not record.spec.snapshot:
-            log = engines.lookup(engines.volume_engine(record.spec)).log
+            log = engines.lookup(engine_of_volume(record.spec, plan.volume)).log
             plan = plan.until(await find_end(plan, read, log, unix_us))
         return cls(objects, record, plan, image, settings)
 

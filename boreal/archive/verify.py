@@ -19,6 +19,7 @@ from boreal.archive.plan import Piece, pieces_until
 from boreal.archive.reader import ObjectReader, StoredBundle, WalChunk
 from boreal.archive.retention import needed_objects, needs_of
 from boreal.errors import DamagedObject, MissingObject, NewerFormat, WrongMasterKey
+from boreal.former_majors import engine_of_volume
 from boreal.rpc.generated.replicator_pb2 import Verification
 from boreal.types import format_lsn
 
@@ -85,7 +86,7 @@ class _JoinCheck:
             history = self._histories[name.volume]
             self._volume = name.volume
             self._continuity = Continuity(
-                engines.lookup(engines.volume_engine(history.record.spec)).log
+                engines.lookup(engine_of_volume(history.record.spec, name.volume)).log
             )
             for piece in pieces_until(history, name.volume, chunk.start)[:1]:  # a parent's
                 if before := await ObjectReader(self._archive, history).readable_wal(piece):

@@ -10,6 +10,7 @@ from grpc import aio
 from boreal.client.catalog import CatalogClient
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.errors import BadUsage, Failed
+from boreal.former_majors import major_at
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import CONTROL
 from boreal.rpc.edge import calling
@@ -133,10 +134,11 @@ def restore_spec(
     origin = Origin(archive=ArchiveOrigin(url=url, backup=backup.spec.uid))
     if target is not None:
         origin.lsn, origin.unix_us = target.lsn or 0, target.unix_us
+    latest_us = backup.windows[-1].to_unix_us if backup.windows else 0
     return ClusterSpec(
         name=name,
         origin=origin,
         engine=backup.spec.engine,
-        major=backup.spec.major,
+        major=major_at(backup.spec, origin.unix_us or (0 if origin.lsn else latest_us)),
         encrypted=bool(backup.master_key),
     )

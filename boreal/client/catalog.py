@@ -109,9 +109,14 @@ class CatalogClient:
             await self._stub.Delete(request, timeout=stretched_s(_CALL_S))
 
     async def upgrade(self, request: catalog_pb2.UpgradeRequest) -> CatalogEntry:
-        """Schedule or cancel a minor version upgrade; `spec.upgrade` shows its progress."""
+        """Schedule or cancel an upgrade; `spec.upgrade` shows its progress."""
         with calling(CONTROL, "Upgrade"):
             return await self._stub.Upgrade(request, timeout=stretched_s(_CALL_S))
+
+    async def change_blue_green(self, change: catalog_pb2.BlueGreenChange) -> CatalogEntry:
+        """Create, switch over or delete a deployment; `spec.blue_green` shows its progress."""
+        with calling(CONTROL, "ChangeBlueGreen"):
+            return await self._stub.ChangeBlueGreen(change, timeout=stretched_s(_CREATE_S))
 
     async def change_builds(
         self, *, add: str = "", remove: str = "", allow_untested: bool = False

@@ -1,15 +1,15 @@
-"""What the control plane and its clients both need to know of minor upgrades. Pure."""
+"""What the control plane and its clients both need to know of upgrades. Pure."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from boreal.engines.versions import is_version
+from boreal.engines.versions import is_version, major_of
 from boreal.rpc.generated.catalog_pb2 import EngineBuild, Upgrade
 
-UNDER_WAY: Final = frozenset(
-    {Upgrade.CHECKING, Upgrade.APPLYING, Upgrade.AT_NEXT_START, Upgrade.ROLLING_BACK}
-)
+UNDER_WAY: Final = frozenset(Upgrade.Stage.values()) - {
+    *(Upgrade.NONE, Upgrade.SCHEDULED, Upgrade.COMPLETED, Upgrade.FAILED)
+}
 BUSY: Final = UNDER_WAY - {Upgrade.AT_NEXT_START}
 """The stages that end by themselves."""
 
@@ -17,3 +17,11 @@ BUSY: Final = UNDER_WAY - {Upgrade.AT_NEXT_START}
 def title(build: EngineBuild) -> str:
     """Its name in a message."""
     return build.source if is_version(build.source) else f"{build.version} in {build.source}"
+
+
+def is_major(upgrade: Upgrade) -> bool:
+    """Whether it goes to another major version."""
+    former, target = upgrade.former, upgrade.target
+    return bool(target.engine) and (
+        major_of(target.engine, former.version) != major_of(target.engine, target.version)
+    )

@@ -46,7 +46,8 @@ def check(target: EngineBuild, former: EngineBuild, engine_dir: Path) -> None:
             mysql_binaries.find_binaries(engine_dir, build.source)
         return
     new, old = (postgres_binaries.find_binaries(engine_dir, b.source) for b in (target, former))
-    lost = {*old.extensions} - {*new.extensions}
+    # Major versions drop extensions. The writer checks those that are in use.
+    lost = {*old.extensions} - {*new.extensions} if new.major is old.major else set()
     had, has = old.libraries(), new.libraries()
     if had is not None and has is not None:
         lost |= had - has

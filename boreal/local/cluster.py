@@ -91,7 +91,7 @@ class ClusterConfig:
     engine: str = POSTGRES
     """As in the catalog; it never changes."""
     major: int = 0
-    """Likewise."""
+    """As in the catalog. The local runtime follows an upgrade."""
     encrypt: bool = False
     """Whether the volume that its first instance creates must be encrypted."""
     network: int = 0

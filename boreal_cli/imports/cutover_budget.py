@@ -8,27 +8,22 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping
-from itertools import accumulate
 from typing import TypeVar
 
+from boreal.checksum_budget import split_smallest
 from boreal.errors import BorealError, Failed
 from boreal_cli.imports.source import Job, note
 
 UNCONFIRMED = "unconfirmed"
 """A key of `Job.notes`: not empty from the cut-over until `compare_deferred` has succeeded."""
 BUDGET_BYTES = 128 * 2**20
-_QUERY_BYTES = 128 * 2**10
-"""Reading this much takes about as long as the queries for an empty table."""
 
 Table = TypeVar("Table")
 
 
 def split_by_budget(sizes_bytes: Mapping[Table, int]) -> tuple[list[Table], list[Table]]:
     """The smallest tables, as many as the budget covers, and the other tables."""
-    tables = sorted(sizes_bytes, key=sizes_bytes.__getitem__)
-    totals = accumulate(max(sizes_bytes[table], _QUERY_BYTES) for table in tables)
-    covered = sum(total <= BUDGET_BYTES for total in totals)
-    return tables[:covered], tables[covered:]
+    return split_smallest(sizes_bytes, BUDGET_BYTES)
 
 
 def compare_deferred(

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from boreal.client.control import Place, connect, of_control_plane
-from boreal.engines.versions import check_tested, is_version
+from boreal.engines import POSTGRES, majors
+from boreal.engines.versions import POSTGIS, check_tested, is_version, release_of
 from boreal.local import builds
 from boreal.local.cluster import ClusterConfig
 from boreal.rpc.generated.catalog_pb2 import CatalogListing
@@ -41,6 +42,17 @@ async def change(
                 check_tested(engine, source)
             await asyncio.to_thread(builds.inspect, engine, source, place.fleet.engine_dir)
         return await control.catalog.change_builds(add=source, allow_untested=allow_untested)
+
+
+async def fetch(place: Place, to: str, *, allow_major: bool) -> None:
+    """Download what an upgrade of a local fleet needs, here where the user sees the progress."""
+    if not (isinstance(place, ClusterConfig) and is_version(to)):
+        return
+    later = majors.MAJORS.get(release_of(to)[0]) if allow_major else None
+    if to.endswith(POSTGIS):
+        await change(place, "add", to)
+    elif later and to in {str(later.number), later.bundled}:
+        await asyncio.to_thread(builds.inspect, POSTGRES, later.bundled, place.fleet.engine_dir)
 
 
 def to_json(listing: CatalogListing) -> list[dict[str, Any]]:

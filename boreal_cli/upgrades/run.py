@@ -8,9 +8,7 @@ from contextlib import AbstractContextManager, suppress
 from boreal.client.catalog import CatalogClient
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.upgrades import BUSY, title
-from boreal.engines.versions import POSTGIS, is_version
 from boreal.errors import Failed, UnknownOutcome
-from boreal.local.cluster import ClusterConfig
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, Upgrade, UpgradeRequest
 from boreal_cli.interrupt import on_interrupt
 from boreal_cli.printable import printable
@@ -34,14 +32,19 @@ def explaining_interrupts() -> AbstractContextManager[object]:
 async def upgrade(place: Place, request: UpgradeRequest, reporter: Reporter) -> CatalogEntry:
     """Send the request, and report each step until the control plane has no more to take."""
     request.name = place.name
-    if request.to.endswith(POSTGIS) and is_version(request.to) and isinstance(place, ClusterConfig):
-        await builds.change(place, "add", request.to)
+    await builds.fetch(place, request.to, allow_major=request.allow_major)
     async with connect(place) as control:
         entry = await of_control_plane(control.catalog.upgrade(request), place)
         while entry.spec.upgrade.stage in BUSY:
             began, step = time.monotonic(), entry.spec.upgrade.step
             entry = await _next_step(control.catalog, entry)
             reporter.phase(printable(step), time.monotonic() - began)
+    last = entry.spec.upgrade
+    if last.stage == Upgrade.COMPLETED and last.snapshot:
+        reporter.notice(
+            f"the snapshot {last.snapshot} has the state before. Next, run ANALYZE and ALTER "
+            "EXTENSION ... UPDATE in each database"
+        )
     return entry
 
 

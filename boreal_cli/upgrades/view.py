@@ -35,6 +35,7 @@ def to_json(entry: CatalogEntry) -> Json:
             "step": last.step or None,
             "error": last.error or None,
             "automatic": last.automatic,
+            "snapshot": last.snapshot or None,
         }
         if last.stage
         else None,

@@ -1,4 +1,4 @@
-"""The verbs about minor versions: the fleet's engine builds, upgrades, the maintenance window."""
+"""The verbs about versions: the fleet's engine builds, upgrades, the maintenance window."""
 
 from __future__ import annotations
 
@@ -59,6 +59,12 @@ def engines(
 @click.option("--cancel", is_flag=True, help="Withdraw it, or roll back one that is under way.")
 @click.option("--allow-downgrade", is_flag=True, help="--to may be an older minor version.")
 @click.option(
+    "--allow-major-version-upgrade",
+    "allow_major",
+    is_flag=True,
+    help="--to may be a later major version of PostgreSQL, such as 18.",
+)
+@click.option(
     "--timeout",
     "timeout_s",
     type=Timeout(),
@@ -73,12 +79,15 @@ def upgrade(
     next_window: bool,
     cancel: bool,
     allow_downgrade: bool,
+    allow_major: bool,
     timeout_s: float | None,
     as_json: bool,
 ) -> None:
-    """Move a cluster to another minor version: the readers, a planned failover, the former writer.
+    """Move a cluster to another version of its engine.
 
-    A build that does not start is rolled back, and the exit code is then 1.
+    For a minor version the readers restart, then a planned failover follows. For a major version
+    the writer stops, a snapshot is taken, and pg_upgrade runs; `boreal blue-green` avoids that
+    downtime. After a failure the former version serves, and the exit code is 1.
     """
     import asyncio
     import math
@@ -87,13 +96,14 @@ def upgrade(
     from boreal_cli.summary import Terminal
     from boreal_cli.upgrades import builds, run, view
 
-    if cancel and (to or next_window or allow_downgrade or timeout_s):
+    if cancel and (to or next_window or allow_downgrade or allow_major or timeout_s):
         raise BadUsage("--cancel takes no options of an upgrade")
     when = UpgradeRequest.NEXT_WINDOW if next_window else UpgradeRequest.IMMEDIATE
     request = UpgradeRequest(
         when=UpgradeRequest.CANCEL if cancel else when,
         to=builds.source_of(to),
         allow_downgrade=allow_downgrade,
+        allow_major=allow_major,
         timeout_s=min(math.ceil(timeout_s or 0), 2**32 - 1),
     )
     with run.explaining_interrupts():

@@ -11,7 +11,7 @@ from boreal.names import ENGINE_TITLES, FIRST
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterState
 from boreal.types import format_lsn
-from boreal_console import actions, upgrades
+from boreal_console import actions, blue_green, upgrades
 from boreal_console.clone_tree import tree
 from boreal_console.fleet import primary_region_of, shown_name
 from boreal_console.formatting import UNKNOWN, counted, local_time
@@ -137,7 +137,8 @@ def _name(tab: Tab, entry: CatalogEntry, lines: tuple[bool, ...]) -> Node:
 
 def _engine(entry: CatalogEntry) -> Node:
     title = ENGINE_TITLES.get(entry.spec.engine or POSTGRES, entry.spec.engine)
-    details = filter(None, (entry.state.engine_version, upgrades.summary(entry)))
+    notes = (entry.state.engine_version, upgrades.summary(entry), blue_green.summary(entry))
+    details = filter(None, notes)
     return node("div", title, node(".detail", " · ".join(details)))
 
 

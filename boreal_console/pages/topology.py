@@ -11,7 +11,7 @@ from boreal.client.capacity import range_of
 from boreal.names import FIRST, ZONE_NAMES
 from boreal.quorum import SIX_WAY
 from boreal.types import format_lsn
-from boreal_console import actions, upgrades
+from boreal_console import actions, blue_green, upgrades
 from boreal_console.commands import Action
 from boreal_console.fleet import Fleet
 from boreal_console.formatting import UNKNOWN, number, size
@@ -55,7 +55,8 @@ def build(tab: Tab) -> None:
         failover = offer(actions.failover(fleet, name)) if can_fail_over else None
         aside = (offer(actions.add_reader(fleet, name)), failover)
         zones = card("Zones", _zones(fleet, name, found), node("p.quiet", _CAPTION), aside=aside)
-        return [*upgrades.notices(fleet, entry), _figures(found, range_of(entry.spec)), zones]
+        notices = [*upgrades.notices(fleet, entry), *blue_green.notices(fleet, entry)]
+        return [*notices, _figures(found, range_of(entry.spec)), zones]
 
     async def events() -> list[Node]:
         found = await fleet.control.of(name).events()

@@ -27,7 +27,7 @@ from boreal.capacity import CapacityRange
 from boreal.engines import lookup
 from boreal.errors import BadUsage
 from boreal.rpc.generated import compute_pb2, replicator_pb2
-from boreal.types import Lsn, NodeName
+from boreal.types import Lsn, NodeName, VolumeId
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines.physical_source import PhysicalSource
@@ -169,6 +169,28 @@ class Instance(ABC):
     ) -> compute_pb2.ImportChannel:
         """Control the replication from an import's source, if the engine needs it. Writer only."""
         raise BadUsage("this engine's agent has no import channel")
+
+    async def check_upgrade(self, build: str) -> None:  # noqa: ARG002
+        """Raise BadUsage unless `upgrade` could go to this build. Writer only."""
+        raise BadUsage("this engine has one major version")
+
+    async def upgrade(
+        self,
+        volume: VolumeId,  # noqa: ARG002
+        view: ClusterView,  # noqa: ARG002
+        progress: Callable[[str], None],  # noqa: ARG002
+    ) -> int:
+        """Make `volume`, of the build that was checked last; return its system identifier.
+
+        To be called once `run` has followed an UPGRADE order. The present volume stays as it is.
+        """
+        raise BadUsage("this engine has one major version")
+
+    @abstractmethod
+    async def control_blue_green(
+        self, request: compute_pb2.BlueGreenRequest
+    ) -> compute_pb2.BlueGreenResponse:
+        """Take one step of a blue/green deployment. Writer only, also while it is drained."""
 
 
 class Engine(ABC):

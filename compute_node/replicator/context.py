@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
-from boreal.engines import volume_engine
+from boreal.former_majors import engine_of_volume
 from boreal.quorum import epoch_of
 from boreal.rpc.generated import control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
@@ -83,7 +83,7 @@ class Context:
     @asynccontextmanager
     async def volume(self, spec: ClusterSpec, volume: str) -> AsyncIterator[VolumeClient]:
         """A client of a volume of the cluster, whose members follow the control plane's reports."""
-        client = VolumeClient(VolumeId(volume), Epoch(0), engine=volume_engine(spec))
+        client = VolumeClient(VolumeId(volume), Epoch(0), engine=engine_of_volume(spec, volume))
         self._clients[client] = spec.uid
         try:
             await client.set_members(self._cluster_members.get(spec.uid, self._members))

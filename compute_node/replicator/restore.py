@@ -53,7 +53,7 @@ async def _open(job: ReplicaJob) -> BackupReader:
 
 def _check_fit(spec: catalog_pb2.ClusterSpec, backup: BackupReader) -> None:
     source = backup.record.spec
-    theirs, ours = engines.volume_engine(source), engines.volume_engine(spec)
+    theirs, ours = backup.engine, engines.volume_engine(spec)
     if theirs != ours:
         raise BadUsage(f"the backup of {source.name} is of engine {theirs}, not {ours}")
     if backup.record.master_key and not spec.encrypted:

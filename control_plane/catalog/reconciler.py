@@ -19,8 +19,10 @@ from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
 from boreal.types import InstanceName
+from control_plane.catalog.blue_green.exchange import Exchange
 from control_plane.catalog.capacity import complete_capacity
 from control_plane.catalog.fleet_spec import complete_fleet
+from control_plane.catalog.new_entry import own_snapshot
 from control_plane.catalog.plan import Observed, plan
 from control_plane.catalog.status import is_created, observed
 from control_plane.catalog.store import Catalog, Entry, now_ms
@@ -53,7 +55,8 @@ class Reconciler:
         self._runtime = runtime
         self._entry = entry
         self._service = entry.service
-        self._upgrades = UpgradeDriver(runtime, entry)
+        self._upgrades = UpgradeDriver(runtime, entry, self._ensure_snapshot)
+        entry.service.coordinator.spec = Exchange(entry, runtime.builds)
         self._progress: tuple[Observed, int] | None = None
         self._progress_at = 0.0
         self._archiving: LoadAwareTimeout | None = None
@@ -117,9 +120,16 @@ class Reconciler:
             source = self._catalog.get(spec.origin.source)
             if source.spec.uid != spec.origin.source_uid:
                 raise BadUsage(f"the cluster {source.spec.name} was deleted meanwhile")
+            if source.spec.major != spec.major:
+                raise BadUsage(f"the cluster {source.spec.name} was upgraded meanwhile")
             self._service.begin_branch_of(source.service, spec.origin)
         except BadUsage as error:
             self._entry.refuse(error)
+
+    def _ensure_snapshot(self, name: str) -> None:
+        if self._catalog.find(name) is None:
+            spec = own_snapshot(name, self._entry.spec, self._catalog, self._runtime.builds)
+            Reconciler.start(self._catalog, self._runtime, self._catalog.add(spec))
 
     # --- instances -------------------------------------------------------------------------------
 

@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from copy import deepcopy
 from typing import Any, Final, Protocol
 
 from grpc import aio
 
+from boreal.client.blue_green import is_deployed
 from boreal.client.capacity import add_instance
+from boreal.client.upgrades import BUSY, is_major
 from boreal.errors import BadUsage, NotNow
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import FIRST
 from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, Origin
-from control_plane.catalog import integrations, validation
+from control_plane.catalog import integrations, new_entry, validation
+from control_plane.catalog.blue_green.rules import check_undeployed
+from control_plane.catalog.blue_green.service import Deployments
 from control_plane.catalog.reconciler import Reconciler
 from control_plane.catalog.status import describe, observed
-from control_plane.catalog.store import Catalog, Entry, new_uid, now_ms
+from control_plane.catalog.store import Catalog, Entry, now_ms
 from control_plane.catalog.upgrades import choice, driver
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.membership import Stage
@@ -74,6 +78,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         self._unobserved = list(catalog)
         for entry in catalog:
             Reconciler.start(catalog, runtime, entry)
+        self._deployments = Deployments(self, changed, confirmed)
 
     async def List(self, request: catalog_pb2.CatalogQuery, context: _Context) -> CatalogListing:
         """See catalog.proto, as for all calls."""
@@ -98,15 +103,23 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
 
     async def Create(self, request: ClusterSpec, context: _Context | None = None) -> CatalogEntry:
         """Add an entry and wait until it has its addresses and its volume."""
-        spec = self._admit_new(request)
+        return await self.create(request, "", {})
+
+    async def create(
+        self, request: ClusterSpec, green_of: str, settings: Mapping[str, str], /
+    ) -> CatalogEntry:
+        """`Create`, also of a deployment's green cluster, with `settings` beyond its source's."""
+        spec = self.admit_new(request)
         if validation.is_branch(spec):
             await self._source(spec.origin).service.prepare_branch(spec.origin)
-            spec = self._admit_new(spec)  # other calls were handled meanwhile
+            spec = self.admit_new(spec)  # other calls were handled meanwhile
         elif validation.is_linked(spec):
-            spec = self._admit_new(await self._regions.resolve_origin(request))
+            spec = self.admit_new(await self._regions.resolve_origin(request))
         validation.check_catalog_size(self.listing("").ByteSize(), spec, None)
+        spec.green_of = green_of
         entry = self.catalog.add(spec)
         Reconciler.start(self.catalog, self._runtime, entry)
+        entry.service.store_settings(settings)
         await self._until(
             lambda: entry.dropped or not (entry.spec.pending or entry.spec.deleting),
             _CREATE_S,
@@ -126,6 +139,8 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             raise NotNow(f"the cluster {before.name} was changed meanwhile; read it again")
         if request.power == ClusterSpec.PAUSED != before.power:
             self._check_pause(entry)
+        if request.power == ClusterSpec.STOPPED != before.power:
+            check_undeployed(before, "stopped")
         validation.check_change(request, before, entry.service.state.current.replica)
         if entry.service.state.current.membership.stage is not Stage.ALONE:
             validation.check_running(request, before)
@@ -147,7 +162,8 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
 
     def _check_pause(self, entry: Entry) -> None:
         """Raise NotNow if a command or another endpoint process may be using the instances."""
-        if entry.holds:
+        converts = entry.spec.upgrade.stage in BUSY and is_major(entry.spec.upgrade)
+        if entry.holds or converts or is_deployed(entry.spec):
             raise NotNow(f"a command needs the instances of {entry.spec.name}")
         routed = sorted(x for x in entry.service.serving() if x not in entry.service.withheld)
         if routed and self._runtime.has_several_endpoints:
@@ -178,11 +194,18 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             await asyncio.Event().wait()
 
     async def Upgrade(self, request: catalog_pb2.UpgradeRequest, context: _Context) -> CatalogEntry:
-        """Schedule or cancel a minor version upgrade."""
+        """Schedule or cancel an upgrade."""
         await self._first_pass()
         entry = self.catalog.get(request.name)
         driver.handle(request, entry, self._runtime)
         return self._describe(entry)
+
+    async def ChangeBlueGreen(
+        self, request: catalog_pb2.BlueGreenChange, context: _Context
+    ) -> CatalogEntry:
+        """Create, switch over or delete a blue/green deployment."""
+        await self._first_pass()
+        return self._describe(await self._deployments.change(request))
 
     async def ChangeBuilds(
         self, request: catalog_pb2.ChangeBuildsRequest, context: _Context
@@ -228,9 +251,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
 
     def add_snapshot(self, source: Entry, name: str, uid: str, lsn: int) -> None:
         """Begin a snapshot that the control plane takes by itself, even beyond the limit."""
-        spec = ClusterSpec(name=name, snapshot=True, origin=Origin(lsn=lsn))
-        spec.engine, spec.major = source.spec.engine, source.spec.major
-        self._stamp(spec, source.spec)
+        spec = new_entry.own_snapshot(name, source.spec, self.catalog, self.builds, lsn)
         spec.uid = uid
         Reconciler.start(self.catalog, self._runtime, self.catalog.add(spec))
 
@@ -258,7 +279,8 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
     def _describe(self, entry: Entry) -> CatalogEntry:
         return describe(entry, self.builds.known)
 
-    def _admit_new(self, request: ClusterSpec) -> ClusterSpec:
+    def admit_new(self, request: ClusterSpec) -> ClusterSpec:
+        """The complete spec of a new entry, which is not added yet. BadUsage."""
         validation.check_new(request, [each.spec for each in self.catalog])
         source = self._source(request.origin).spec if validation.is_branch(request) else None
         spec = deepcopy(request)
@@ -266,25 +288,8 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         spec.major = validation.major_of(spec, source)
         self.builds.check_major(spec)
         spec = self._completed(spec, None)
-        self._stamp(spec, source)
+        new_entry.stamp(spec, source, self.catalog, self.builds)
         return spec
-
-    def _stamp(self, spec: ClusterSpec, source: ClusterSpec | None) -> None:
-        """Set what the control plane chooses for a new entry."""
-        spec.uid, spec.generation, spec.created_unix_ms = new_uid(), 1, now_ms()
-        spec.pending = True
-        if source:
-            spec.origin.source, spec.origin.source_uid = source.name, source.uid
-            spec.encrypted = False
-            choice.inherit_build(spec, source)
-            if spec.snapshot and source.HasField("capacity"):  # for the clusters restored from it
-                spec.capacity.CopyFrom(source.capacity)
-        if not spec.snapshot:
-            choice.follow_fleet(spec, self.builds.default_for(spec))
-        if spec.snapshot and not spec.backup_retention_days:
-            has_archive = bool(self.catalog.first.state.current.archive_url)
-            inherited = source.backup_retention_days if source else 0
-            spec.backup_retention_days = inherited or int(has_archive)
 
     def _completed(self, request: ClusterSpec, entry: Entry | None) -> ClusterSpec:
         spec = validation.completed(
@@ -327,6 +332,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
                 "`boreal global detach` takes it out first"
             )
         integrations.check_no_source(spec)
+        check_undeployed(spec, "deleted")
         if spec.deletion_protection:
             raise BadUsage(
                 f"{spec.name} has deletion protection. Turn it off first: aws rds "
@@ -336,7 +342,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             snapshot = deepcopy(request.final_snapshot)
             snapshot.snapshot = True
             snapshot.origin.CopyFrom(Origin(source=spec.name))
-            spec.final_snapshot.CopyFrom(self._admit_new(snapshot))
+            spec.final_snapshot.CopyFrom(self.admit_new(snapshot))
         spec.deleting = True
         entry.save(spec)
 

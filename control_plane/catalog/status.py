@@ -99,6 +99,7 @@ def describe(entry: Entry, builds: Sequence[EngineBuild]) -> CatalogEntry:
         engine_version=versions.get(seen.writer)
         or next(iter(versions.values()), entry.spec.build.version),
         pending_upgrade=pending(entry.spec, builds, now_ms()),
+        blue_green=entry.deployment,
     )
     return CatalogEntry(spec=entry.spec, state=state)
 

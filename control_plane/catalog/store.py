@@ -25,7 +25,13 @@ from boreal.errors import BadUsage
 from boreal.files import sync_directory
 from boreal.names import FIRST
 from boreal.observability import logs
-from boreal.rpc.generated.catalog_pb2 import BackupState, ClusterSpec, Placement, RestoreState
+from boreal.rpc.generated.catalog_pb2 import (
+    BackupState,
+    BlueGreenState,
+    ClusterSpec,
+    Placement,
+    RestoreState,
+)
 from boreal.types import VolumeId
 from control_plane.catalog.validation import replica_kind
 from control_plane.cluster.coordinator import OtherClusters
@@ -76,6 +82,8 @@ class Entry:
     """A deleted cluster's last WAL is archived, or the replicator knows of a snapshot's drop."""
     replicator: str = ""
     """Of a member of a global cluster: the address of the replicator that reported last."""
+    deployment: BlueGreenState | None = None
+    """Of its blue/green deployment, whose driver owns this field."""
     ended: bool = False
     """It is being deleted, and no instance can commit any more."""
     dropped: bool = False
@@ -94,9 +102,13 @@ class Entry:
 
     def save(self, spec: ClusterSpec, *events: Event) -> None:
         """Make `spec` the durable spec, as the next generation, and store the events with it."""
+        self.save_with(spec, lambda json: self.service.state.save_spec(json, *events))
+
+    def save_with(self, spec: ClusterSpec, commit: Callable[[str], None]) -> None:
+        """As `save`, by a `commit` that stores the spec's JSON together with another change."""
         spec = deepcopy(spec)
         spec.generation = self.spec.generation + 1
-        self.service.state.save_spec(_encode(spec), *events)
+        commit(_encode(spec))
         self.spec = spec
         self.service.changed.notify()
 

@@ -112,6 +112,15 @@ def end_volume_switch(db: sqlite3.Connection) -> None:
     db.execute("DELETE FROM move")
 
 
+def abort_volume_switch(db: sqlite3.Connection) -> None:
+    """End a volume switch that has not entered its volume, if there is one, and abandon that."""
+    db.execute(
+        "UPDATE volume SET status = 'abandoned' "
+        "WHERE id IN (SELECT volume_id FROM move WHERE stage <> 'arriving')"
+    )
+    db.execute("DELETE FROM move WHERE stage <> 'arriving'")
+
+
 def abandon_old_volumes(db: sqlite3.Connection, unarchived: Container[VolumeId]) -> None:
     """Abandon old volumes beyond the retention limit, but spare a few `unarchived` ones.
 
@@ -127,7 +136,8 @@ def abandon_old_volumes(db: sqlite3.Connection, unarchived: Container[VolumeId])
     ]
     kept = _ancestors(ready[0], read_all(db)) if ready else set()
     left = [volume for volume in ready[1:] if volume not in kept]
-    old = left[FORMER_VOLUMES_KEPT:]
+    superseded = read_superseded(db)
+    old = [each for n, each in enumerate(left) if n >= FORMER_VOLUMES_KEPT or each in superseded]
     spared = [volume for volume in old if volume in unarchived][:UNARCHIVED_VOLUMES_KEPT]
     for volume in old:
         if volume not in spared:
@@ -147,6 +157,16 @@ def read_volume_history(db: sqlite3.Connection) -> tuple[tuple[VolumeId, int], .
     """The cluster's volumes, each with the time (Unix ms) it switched to it; oldest first."""
     rows = db.execute("SELECT volume_id, from_ms FROM reign ORDER BY rowid")
     return tuple((VolumeId(volume), from_ms) for volume, from_ms in rows)
+
+
+def read_superseded(db: sqlite3.Connection) -> frozenset[VolumeId]:
+    """The volumes from before the last one that is no branch of the cluster's own."""
+    rows = db.execute(
+        "SELECT volume_id FROM reign WHERE rowid < ("
+        "SELECT max(reign.rowid) FROM reign LEFT JOIN branch USING (volume_id) "
+        "WHERE parent_id IS NULL OR parent_id NOT IN (SELECT id FROM volume))"
+    )
+    return frozenset(volume for (volume,) in rows)
 
 
 def read_all(db: sqlite3.Connection) -> dict[VolumeId, Branch]:
@@ -176,10 +196,14 @@ def read_volume_switch(
     db: sqlite3.Connection, branches: dict[VolumeId, Branch]
 ) -> VolumeSwitch | None:
     """The volume switch in progress."""
-    row = db.execute("SELECT volume_id, stage, started_ms FROM move").fetchone()
+    row = db.execute(
+        "SELECT volume_id, stage, started_ms, "
+        "EXISTS (SELECT 1 FROM reign) AND parent_id NOT IN (SELECT id FROM volume) "
+        "FROM move JOIN branch USING (volume_id)"
+    ).fetchone()
     if row is None:
         return None
-    volume, stage, started_ms = row
+    volume, stage, started_ms, adopts = row
     branch = branches[VolumeId(volume)]
     return VolumeSwitch(
         volume=VolumeId(volume),
@@ -188,4 +212,5 @@ def read_volume_switch(
         started_ms=started_ms,
         stage=SwitchStage(stage),
         point=branch.point,
+        adopts=bool(adopts),
     )

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Mapping
+from collections.abc import Callable, Collection, Container, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from boreal.errors import BadUsage, Internal
 from boreal.observability import logs
-from boreal.types import InstanceName, NodeName, VolumeId
+from boreal.types import InstanceName, Lsn, NodeName, VolumeId
 from control_plane.cluster import switchover
 from control_plane.cluster.decide import decide, order_for
 from control_plane.cluster.event_recorder import EventRecorder, WallClock, still_lost, unix_ms
@@ -19,6 +19,7 @@ from control_plane.cluster.replica_control import ReplicaControl
 from control_plane.cluster.routing import Route, routes
 from control_plane.cluster.state import ControlState, DurableState, InstanceMember
 from control_plane.cluster.view import (
+    AbortCreation,
     AbortSwitchover,
     AbortVolumeSwitch,
     AssignWriter,
@@ -90,6 +91,18 @@ class OtherClusters:
     """The volumes that they use now."""
 
 
+class SpecLink:
+    """What a coordinator needs of its cluster's catalog entry. The catalog overrides it."""
+
+    def adopt(self, now_ms: int, commit: Callable[[str], None]) -> None:  # noqa: ARG002
+        """Call `commit` with the spec for another cluster's state, as JSON; empty: no change."""
+        commit("")
+
+    def kept_volume(self) -> str:
+        """A former volume that another cluster is yet to adopt; empty if there is none."""
+        return ""
+
+
 class Coordinator:
     """Owns all state of one cluster, durable or not.
 
@@ -135,6 +148,7 @@ class Coordinator:
         )
         self.unarchived: Container[VolumeId] = ()
         """The volumes that the cluster's backup still needs."""
+        self.spec = SpecLink()
 
     @property
     def state(self) -> ControlState:
@@ -235,6 +249,38 @@ class Coordinator:
         self.tick()
         return switch
 
+    def begin_adoption(self, source: DurableState, parent: VolumeId, lsn: Lsn) -> None:
+        """Begin a volume switch to another cluster's volume, as of `lsn` or else of its end."""
+        wanted, now_ms = RecoveryTarget(lsn=lsn, unix_us=0), self._events.now_ms()
+        switch = VolumeSwitch(
+            volume=self._name_volume(), parent=parent, wanted=wanted, started_ms=now_ms
+        )
+        foreign = parent in source.foreign_volumes
+        self._state.begin_volume_switch(switch, foreign=foreign, group=source.group)
+        _log.info("volume switch begins", volume=switch.volume, parent=parent)
+        self.announce()
+
+    def begin_conversion(self) -> None:
+        """Order the writer to make a volume of another major version. NotNow."""
+        writer = switchover.serving_writer(self.view())
+        self._begin_creation(
+            BeginCreation(instance=writer.instance, incarnation=writer.incarnation)
+        )
+        self.announce()
+
+    def retire_agents(self, names: Iterable[str]) -> None:
+        """Give no task to the present processes of these instances, which will be restarted."""
+        for name in names:
+            self._instances.retire(InstanceName(name))
+
+    def abandon_old_volumes(self) -> None:
+        """Give up the former volumes that nothing needs any more."""
+        self._state.abandon_old_volumes(self._needed_volumes())
+
+    def _needed_volumes(self) -> set[VolumeId]:
+        complete, kept = self._state.current.complete_volumes, self.spec.kept_volume()
+        return {each for each in complete if each in self.unarchived or each == kept}
+
     def confirm_role(self) -> None:
         """The other members of the global cluster have been asked, so a primary may go on."""
         if self._unconfirmed:
@@ -327,6 +373,7 @@ class Coordinator:
             former_writers=durable.former_writers,
             switchover=durable.switchover,
             switchover_overdue=self._overdue(durable.switchover),
+            drained=durable.drained,
         )
         return replace(view, stuck=self._writer_monitor.stuck(view))
 
@@ -392,7 +439,7 @@ class Coordinator:
         serves = writer is not None and writer.state is InstanceState.WRITER and not writer.cut_off
         if not (serves or view.membership.is_secondary):
             return 0.0
-        if view.switch or view.switchover or view.creation:
+        if view.switch or view.switchover or view.creation or view.drained:
             return 0.0
         nodes = (self._nodes.silence(node.name) for node in view.storage)
         instances = (self.instance_silence(each.name) for each in view.instances)
@@ -426,6 +473,9 @@ class Coordinator:
         match decision:
             case BeginCreation():
                 self._begin_creation(decision)
+            case AbortCreation():
+                self._state.abort_creation()
+                self._on_change()
             case AssignWriter():
                 self._assign(decision)
             case WriterServes():
@@ -478,12 +528,13 @@ class Coordinator:
             raise Internal(f"epoch {decision.epoch} is not the last one: {writer}")
         switch = self._state.current.switch
         arrives = switch is not None and switch.stage is SwitchStage.ARRIVING
-        recorded = (self._events.moved(switch, writer),) if switch and arrives else ()
+        is_backtrack = switch and arrives and not switch.adopts
+        recorded = (self._events.moved(switch, writer),) if switch and is_backtrack else ()
         self._state.note_service(
             decision.epoch,
             *self._events.serves(writer),
             *recorded,
-            unarchived=self.unarchived,
+            unarchived=self._needed_volumes(),
         )
         _log.info("writer serves", epoch=decision.epoch, instance=writer.instance)
 
@@ -499,11 +550,25 @@ class Coordinator:
             case LeaveVolume():
                 self._state.leave_volume()
             case EnterVolume():
-                recorded = self._events.entered(switch, self._state.current.writer)
-                self._state.enter_volume(self._events.now_ms(), *recorded)
+                self._enter_volume(switch)
+            case AbortVolumeSwitch() if switch.adopts:
+                self._state.abort_volume_switch()
+                self._on_change()
             case AbortVolumeSwitch(why=why):
                 self._state.abort_volume_switch(self._events.backtrack_aborted(switch, why))
         _log.info("volume switch advances", volume=switch.volume, step=str(decision))
+
+    def _enter_volume(self, switch: VolumeSwitch) -> None:
+        now_ms = self._events.now_ms()
+        recorded = self._events.entered(switch, self._state.current.writer)
+
+        def commit(spec: str) -> None:
+            self._state.enter_volume(now_ms, *recorded, spec=spec)
+
+        if switch.adopts:
+            self.spec.adopt(now_ms, commit)
+        else:
+            commit("")
 
     def _abort_switchover(self, decision: AbortSwitchover) -> None:
         planned = self._state.current.switchover

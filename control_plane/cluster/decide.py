@@ -27,6 +27,8 @@ takes the same next step.
   writer is gone, lost or overdue. No acknowledged commit is lost even then, because the target
   fences it. If the target becomes unfit first, the switchover is aborted, and the best candidate
   takes over if the writer has already stepped down. So a switchover always ends.
+- For a major upgrade the writer stops, and makes a new volume from the present one. No other writer
+  is assigned meanwhile: if it is lost or gone, the new volume is abandoned first.
 """
 
 from __future__ import annotations
@@ -39,6 +41,7 @@ from boreal.types import Epoch, InstanceName, VolumeId
 from control_plane.cluster.holder_status import HolderStatus, holder_status, is_holder
 from control_plane.cluster.membership import Stage
 from control_plane.cluster.view import (
+    AbortCreation,
     AbortSwitchover,
     AssignWriter,
     BeginCreation,
@@ -58,6 +61,8 @@ from control_plane.cluster.volume_switch import advance_volume_switch
 
 def decide(view: ClusterView) -> Decision | None:
     """The next durable change; None if there is nothing to do."""
+    if view.volume and view.creation:
+        return None if holder_status(view, view.creation) is HolderStatus.ALIVE else AbortCreation()
     if not view.writable or view.unconfirmed:
         return None
     if view.volume is None:
@@ -114,6 +119,11 @@ def reader_epoch(view: ClusterView) -> Epoch:
 def _order_to_writer(view: ClusterView, volume: VolumeId, writer: WriterAssignment) -> Order:
     if view.yielding:
         return Order(kind=OrderKind.YIELD, volume=volume, epoch=writer.epoch)
+    if view.drained:
+        return Order(kind=OrderKind.DRAIN, volume=volume, epoch=writer.epoch)
+    if view.creation:
+        new = view.creation.volume
+        return Order(kind=OrderKind.UPGRADE, volume=volume, epoch=writer.epoch, new_volume=new)
     return Order(
         kind=OrderKind.WRITE,
         volume=volume,

@@ -66,6 +66,11 @@ class EventKind(Enum):
     STORAGE_REPLACEMENT_COMPLETED = "storage replacement completed"
     STORAGE_FULL = "storage full"
     STORAGE_AVAILABLE = "storage available"
+    BLUE_GREEN_AVAILABLE = "blue green available"
+    BLUE_GREEN_INVALID = "blue green invalid"
+    BLUE_GREEN_SWITCHOVER_STARTED = "blue green switchover started"
+    BLUE_GREEN_SWITCHOVER_COMPLETED = "blue green switchover completed"
+    BLUE_GREEN_SWITCHOVER_FAILED = "blue green switchover failed"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

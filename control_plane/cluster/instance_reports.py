@@ -61,6 +61,8 @@ class InstanceReports:
         self.detector = FailureDetector(clock, probe, first_heartbeat_ms=first_heartbeat_ms)
         self._reports: dict[InstanceName, InstanceReport] = {}
         self._former: dict[InstanceName, deque[str]] = {}
+        self._retired: dict[InstanceName, int] = {}
+        """The pids of agents that are about to be restarted."""
 
     def check(self, name: InstanceName, report: InstanceReport) -> None:
         """Refused if a later incarnation of the instance has already reported."""
@@ -103,6 +105,12 @@ class InstanceReports:
         self.detector.forget(name)
         self._reports.pop(name, None)
         self._former.pop(name, None)
+        self._retired.pop(name, None)
+
+    def retire(self, name: InstanceName) -> None:
+        """Give the instance no task until another process of it reports."""
+        if report := self._reports.get(name):
+            self._retired[name] = report.pid
 
     def stopping(self, name: InstanceName) -> bool:
         """Whether it reported that it was stopping, so that its silence is expected."""
@@ -142,7 +150,7 @@ class InstanceReports:
             pausing=report.pausing,
             cut_off=report.cut_off,
             slowdown=silence.slowdown,
-            elsewhere=report.volume not in {"", volume},
+            elsewhere=report.volume not in {"", volume} or report.pid == self._retired.get(name),
         )
 
     def places(self, members: Iterable[InstanceMember]) -> dict[InstanceName, Place]:

@@ -53,6 +53,6 @@ def _is_writer(view: ClusterView, instance: InstanceView) -> bool:
     return (
         writer is not None
         and (instance.name, instance.incarnation) == (writer.instance, writer.incarnation)
-        and not view.yielding
+        and not (view.yielding or view.closed_for)
         and not view.outranked
     )

@@ -75,6 +75,8 @@ class DurableState:
     """These may be garbage-collected."""
     volume_history: tuple[tuple[VolumeId, int], ...]
     """The cluster's volumes, each with the time (Unix ms) it switched to it; oldest first."""
+    superseded_volumes: frozenset[VolumeId]
+    """Those from before a major upgrade or a blue/green switchover. No backtrack reaches them."""
     branches: Mapping[VolumeId, Branch]
     starts_as_branch: bool
     """The cluster's first volume is a branch."""
@@ -92,6 +94,8 @@ class DurableState:
     former_writers: tuple[WriterAssignment, ...]
     """Earlier writers of `volume`, back to the last one that served."""
     switchover: Switchover | None
+    drained: bool
+    """The writer must take no clients. Assigning another one ends that, and the volume switch."""
     last_event: int
     """The newest event's id."""
 
@@ -163,7 +167,7 @@ class ControlState:
     def save_spec(self, json: str, *recorded: Event) -> None:
         """Replace the cluster's entry in the catalog, and store events with it."""
         with self._transaction() as db:
-            db.execute("INSERT OR REPLACE INTO spec VALUES (1, ?)", (json,))
+            _write_spec(db, json)
             if recorded:
                 events.append(db, recorded)
 
@@ -204,8 +208,12 @@ class ControlState:
             events.append(db, recorded)
 
     def begin_creation(self, creation: Creation, group: GroupId | None = None) -> None:
-        """Give up the volume that is in creation, if any, and name a new one in `group`."""
-        if self._current.volume is not None:
+        """Give up the volume that is in creation, if any, and name a new one in `group`.
+
+        If the cluster has a volume, only its writer can create the next.
+        """
+        writer = self._current.writer
+        if self._current.volume and not (writer and writer.incarnation == creation.incarnation):
             raise Internal(f"the cluster has a volume: {self._current.volume}")
         with self._transaction() as db:
             db.execute("UPDATE volume SET status = 'abandoned' WHERE status = 'creating'")
@@ -216,8 +224,23 @@ class ControlState:
             )
             fleet_tables.write_placement(db, group)
 
-    def finish_creation(self, volume: VolumeId, system_identifier: int, *recorded: Event) -> None:
-        """The volume is ready. Idempotent; Refused if it was given up."""
+    def abort_creation(self) -> None:
+        """Give up the volume that is in creation."""
+        with self._transaction() as db:
+            db.execute("UPDATE volume SET status = 'abandoned' WHERE status = 'creating'")
+
+    def finish_creation(
+        self,
+        volume: VolumeId,
+        system_identifier: int,
+        *recorded: Event,
+        now_ms: int = 0,
+        spec: str = "",
+    ) -> None:
+        """The cluster uses the volume, and has `spec` unless that is empty.
+
+        Idempotent; Refused if the volume was given up.
+        """
         with self._transaction() as db:
             row = db.execute(
                 "SELECT status, system_identifier FROM volume WHERE id = ?", (volume,)
@@ -231,7 +254,8 @@ class ControlState:
                 "UPDATE volume SET status = 'ready', system_identifier = ? WHERE id = ?",
                 (str(system_identifier), volume),
             )
-            branches.enter(db, volume, 0)
+            branches.enter(db, volume, now_ms)
+            _write_spec(db, spec)
             events.append(db, recorded)
 
     def begin_replica(self, begun: Replica, *recorded: Event) -> None:
@@ -325,6 +349,7 @@ class ControlState:
                 (assignment.instance, FAILURES_KEPT),
             )
             db.execute("DELETE FROM switchover")
+            _end_drain(db)
             db.execute(
                 "INSERT INTO epoch "
                 "(volume_id, epoch, instance, incarnation, cause, outcome, started_ms) "
@@ -350,8 +375,10 @@ class ControlState:
         switch = self._current.switch
         with self._transaction() as db:
             db.execute("UPDATE epoch SET outcome = 'served' WHERE outcome = 'pending'")
-            if switch is not None and switch.stage is SwitchStage.ARRIVING:
+            arrives = switch is not None and switch.stage is SwitchStage.ARRIVING
+            if arrives:
                 branches.end_volume_switch(db)
+            if arrives or writer.cause is Cause.FIRST:
                 branches.abandon_old_volumes(db, unarchived)
             events.append(db, recorded)
 
@@ -377,6 +404,16 @@ class ControlState:
         with self._transaction() as db:
             db.execute("DELETE FROM switchover")
             events.append(db, recorded)
+
+    def begin_drain(self) -> None:
+        """The writer must take no clients."""
+        with self._transaction() as db:
+            db.execute("INSERT OR IGNORE INTO drain VALUES (1)")
+
+    def end_drain(self) -> None:
+        """Give up the drain, and the volume switch that it was for."""
+        with self._transaction() as db:
+            _end_drain(db)
 
     def begin_volume_switch(
         self,
@@ -417,12 +454,14 @@ class ControlState:
             db.execute("UPDATE volume SET status = 'ready' WHERE id = ?", (switch.volume,))
             branches.advance(db, SwitchStage.LEAVING)
 
-    def enter_volume(self, now_ms: int, *recorded: Event) -> None:
-        """The cluster uses the new volume from now on; it has no writer yet."""
+    def enter_volume(self, now_ms: int, *recorded: Event, spec: str = "") -> None:
+        """The cluster uses the new volume, without a writer yet, and has `spec` unless empty."""
         switch = self._switching(SwitchStage.LEAVING)
         with self._transaction() as db:
             db.execute("UPDATE epoch SET outcome = 'failed' WHERE outcome = 'pending'")
+            db.execute("DELETE FROM drain")
             branches.enter(db, switch.volume, now_ms)
+            _write_spec(db, spec)
             if self._current.volume is None:  # a new clone: no writer is awaited
                 branches.end_volume_switch(db)
             else:
@@ -435,8 +474,7 @@ class ControlState:
         if switch is None or switch.stage is SwitchStage.ARRIVING:
             raise Internal(f"this volume switch cannot be aborted: {switch}")
         with self._transaction() as db:
-            db.execute("UPDATE volume SET status = 'abandoned' WHERE id = ?", (switch.volume,))
-            branches.end_volume_switch(db)
+            branches.abort_volume_switch(db)
             events.append(db, recorded)
 
     def _switching(self, stage: SwitchStage) -> VolumeSwitch:
@@ -493,6 +531,17 @@ class ControlState:
         self.on_commit(before, self._current)
 
 
+def _write_spec(db: sqlite3.Connection, json: str) -> None:
+    if json:
+        db.execute("INSERT OR REPLACE INTO spec VALUES (1, ?)", (json,))
+
+
+def _end_drain(db: sqlite3.Connection) -> None:
+    """The volume may get commits again, which the state that it was to be replaced by lacks."""
+    if db.execute("DELETE FROM drain").rowcount:
+        branches.abort_volume_switch(db)
+
+
 def _read(db: sqlite3.Connection) -> DurableState:
     instances = [
         InstanceMember(name=InstanceName(name), address=address, postgres_port=port)
@@ -517,7 +566,7 @@ def _read(db: sqlite3.Connection) -> DurableState:
     writers, filled = _read_writers(db, volume), replica.read(db)
     member = membership.read(db)
     writer = writers.pop() if writers and writers[-1].epoch > member.floor else None
-    first_epoch = filled.source_epoch if filled else CREATION_EPOCH
+    first_epoch = filled.source_epoch if filled and volume not in creations else CREATION_EPOCH
     return DurableState(
         group=fleet_tables.read_placement(db),
         instances={instance.name: instance for instance in instances},
@@ -529,6 +578,7 @@ def _read(db: sqlite3.Connection) -> DurableState:
         complete_volumes=frozenset(name for name in statuses if statuses[name] == "ready"),
         given_up_volumes=frozenset(name for name in statuses if statuses[name] == "abandoned"),
         volume_history=volume_history,
+        superseded_volumes=branches.read_superseded(db),
         branches=begun,
         starts_as_branch=not (creations or filled) and bool(statuses),
         replica=filled,
@@ -548,6 +598,7 @@ def _read(db: sqlite3.Connection) -> DurableState:
         writer=writer,
         former_writers=_from_last_served(writers),
         switchover=_read_switchover(db),
+        drained=db.execute("SELECT 1 FROM drain").fetchone() is not None,
         last_event=events.last_id(db),
     )
 

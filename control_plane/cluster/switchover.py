@@ -6,7 +6,13 @@ from boreal.errors import BadUsage, NotNow
 from boreal.types import InstanceName
 from control_plane.cluster.decide import best, no_writer_reason, unfit_reason
 from control_plane.cluster.membership import HANDING_OVER
-from control_plane.cluster.view import ClusterView, InstanceState, Outcome, Switchover
+from control_plane.cluster.view import (
+    ClusterView,
+    InstanceState,
+    Outcome,
+    Switchover,
+    WriterAssignment,
+)
 
 
 def plan(
@@ -28,6 +34,18 @@ def plan(
         raise NotNow("there is no writer yet")
     if target == writer.instance:
         raise BadUsage(f"{target} is the writer already")
+    serving_writer(view)
+    chosen = _settle_target(view, target)
+    return writer.instance, Switchover(epoch=writer.epoch, target=chosen, started_ms=now_ms)
+
+
+def serving_writer(view: ClusterView) -> WriterAssignment:
+    """The writer, if it serves and nothing is about to change that. NotNow."""
+    writer = view.writer
+    if writer is None:
+        raise NotNow("there is no writer yet")
+    if view.closed_for:
+        raise NotNow(f"{view.closed_for} is under way")
     if view.switch is not None:
         raise NotNow("a backtrack is under way")
     if view.switchover is not None:
@@ -46,8 +64,7 @@ def plan(
         )
     if reason := no_writer_reason(view):
         raise NotNow(reason)
-    chosen = _settle_target(view, target)
-    return writer.instance, Switchover(epoch=writer.epoch, target=chosen, started_ms=now_ms)
+    return writer
 
 
 def _settle_target(view: ClusterView, target: InstanceName | None) -> InstanceName:

@@ -238,7 +238,7 @@ class SwitchStage(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VolumeSwitch:
-    """A cluster's switch to a new branch: a backtrack, or the start of a clone."""
+    """A switch to a new branch: a backtrack, a clone's start, or a blue/green switchover."""
 
     volume: VolumeId
     parent: VolumeId
@@ -248,6 +248,8 @@ class VolumeSwitch:
     stage: SwitchStage = SwitchStage.FINDING
     point: Point | None = None
     """Set once the target is resolved."""
+    adopts: bool = False
+    """Whether a cluster that has a volume takes a state of another cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -273,7 +275,7 @@ class ClusterView:
     known_volumes: frozenset[VolumeId]
     """Every volume this control plane ever named, including abandoned ones."""
     creation: Creation | None
-    """The creation in progress."""
+    """The creation in progress. Beside a `volume` it is the writer's, for a major upgrade."""
     volume: VolumeId | None
     """The cluster's volume, once it is ready."""
     writer: WriterAssignment | None
@@ -285,6 +287,8 @@ class ClusterView:
     switchover: Switchover | None = None
     switchover_overdue: bool = False
     """The writer has not stepped down in time."""
+    drained: bool = False
+    """The writer must take no clients, and keep its server running."""
     starts_as_branch: bool = False
     """The cluster's first volume must be a branch, never a new one."""
     creation_epoch: Epoch = CREATION_EPOCH
@@ -307,6 +311,13 @@ class ClusterView:
         served = self.writer is not None and self.writer.outcome is Outcome.SERVED
         handing_over = self.membership.stage is Stage.YIELDING
         return self.switchover is not None or (leaving and served) or handing_over
+
+    @property
+    def closed_for(self) -> str:
+        """The operation for which the writer has been closed to clients; empty if there is none."""
+        if self.drained:
+            return "a blue/green switchover"
+        return "a major version upgrade" if self.volume and self.creation else ""
 
     @property
     def awaits_promotion(self) -> bool:
@@ -345,6 +356,11 @@ class BeginCreation:
 
     instance: InstanceName
     incarnation: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AbortCreation:
+    """Abandon the volume that the writer was making for a major upgrade."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -408,7 +424,9 @@ class AbortVolumeSwitch:
 
 
 SwitchStep = FixTarget | SetBranchPoint | LeaveVolume | EnterVolume | AbortVolumeSwitch
-Decision = BeginCreation | AssignWriter | WriterServes | AbortSwitchover | SwitchStep
+Decision = (
+    BeginCreation | AbortCreation | AssignWriter | WriterServes | AbortSwitchover | SwitchStep
+)
 
 
 # --- orders --------------------------------------------------------------------------------------
@@ -422,6 +440,8 @@ class OrderKind(Enum):
     READ = "read"
     WRITE = "write"
     YIELD = "yield"
+    UPGRADE = "upgrade"
+    DRAIN = "drain"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -436,3 +456,5 @@ class Order:
     """With WRITE: all former writers are gone, so there is no lease to wait for."""
     start_over: bool = False
     """With READ: this incarnation had an epoch and was superseded, so it must restart."""
+    new_volume: VolumeId | None = None
+    """With UPGRADE: the volume to make."""

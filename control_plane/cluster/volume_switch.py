@@ -4,7 +4,7 @@ This is how backtrack works. The old volume stays unchanged, so a backtrack can 
 branch is created while the cluster keeps serving; if that fails, nothing has changed. Then the
 writer steps down, as in a switchover, and once it is gone the cluster uses the new volume. No
 further epoch of the old volume is ever assigned. A clone or a point-in-time restore starts the same
-way, without a volume to leave.
+way, without a volume to leave. In a blue/green switchover two clusters adopt each other's state.
 
 A lost writer is first replaced on the old volume, so that it is fenced before the cluster leaves.
 """
@@ -59,6 +59,8 @@ def check_free(view: ClusterView) -> None:
         )
     if view.awaits_promotion:
         raise NotNow("the volume has not been promoted")
+    if view.closed_for:
+        raise NotNow(f"{view.closed_for} is under way")
     if view.switchover is not None:
         raise NotNow(f"a failover to {view.switchover.target} is under way")
     if view.switch is not None and view.switch.switch.stage is not SwitchStage.ARRIVING:
@@ -89,6 +91,11 @@ def parent_of(durable: DurableState, wanted: RecoveryTarget, now_ms: int) -> Vol
             )
     while wanted.lsn and parent in branches and _begins_after(branches[parent], wanted.lsn):
         parent = branches[parent].parent
+    if parent in durable.superseded_volumes:
+        raise BadUsage(
+            "that state is from before a major version upgrade or a blue/green switchover; restore "
+            "a snapshot, or use `boreal restore --archive`"
+        )
     if parent not in durable.complete_volumes:
         raise BadUsage("the cluster left that state long ago, and it was deleted since")
     return parent
@@ -198,7 +205,7 @@ def _decide_unresolved(
         return AbortVolumeSwitch(why=_most_common([each for each in answers if each.point is None]))
     if switching.stage_s <= NOTHING_LATER_S:
         return None
-    if view.volume is None:  # nothing changed since the target, which is fine for a new cluster
+    if view.volume is None or switching.switch.adopts:  # only a backtrack must undo something
         return SetBranchPoint(point=_settled(found, view.rule.write))
     return AbortVolumeSwitch(why="nothing follows that state, so there is nothing to undo")
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from boreal.engines import POSTGRES, majors
 from boreal.engines.versions import release_of
 from boreal.errors import BadUsage
-from boreal.local.builds import BUNDLED
+from boreal.local.builds import BUNDLED as BUNDLED  # noqa: PLC0414 - the catalog uses it too
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild
 
 _FIXED = "the instances of this fleet run the database server that they were started with"
@@ -49,6 +49,12 @@ class Builds:
     def known(self) -> Sequence[EngineBuild]:
         """All of them, the default ones first."""
         return ()
+
+    @property
+    def targets(self) -> Sequence[EngineBuild]:
+        """What an upgrade can name: the known builds, and the later majors' that it can get."""
+        later = (bundled_build(each) for each in majors.MAJORS if each > majors.DEFAULT.number)
+        return [*self.known, *(x for x in later if not (self.in_image or x in self.known))]
 
     def default(self, engine: str) -> Default | None:  # noqa: ARG002
         """The engine's, once `Runtime.adopt` has been called."""

@@ -11,6 +11,7 @@ import shutil
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
@@ -194,7 +195,7 @@ class LocalRuntime(Runtime):
         config, failure = self._load(spec), ""
         if config is None and spec.deleting:
             return None, ""
-        config = config or self._create(spec)
+        config = _with_major(config or self._create(spec), spec.major)
         if run is not None:
             config = _stop(spec, config, run)
         for instance in () if spec.deleting else spec.instances:
@@ -282,6 +283,14 @@ def _allocate(instance: InstanceSpec, config: ClusterConfig) -> ClusterConfig:
             if read_size(config.data_dir / name) == size:
                 return config
         write_size(config.data_dir / name, size)
+    return config
+
+
+def _with_major(config: ClusterConfig, major: int) -> ClusterConfig:
+    if config.major != major:
+        with cluster.editing(config.data_dir) as current:
+            config = replace(current, major=major)
+            config.save()
     return config
 
 

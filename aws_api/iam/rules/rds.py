@@ -43,6 +43,9 @@ KINDS: Final[Mapping[str, str]] = {
     "TargetDBParameterGroupIdentifier": "pg",
     "DBSubnetGroupName": "subgrp",
     "SubscriptionName": "es",
+    "BlueGreenDeploymentIdentifier": "deployment",
+    "TargetDBClusterParameterGroupName": "cluster-pg",
+    "TargetDBParameterGroupName": "pg",
     "IntegrationIdentifier": "integration",
     "ReplicationSourceIdentifier": "cluster",
     "GlobalClusterIdentifier": _GLOBAL,
@@ -139,6 +142,26 @@ def _on_branches(call: Call) -> Iterator[Permission]:
     if call.parameters.get("Tags"):
         yield call.on(call.arn("branch", "*"), operation="AddTagsToResource")
     yield from _named(call)
+
+
+def _create_deployment(call: Call) -> Iterator[Permission]:
+    """Its id is not known before it exists."""
+    yield from call.on_new(call.arn("deployment", "*"), tagging="AddTagsToResource")
+    yield call.on(_arn(call, "cluster", call.parameters["Source"]))
+    yield from _named(call)
+
+
+def _on_deployment(operation: str, call: Call) -> Iterator[Permission]:
+    """It changes a DB cluster, so it needs the right for that `operation` too."""
+    yield from _named(call)
+    watched = _watched(call)
+    blue = watched.deployment(names.plain(call.parameters["BlueGreenDeploymentIdentifier"]))
+    changed = blue if operation == "ModifyDBCluster" else None
+    if call.parameters.get("DeleteTarget"):
+        green = watched.entries.get(blue.spec.blue_green.green.name)
+        changed = green if isinstance(green, Cluster) else None
+    if changed:
+        yield call.on(_arn(call, "cluster", changed.name), operation=operation)
 
 
 def _restore_to_time(call: Call) -> Iterator[Permission]:
@@ -276,6 +299,10 @@ RULES: Final[Mapping[str, Rule]] = {
     "DescribeDBSnapshots": partial(_listing, "DBSnapshotIdentifier"),
     "RestoreDBInstanceFromDBSnapshot": _restore_db_snapshot,
     **dict.fromkeys(("CreateBranch", "DescribeBranches", "DeleteBranch"), _on_branches),
+    "CreateBlueGreenDeployment": _create_deployment,
+    "DescribeBlueGreenDeployments": partial(_listing, "BlueGreenDeploymentIdentifier"),
+    "SwitchoverBlueGreenDeployment": partial(_on_deployment, "ModifyDBCluster"),
+    "DeleteBlueGreenDeployment": partial(_on_deployment, "DeleteDBCluster"),
     "DeleteDBClusterAutomatedBackup": _delete_backup,
     **_of_group("DBClusterParameterGroup", "DescribeDBClusterParameters"),
     **_of_group("DBParameterGroup", "DescribeDBParameters"),

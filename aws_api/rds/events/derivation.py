@@ -126,6 +126,7 @@ _LOGGED_CATEGORIES: Final = {
     "PROMOTED": "migration",
     "UPGRADE": "maintenance",
     **dict.fromkeys(("STORAGE_DAMAGED", "STORAGE_FULL"), "failure"),
+    **dict.fromkeys(("BLUE_GREEN_INVALID", "BLUE_GREEN_SWITCHOVER_FAILED"), "failure"),
 }
 """By the name of the entry's kind, or else by its first word."""
 

@@ -21,7 +21,7 @@ MASTER_PRIVILEGES: Final = SCHEMA_CHANGES + _listed("""SELECT, RELOAD, PROCESS, 
 IMPORT_APPLIER: Final = "boreal_import"
 """The account with whose privileges an import's binlog is applied. It cannot log in."""
 INTERNAL_ACCOUNTS: Final = frozenset(
-    {"boreal_admin", "boreal_replication", IMPORT_APPLIER}
+    {"boreal_admin", "boreal_replication", "boreal_blue_green", IMPORT_APPLIER}
     | {"mysql.sys", "mysql.session", "mysql.infoschema"}
 )
 """The user names of Boreal's and MySQL's own accounts, which have rights that the master lacks."""

@@ -2,7 +2,7 @@
 
 An installation (`installation.py`) is run through a link tree: a directory of symbolic links to its
 files, with two exceptions. Extension files are rewritten to say who may create them
-(`extensions.py`), and `postgres` is a copy, because it finds all else relative to its real path.
+(`extensions.py`). `postgres` and `pg_ctl` are copies: they find all else by their real path.
 
 PostgreSQL refuses to run as root, so Boreal started by root runs it as an unprivileged account. If
 that account cannot reach the installation (a venv under /root, for example), all files are copied.
@@ -33,6 +33,7 @@ from boreal.errors import BadUsage, ProcessFailed
 
 TOOL_TIMEOUT_S = 600.0
 """A PostgreSQL program that runs this long is hung, even on an overloaded machine."""
+_COPIED = ("bin/postgres", "bin/pg_ctl")
 _LIBRARY_SYMBOLS = {"ICU": b"ucol_open", "LZ4": b"LZ4_decompress", "libxml": b"xmlInitParser"}
 
 
@@ -113,7 +114,8 @@ def find_binaries(into: Path, postgres: str = BUNDLED) -> PostgresBinaries:
     sources = [installed, *([from_pypi(installed.major)] if vector else [])]
     linked = all(_may_run(each.home, account) for each in sources)
     # The tree is named after its content, so concurrent processes agree on the name.
-    content = repr((version, linked, sorted((place, str(what)) for place, what in files.items())))
+    listed = sorted((place, str(what)) for place, what in files.items())
+    content = repr((version, linked, _COPIED, listed))
     if installed.padded:
         content += str(into.absolute())  # the path is patched into its programs
     digest = hashlib.sha256(content.encode()).hexdigest()
@@ -158,7 +160,7 @@ def _ensure_tree(
     home: Path, installed: Installation, files: Mapping[str, Content], *, linked: bool
 ) -> None:
     """Write those files of the link tree that are missing or wrong."""
-    copied = ("bin/postgres", "bin/initdb") if installed.padded else ("bin/postgres",)
+    copied = (*_COPIED, "bin/initdb") if installed.padded else _COPIED
     for place, content in files.items():
         path = Path(os.path.normpath(home / place))
         if isinstance(content, str):

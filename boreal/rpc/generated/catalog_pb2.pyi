@@ -178,6 +178,7 @@ class UpgradeRequest(_message.Message):
     TO_FIELD_NUMBER: _builtins.int
     ALLOW_DOWNGRADE_FIELD_NUMBER: _builtins.int
     TIMEOUT_S_FIELD_NUMBER: _builtins.int
+    ALLOW_MAJOR_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     uid: _builtins.str
     """if set, the cluster must have this uid"""
@@ -187,6 +188,8 @@ class UpgradeRequest(_message.Message):
     allow_downgrade: _builtins.bool
     timeout_s: _builtins.int
     """Upgrade.timeout_s"""
+    allow_major: _builtins.bool
+    """`to` may be a later major version, and may be only its number"""
     def __init__(
         self,
         *,
@@ -196,14 +199,187 @@ class UpgradeRequest(_message.Message):
         to: _builtins.str = ...,
         allow_downgrade: _builtins.bool = ...,
         timeout_s: _builtins.int = ...,
+        allow_major: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["allow_downgrade", b"allow_downgrade", "name", b"name", "timeout_s", b"timeout_s", "to", b"to", "uid", b"uid", "when", b"when"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["allow_downgrade", b"allow_downgrade", "allow_major", b"allow_major", "name", b"name", "timeout_s", b"timeout_s", "to", b"to", "uid", b"uid", "when", b"when"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___UpgradeRequest: _TypeAlias = UpgradeRequest  # noqa: Y015
+
+@_typing.final
+class BlueGreenChange(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Create(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        @_typing.final
+        class SettingsEntry(_message.Message):
+            DESCRIPTOR: _descriptor.Descriptor
+
+            KEY_FIELD_NUMBER: _builtins.int
+            VALUE_FIELD_NUMBER: _builtins.int
+            key: _builtins.str
+            value: _builtins.str
+            def __init__(
+                self,
+                *,
+                key: _builtins.str = ...,
+                value: _builtins.str = ...,
+            ) -> None: ...
+            _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+            def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+            _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+            def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+            def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+        @_typing.final
+        class TagsEntry(_message.Message):
+            DESCRIPTOR: _descriptor.Descriptor
+
+            KEY_FIELD_NUMBER: _builtins.int
+            VALUE_FIELD_NUMBER: _builtins.int
+            key: _builtins.str
+            value: _builtins.str
+            def __init__(
+                self,
+                *,
+                key: _builtins.str = ...,
+                value: _builtins.str = ...,
+            ) -> None: ...
+            _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+            def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+            _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+            def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+            def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+        @_typing.final
+        class AttributesEntry(_message.Message):
+            DESCRIPTOR: _descriptor.Descriptor
+
+            KEY_FIELD_NUMBER: _builtins.int
+            VALUE_FIELD_NUMBER: _builtins.int
+            key: _builtins.str
+            value: _builtins.str
+            def __init__(
+                self,
+                *,
+                key: _builtins.str = ...,
+                value: _builtins.str = ...,
+            ) -> None: ...
+            _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+            def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+            _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+            def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+            def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+        GREEN_FIELD_NUMBER: _builtins.int
+        TO_FIELD_NUMBER: _builtins.int
+        SETTINGS_FIELD_NUMBER: _builtins.int
+        TAGS_FIELD_NUMBER: _builtins.int
+        ATTRIBUTES_FIELD_NUMBER: _builtins.int
+        to: _builtins.str
+        """as UpgradeRequest.to; empty: blue's build"""
+        @_builtins.property
+        def green(self) -> Global___ClusterSpec:
+            """Its name, and whatever is to differ from blue: instances, capacity, attributes. Without
+            instances it gets blue's.
+            """
+
+        @_builtins.property
+        def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+            """in addition to blue's"""
+
+        @_builtins.property
+        def tags(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+        @_builtins.property
+        def attributes(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+        def __init__(
+            self,
+            *,
+            green: Global___ClusterSpec | None = ...,
+            to: _builtins.str = ...,
+            settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+            tags: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+            attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["green", b"green"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "green", b"green", "settings", b"settings", "tags", b"tags", "to", b"to"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Switchover(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        TIMEOUT_S_FIELD_NUMBER: _builtins.int
+        timeout_s: _builtins.int
+        def __init__(
+            self,
+            *,
+            timeout_s: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["timeout_s", b"timeout_s"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Delete(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        WITH_GREEN_FIELD_NUMBER: _builtins.int
+        with_green: _builtins.bool
+        def __init__(
+            self,
+            *,
+            with_green: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["with_green", b"with_green"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    NAME_FIELD_NUMBER: _builtins.int
+    ID_FIELD_NUMBER: _builtins.int
+    CREATE_FIELD_NUMBER: _builtins.int
+    SWITCHOVER_FIELD_NUMBER: _builtins.int
+    DELETE_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """of the blue cluster"""
+    id: _builtins.str
+    """if set, its deployment must have this id"""
+    @_builtins.property
+    def create(self) -> Global___BlueGreenChange.Create: ...
+    @_builtins.property
+    def switchover(self) -> Global___BlueGreenChange.Switchover: ...
+    @_builtins.property
+    def delete(self) -> Global___BlueGreenChange.Delete: ...
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        id: _builtins.str = ...,
+        create: Global___BlueGreenChange.Create | None = ...,
+        switchover: Global___BlueGreenChange.Switchover | None = ...,
+        delete: Global___BlueGreenChange.Delete | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "delete", b"delete", "switchover", b"switchover"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "delete", b"delete", "id", b"id", "name", b"name", "switchover", b"switchover"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create", "switchover", "delete"]  # noqa: Y015
+    _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
+
+Global___BlueGreenChange: _TypeAlias = BlueGreenChange  # noqa: Y015
 
 @_typing.final
 class ChangeBuildsRequest(_message.Message):
@@ -370,6 +546,10 @@ class ClusterSpec(_message.Message):
     UPGRADE_FIELD_NUMBER: _builtins.int
     FAILED_BUILDS_FIELD_NUMBER: _builtins.int
     FLEET_INSTALLATION_FIELD_NUMBER: _builtins.int
+    FORMER_MAJORS_FIELD_NUMBER: _builtins.int
+    BLUE_GREEN_FIELD_NUMBER: _builtins.int
+    GREEN_OF_FIELD_NUMBER: _builtins.int
+    INCOMING_FIELD_NUMBER: _builtins.int
     INTEGRATIONS_FIELD_NUMBER: _builtins.int
     FLEET_FIELD_NUMBER: _builtins.int
     QUOTAS_FIELD_NUMBER: _builtins.int
@@ -398,7 +578,9 @@ class ClusterSpec(_message.Message):
     fills it in.
     """
     major: _builtins.int
-    """PostgreSQL's major version, filled in likewise. The default, 16, is stored as 0."""
+    """PostgreSQL's major version, filled in likewise. The default, 16, is stored as 0. Only a major
+    upgrade or a blue/green switchover changes it.
+    """
     power: Global___ClusterSpec.Power.ValueType
     pause_after_s: _builtins.int
     """auto-pause after so long without a connection; 0: never"""
@@ -415,6 +597,8 @@ class ClusterSpec(_message.Message):
     """a pending upgrade is applied in that window"""
     fleet_installation: _builtins.str
     """Likewise: the last known `boreal up --postgres` or `--mysql`. A change replaces `build`."""
+    green_of: _builtins.str
+    """likewise: the id of the deployment whose green cluster it is"""
     @_builtins.property
     def final_snapshot(self) -> Global___ClusterSpec: ...
     @_builtins.property
@@ -452,6 +636,18 @@ class ClusterSpec(_message.Message):
     @_builtins.property
     def failed_builds(self) -> _containers.RepeatedCompositeFieldContainer[Global___EngineBuild]:
         """Likewise: those that were rolled back or refused. They are not tried again automatically."""
+
+    @_builtins.property
+    def former_majors(self) -> _containers.RepeatedCompositeFieldContainer[Global___FormerMajor]:
+        """likewise; oldest first"""
+
+    @_builtins.property
+    def blue_green(self) -> Global___BlueGreen:
+        """likewise: the deployment whose blue cluster it is"""
+
+    @_builtins.property
+    def incoming(self) -> Global___Configuration:
+        """Likewise: what it gets in the commit by which it enters the volume of another cluster."""
 
     @_builtins.property
     def integrations(self) -> _containers.MessageMap[_builtins.str, Global___IntegrationSpec]:
@@ -498,13 +694,17 @@ class ClusterSpec(_message.Message):
         upgrade: Global___Upgrade | None = ...,
         failed_builds: _abc.Iterable[Global___EngineBuild] | None = ...,
         fleet_installation: _builtins.str = ...,
+        former_majors: _abc.Iterable[Global___FormerMajor] | None = ...,
+        blue_green: Global___BlueGreen | None = ...,
+        green_of: _builtins.str = ...,
+        incoming: Global___Configuration | None = ...,
         integrations: _abc.Mapping[_builtins.str, Global___IntegrationSpec] | None = ...,
         fleet: Global___FleetSpec | None = ...,
         quotas: Global___Quotas | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "origin", b"origin", "quotas", b"quotas", "upgrade", b"upgrade"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "incoming", b"incoming", "origin", b"origin", "quotas", b"quotas", "upgrade", b"upgrade"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backup_retention_days", b"backup_retention_days", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "fleet_installation", b"fleet_installation", "generation", b"generation", "instances", b"instances", "integrations", b"integrations", "maintenance_window", b"maintenance_window", "major", b"major", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backup_retention_days", b"backup_retention_days", "blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "fleet_installation", b"fleet_installation", "former_majors", b"former_majors", "generation", b"generation", "green_of", b"green_of", "incoming", b"incoming", "instances", b"instances", "integrations", b"integrations", "maintenance_window", b"maintenance_window", "major", b"major", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -688,8 +888,284 @@ class EngineBuild(_message.Message):
 Global___EngineBuild: _TypeAlias = EngineBuild  # noqa: Y015
 
 @_typing.final
+class FormerMajor(_message.Message):
+    """A major version that a cluster has left. Its backup may still have states of that time."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MAJOR_FIELD_NUMBER: _builtins.int
+    UNTIL_UNIX_MS_FIELD_NUMBER: _builtins.int
+    VOLUME_IDS_FIELD_NUMBER: _builtins.int
+    major: _builtins.int
+    until_unix_ms: _builtins.int
+    @_builtins.property
+    def volume_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        major: _builtins.int = ...,
+        until_unix_ms: _builtins.int = ...,
+        volume_ids: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["major", b"major", "until_unix_ms", b"until_unix_ms", "volume_ids", b"volume_ids"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FormerMajor: _TypeAlias = FormerMajor  # noqa: Y015
+
+@_typing.final
+class BlueGreen(_message.Message):
+    """A blue/green deployment (control_plane/catalog/blue_green)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Stage:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _StageEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[BlueGreen._Stage.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        PUBLISHING: BlueGreen._Stage.ValueType  # 0
+        """blue begins to keep its changes"""
+        CLONING: BlueGreen._Stage.ValueType  # 1
+        UPGRADING: BlueGreen._Stage.ValueType  # 2
+        SUBSCRIBING: BlueGreen._Stage.ValueType  # 3
+        AVAILABLE: BlueGreen._Stage.ValueType  # 4
+        """green follows blue"""
+        PREPARING: BlueGreen._Stage.ValueType  # 5
+        """a switchover checks both, and waits for a small lag"""
+        SWITCHING: BlueGreen._Stage.ValueType  # 6
+        """blue takes no clients"""
+        EXCHANGING: BlueGreen._Stage.ValueType  # 7
+        """blue has green's state, and green is getting blue's former one"""
+        COMPLETED: BlueGreen._Stage.ValueType  # 8
+        INVALID: BlueGreen._Stage.ValueType  # 9
+        """green cannot get all of blue's changes"""
+
+    class Stage(_Stage, metaclass=_StageEnumTypeWrapper): ...
+    PUBLISHING: BlueGreen.Stage.ValueType  # 0
+    """blue begins to keep its changes"""
+    CLONING: BlueGreen.Stage.ValueType  # 1
+    UPGRADING: BlueGreen.Stage.ValueType  # 2
+    SUBSCRIBING: BlueGreen.Stage.ValueType  # 3
+    AVAILABLE: BlueGreen.Stage.ValueType  # 4
+    """green follows blue"""
+    PREPARING: BlueGreen.Stage.ValueType  # 5
+    """a switchover checks both, and waits for a small lag"""
+    SWITCHING: BlueGreen.Stage.ValueType  # 6
+    """blue takes no clients"""
+    EXCHANGING: BlueGreen.Stage.ValueType  # 7
+    """blue has green's state, and green is getting blue's former one"""
+    COMPLETED: BlueGreen.Stage.ValueType  # 8
+    INVALID: BlueGreen.Stage.ValueType  # 9
+    """green cannot get all of blue's changes"""
+
+    @_typing.final
+    class SettingsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class TagsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class AttributesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    ID_FIELD_NUMBER: _builtins.int
+    STAGE_FIELD_NUMBER: _builtins.int
+    STEP_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    GREEN_FIELD_NUMBER: _builtins.int
+    TARGET_FIELD_NUMBER: _builtins.int
+    SETTINGS_FIELD_NUMBER: _builtins.int
+    CREATED_UNIX_MS_FIELD_NUMBER: _builtins.int
+    SWITCHOVER_UNIX_MS_FIELD_NUMBER: _builtins.int
+    TIMEOUT_S_FIELD_NUMBER: _builtins.int
+    FORMER_VOLUME_ID_FIELD_NUMBER: _builtins.int
+    FORMER_FIELD_NUMBER: _builtins.int
+    TAGS_FIELD_NUMBER: _builtins.int
+    ATTRIBUTES_FIELD_NUMBER: _builtins.int
+    START_LSN_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    stage: Global___BlueGreen.Stage.ValueType
+    step: _builtins.str
+    """for people"""
+    error: _builtins.str
+    """INVALID: why. AVAILABLE: why the last switchover failed."""
+    created_unix_ms: _builtins.int
+    switchover_unix_ms: _builtins.int
+    """when the last one was requested"""
+    timeout_s: _builtins.int
+    """for that one"""
+    former_volume_id: _builtins.str
+    """blue's, from EXCHANGING on"""
+    start_lsn: _builtins.int
+    """where green was cloned"""
+    @_builtins.property
+    def green(self) -> Global___ClusterSpec:
+        """what is to be created; from UPGRADING on only its name and uid"""
+
+    @_builtins.property
+    def target(self) -> Global___EngineBuild:
+        """green's build, if it differs from blue's"""
+
+    @_builtins.property
+    def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """green's additional ones"""
+
+    @_builtins.property
+    def former(self) -> Global___Configuration:
+        """likewise, until green has it"""
+
+    @_builtins.property
+    def tags(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """clients may change these two"""
+
+    @_builtins.property
+    def attributes(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        stage: Global___BlueGreen.Stage.ValueType = ...,
+        step: _builtins.str = ...,
+        error: _builtins.str = ...,
+        green: Global___ClusterSpec | None = ...,
+        target: Global___EngineBuild | None = ...,
+        settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        created_unix_ms: _builtins.int = ...,
+        switchover_unix_ms: _builtins.int = ...,
+        timeout_s: _builtins.int = ...,
+        former_volume_id: _builtins.str = ...,
+        former: Global___Configuration | None = ...,
+        tags: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        start_lsn: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["former", b"former", "green", b"green", "target", b"target"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "created_unix_ms", b"created_unix_ms", "error", b"error", "former", b"former", "former_volume_id", b"former_volume_id", "green", b"green", "id", b"id", "settings", b"settings", "stage", b"stage", "start_lsn", b"start_lsn", "step", b"step", "switchover_unix_ms", b"switchover_unix_ms", "tags", b"tags", "target", b"target", "timeout_s", b"timeout_s"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BlueGreen: _TypeAlias = BlueGreen  # noqa: Y015
+
+@_typing.final
+class Configuration(_message.Message):
+    """What a blue/green switchover exchanges, besides the volumes."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class SettingsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    MAJOR_FIELD_NUMBER: _builtins.int
+    BUILD_FIELD_NUMBER: _builtins.int
+    FLEET_INSTALLATION_FIELD_NUMBER: _builtins.int
+    SETTINGS_FIELD_NUMBER: _builtins.int
+    CAPACITY_FIELD_NUMBER: _builtins.int
+    INSTANCES_FIELD_NUMBER: _builtins.int
+    major: _builtins.int
+    fleet_installation: _builtins.str
+    @_builtins.property
+    def build(self) -> Global___EngineBuild: ...
+    @_builtins.property
+    def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    @_builtins.property
+    def capacity(self) -> Global___CapacityRange: ...
+    @_builtins.property
+    def instances(self) -> _containers.RepeatedCompositeFieldContainer[Global___InstanceSpec]:
+        """only `size` and `serverless`; the writer's first"""
+
+    def __init__(
+        self,
+        *,
+        major: _builtins.int = ...,
+        build: Global___EngineBuild | None = ...,
+        fleet_installation: _builtins.str = ...,
+        settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        capacity: Global___CapacityRange | None = ...,
+        instances: _abc.Iterable[Global___InstanceSpec] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "fleet_installation", b"fleet_installation", "instances", b"instances", "major", b"major", "settings", b"settings"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Configuration: _TypeAlias = Configuration  # noqa: Y015
+
+@_typing.final
 class Upgrade(_message.Message):
-    """A minor version upgrade (control_plane/catalog/upgrades)."""
+    """An upgrade to another build (control_plane/catalog/upgrades)."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -712,6 +1188,12 @@ class Upgrade(_message.Message):
         COMPLETED: Upgrade._Stage.ValueType  # 6
         FAILED: Upgrade._Stage.ValueType  # 7
         """the cluster runs `former`"""
+        CONVERTING: Upgrade._Stage.ValueType  # 8
+        """Instead of APPLYING, for another major version:
+        the writer has stopped, and makes a volume of the new version
+        """
+        STARTING: Upgrade._Stage.ValueType  # 9
+        """the cluster has that volume; it cannot be rolled back any more"""
 
     class Stage(_Stage, metaclass=_StageEnumTypeWrapper): ...
     NONE: Upgrade.Stage.ValueType  # 0
@@ -727,6 +1209,12 @@ class Upgrade(_message.Message):
     COMPLETED: Upgrade.Stage.ValueType  # 6
     FAILED: Upgrade.Stage.ValueType  # 7
     """the cluster runs `former`"""
+    CONVERTING: Upgrade.Stage.ValueType  # 8
+    """Instead of APPLYING, for another major version:
+    the writer has stopped, and makes a volume of the new version
+    """
+    STARTING: Upgrade.Stage.ValueType  # 9
+    """the cluster has that volume; it cannot be rolled back any more"""
 
     STAGE_FIELD_NUMBER: _builtins.int
     FORMER_FIELD_NUMBER: _builtins.int
@@ -739,6 +1227,7 @@ class Upgrade(_message.Message):
     TIMEOUT_S_FIELD_NUMBER: _builtins.int
     FAILOVERS_FIELD_NUMBER: _builtins.int
     TEMPORARY_READER_FIELD_NUMBER: _builtins.int
+    SNAPSHOT_FIELD_NUMBER: _builtins.int
     stage: Global___Upgrade.Stage.ValueType
     step: _builtins.str
     """for people, such as "restarting db-2" """
@@ -753,6 +1242,8 @@ class Upgrade(_message.Message):
     """begun in this stage"""
     temporary_reader: _builtins.str
     """added so that a cluster with one instance can fail over"""
+    snapshot: _builtins.str
+    """of the last state before a major upgrade"""
     @_builtins.property
     def former(self) -> Global___EngineBuild: ...
     @_builtins.property
@@ -771,10 +1262,11 @@ class Upgrade(_message.Message):
         timeout_s: _builtins.int = ...,
         failovers: _builtins.int = ...,
         temporary_reader: _builtins.str = ...,
+        snapshot: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["former", b"former", "target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["automatic", b"automatic", "error", b"error", "failovers", b"failovers", "former", b"former", "requested_unix_ms", b"requested_unix_ms", "stage", b"stage", "started_unix_ms", b"started_unix_ms", "step", b"step", "target", b"target", "temporary_reader", b"temporary_reader", "timeout_s", b"timeout_s"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["automatic", b"automatic", "error", b"error", "failovers", b"failovers", "former", b"former", "requested_unix_ms", b"requested_unix_ms", "snapshot", b"snapshot", "stage", b"stage", "started_unix_ms", b"started_unix_ms", "step", b"step", "target", b"target", "temporary_reader", b"temporary_reader", "timeout_s", b"timeout_s"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1175,6 +1667,7 @@ class ClusterState(_message.Message):
     ENCRYPTED_FIELD_NUMBER: _builtins.int
     ENGINE_VERSION_FIELD_NUMBER: _builtins.int
     PENDING_UPGRADE_FIELD_NUMBER: _builtins.int
+    BLUE_GREEN_FIELD_NUMBER: _builtins.int
     phase: Global___ClusterState.Phase.ValueType
     observed_generation: _builtins.int
     """the last spec that the runtime was given"""
@@ -1214,6 +1707,10 @@ class ClusterState(_message.Message):
     def pending_upgrade(self) -> Global___PendingUpgrade:
         """set while one is possible, scheduled or under way"""
 
+    @_builtins.property
+    def blue_green(self) -> Global___BlueGreenState:
+        """set once both have answered, or one fails to"""
+
     def __init__(
         self,
         *,
@@ -1232,14 +1729,41 @@ class ClusterState(_message.Message):
         encrypted: _builtins.bool = ...,
         engine_version: _builtins.str = ...,
         pending_upgrade: Global___PendingUpgrade | None = ...,
+        blue_green: Global___BlueGreenState | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "membership", b"membership", "pending_upgrade", b"pending_upgrade", "placement", b"placement", "restore", b"restore"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "membership", b"membership", "pending_upgrade", b"pending_upgrade", "placement", b"placement", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "restore", b"restore", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "restore", b"restore", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClusterState: _TypeAlias = ClusterState  # noqa: Y015
+
+@_typing.final
+class BlueGreenState(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LAG_BYTES_FIELD_NUMBER: _builtins.int
+    PROBLEM_FIELD_NUMBER: _builtins.int
+    lag_bytes: _builtins.int
+    """PostgreSQL only"""
+    problem: _builtins.str
+    """what blocks a switchover at this moment"""
+    def __init__(
+        self,
+        *,
+        lag_bytes: _builtins.int | None = ...,
+        problem: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "lag_bytes", b"lag_bytes"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "lag_bytes", b"lag_bytes", "problem", b"problem"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__lag_bytes: _TypeAlias = _typing.Literal["lag_bytes"]  # noqa: Y015
+    _WhichOneofArgType__lag_bytes: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__lag_bytes) -> _WhichOneofReturnType__lag_bytes | None: ...
+
+Global___BlueGreenState: _TypeAlias = BlueGreenState  # noqa: Y015
 
 @_typing.final
 class PendingUpgrade(_message.Message):

@@ -69,6 +69,11 @@ class CatalogStub:
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.UpgradeRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
                 _registered_method=True)
+        self.ChangeBlueGreen = channel.unary_unary(
+                '/boreal.Catalog/ChangeBlueGreen',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.BlueGreenChange.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
+                _registered_method=True)
         self.ChangeBuilds = channel.unary_unary(
                 '/boreal.Catalog/ChangeBuilds',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.ChangeBuildsRequest.SerializeToString,
@@ -129,10 +134,17 @@ class CatalogServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Upgrade(self, request, context):
-        """Schedules or cancels a minor version upgrade, and answers once that is durable; see
-        ClusterSpec.upgrade for its progress. BadUsage, with the reason: there is no such build or no
-        newer one, it is another major version, or this cluster or runtime cannot be upgraded.
-        NotNow: another upgrade is under way.
+        """Schedules or cancels an upgrade, and answers once that is durable; see ClusterSpec.upgrade for
+        its progress. BadUsage, with the reason: there is no such build or no newer one, or this cluster
+        or runtime cannot be upgraded. NotNow: another upgrade is under way.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ChangeBlueGreen(self, request, context):
+        """Creates, switches over or deletes a cluster's blue/green deployment, and answers once that is
+        durable; see ClusterSpec.blue_green for its progress. BadUsage, with the reason. NotNow.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -182,6 +194,11 @@ def add_CatalogServicer_to_server(servicer, server):
             'Upgrade': grpc.unary_unary_rpc_method_handler(
                     servicer.Upgrade,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.UpgradeRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.SerializeToString,
+            ),
+            'ChangeBlueGreen': grpc.unary_unary_rpc_method_handler(
+                    servicer.ChangeBlueGreen,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.BlueGreenChange.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.SerializeToString,
             ),
             'ChangeBuilds': grpc.unary_unary_rpc_method_handler(
@@ -378,6 +395,33 @@ class Catalog:
             target,
             '/boreal.Catalog/Upgrade',
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.UpgradeRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ChangeBlueGreen(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Catalog/ChangeBlueGreen',
+            boreal_dot_rpc_dot_generated_dot_catalog__pb2.BlueGreenChange.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
             options,
             channel_credentials,

@@ -61,10 +61,13 @@ class CatalogStub:
     message, once the instances that it resumed take clients.
     """
     Upgrade: _grpc.UnaryUnaryMultiCallable[_catalog_pb2.UpgradeRequest, _catalog_pb2.CatalogEntry]
-    """Schedules or cancels a minor version upgrade, and answers once that is durable; see
-    ClusterSpec.upgrade for its progress. BadUsage, with the reason: there is no such build or no
-    newer one, it is another major version, or this cluster or runtime cannot be upgraded.
-    NotNow: another upgrade is under way.
+    """Schedules or cancels an upgrade, and answers once that is durable; see ClusterSpec.upgrade for
+    its progress. BadUsage, with the reason: there is no such build or no newer one, or this cluster
+    or runtime cannot be upgraded. NotNow: another upgrade is under way.
+    """
+    ChangeBlueGreen: _grpc.UnaryUnaryMultiCallable[_catalog_pb2.BlueGreenChange, _catalog_pb2.CatalogEntry]
+    """Creates, switches over or deletes a cluster's blue/green deployment, and answers once that is
+    durable; see ClusterSpec.blue_green for its progress. BadUsage, with the reason. NotNow.
     """
     ChangeBuilds: _grpc.UnaryUnaryMultiCallable[_catalog_pb2.ChangeBuildsRequest, _catalog_pb2.CatalogListing]
     """Adds an engine build to the fleet, or removes one. BadUsage: it does not run, it is in use, or
@@ -98,10 +101,13 @@ class CatalogAsyncStub(CatalogStub):
     message, once the instances that it resumed take clients.
     """
     Upgrade: _aio.UnaryUnaryMultiCallable[_catalog_pb2.UpgradeRequest, _catalog_pb2.CatalogEntry]  # type: ignore[assignment]
-    """Schedules or cancels a minor version upgrade, and answers once that is durable; see
-    ClusterSpec.upgrade for its progress. BadUsage, with the reason: there is no such build or no
-    newer one, it is another major version, or this cluster or runtime cannot be upgraded.
-    NotNow: another upgrade is under way.
+    """Schedules or cancels an upgrade, and answers once that is durable; see ClusterSpec.upgrade for
+    its progress. BadUsage, with the reason: there is no such build or no newer one, or this cluster
+    or runtime cannot be upgraded. NotNow: another upgrade is under way.
+    """
+    ChangeBlueGreen: _aio.UnaryUnaryMultiCallable[_catalog_pb2.BlueGreenChange, _catalog_pb2.CatalogEntry]  # type: ignore[assignment]
+    """Creates, switches over or deletes a cluster's blue/green deployment, and answers once that is
+    durable; see ClusterSpec.blue_green for its progress. BadUsage, with the reason. NotNow.
     """
     ChangeBuilds: _aio.UnaryUnaryMultiCallable[_catalog_pb2.ChangeBuildsRequest, _catalog_pb2.CatalogListing]  # type: ignore[assignment]
     """Adds an engine build to the fleet, or removes one. BadUsage: it does not run, it is in use, or
@@ -174,10 +180,19 @@ class CatalogServicer(metaclass=_abc_1.ABCMeta):
         request: _catalog_pb2.UpgradeRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_catalog_pb2.CatalogEntry, _abc.Awaitable[_catalog_pb2.CatalogEntry]]:
-        """Schedules or cancels a minor version upgrade, and answers once that is durable; see
-        ClusterSpec.upgrade for its progress. BadUsage, with the reason: there is no such build or no
-        newer one, it is another major version, or this cluster or runtime cannot be upgraded.
-        NotNow: another upgrade is under way.
+        """Schedules or cancels an upgrade, and answers once that is durable; see ClusterSpec.upgrade for
+        its progress. BadUsage, with the reason: there is no such build or no newer one, or this cluster
+        or runtime cannot be upgraded. NotNow: another upgrade is under way.
+        """
+
+    @_abc_1.abstractmethod
+    def ChangeBlueGreen(
+        self,
+        request: _catalog_pb2.BlueGreenChange,
+        context: _ServicerContext,
+    ) -> _typing.Union[_catalog_pb2.CatalogEntry, _abc.Awaitable[_catalog_pb2.CatalogEntry]]:
+        """Creates, switches over or deletes a cluster's blue/green deployment, and answers once that is
+        durable; see ClusterSpec.blue_green for its progress. BadUsage, with the reason. NotNow.
         """
 
     @_abc_1.abstractmethod

@@ -66,6 +66,251 @@ YIELDING: ComputeState.ValueType  # 8
 Global___ComputeState: _TypeAlias = ComputeState  # noqa: Y015
 
 @_typing.final
+class CheckUpgradeRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BUILD_FIELD_NUMBER: _builtins.int
+    build: _builtins.str
+    def __init__(
+        self,
+        *,
+        build: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["build", b"build"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CheckUpgradeRequest: _TypeAlias = CheckUpgradeRequest  # noqa: Y015
+
+@_typing.final
+class CheckUpgradeResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CheckUpgradeResponse: _TypeAlias = CheckUpgradeResponse  # noqa: Y015
+
+@_typing.final
+class BlueGreenRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Action:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _ActionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[BlueGreenRequest._Action.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        CHECK: BlueGreenRequest._Action.ValueType  # 0
+        """At blue:
+        whether all of its changes can be replicated
+        """
+        PUBLISH: BlueGreenRequest._Action.ValueType  # 1
+        """keep the changes from now on; answers with a new `password`"""
+        WATCH: BlueGreenRequest._Action.ValueType  # 2
+        """whether all changes so far can be replicated; answers with `lag_bytes`"""
+        READ: BlueGreenRequest._Action.ValueType  # 3
+        """As WATCH; answers with `contents`. They are final if the writer was ordered to DRAIN."""
+        SUBSCRIBE: BlueGreenRequest._Action.ValueType  # 4
+        """At green:
+        follow blue from `start_lsn`, at which it was cloned
+        """
+        STATUS: BlueGreenRequest._Action.ValueType  # 5
+        """answers with `problem`"""
+        CATCH_UP: BlueGreenRequest._Action.ValueType  # 6
+        """reach the position of `contents`"""
+        TAKE_OVER: BlueGreenRequest._Action.ValueType  # 7
+        """As CATCH_UP; then compare the tables, and set the sequences. Answers with `durable_lsn`."""
+
+    class Action(_Action, metaclass=_ActionEnumTypeWrapper): ...
+    CHECK: BlueGreenRequest.Action.ValueType  # 0
+    """At blue:
+    whether all of its changes can be replicated
+    """
+    PUBLISH: BlueGreenRequest.Action.ValueType  # 1
+    """keep the changes from now on; answers with a new `password`"""
+    WATCH: BlueGreenRequest.Action.ValueType  # 2
+    """whether all changes so far can be replicated; answers with `lag_bytes`"""
+    READ: BlueGreenRequest.Action.ValueType  # 3
+    """As WATCH; answers with `contents`. They are final if the writer was ordered to DRAIN."""
+    SUBSCRIBE: BlueGreenRequest.Action.ValueType  # 4
+    """At green:
+    follow blue from `start_lsn`, at which it was cloned
+    """
+    STATUS: BlueGreenRequest.Action.ValueType  # 5
+    """answers with `problem`"""
+    CATCH_UP: BlueGreenRequest.Action.ValueType  # 6
+    """reach the position of `contents`"""
+    TAKE_OVER: BlueGreenRequest.Action.ValueType  # 7
+    """As CATCH_UP; then compare the tables, and set the sequences. Answers with `durable_lsn`."""
+
+    ACTION_FIELD_NUMBER: _builtins.int
+    ID_FIELD_NUMBER: _builtins.int
+    ENDPOINT_FIELD_NUMBER: _builtins.int
+    PASSWORD_FIELD_NUMBER: _builtins.int
+    START_LSN_FIELD_NUMBER: _builtins.int
+    CONTENTS_FIELD_NUMBER: _builtins.int
+    DRAINED_FIELD_NUMBER: _builtins.int
+    action: Global___BlueGreenRequest.Action.ValueType
+    id: _builtins.str
+    """as ClusterIdentity.blue_green"""
+    endpoint: _builtins.str
+    """HOST:PORT of blue's writer endpoint"""
+    password: _builtins.str
+    start_lsn: _builtins.int
+    drained: _builtins.bool
+    """READ waits until the writer has no clients any more"""
+    @_builtins.property
+    def contents(self) -> Global___BlueContents: ...
+    def __init__(
+        self,
+        *,
+        action: Global___BlueGreenRequest.Action.ValueType = ...,
+        id: _builtins.str = ...,
+        endpoint: _builtins.str = ...,
+        password: _builtins.str = ...,
+        start_lsn: _builtins.int = ...,
+        contents: Global___BlueContents | None = ...,
+        drained: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["contents", b"contents"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "contents", b"contents", "drained", b"drained", "endpoint", b"endpoint", "id", b"id", "password", b"password", "start_lsn", b"start_lsn"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BlueGreenRequest: _TypeAlias = BlueGreenRequest  # noqa: Y015
+
+@_typing.final
+class BlueGreenResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PASSWORD_FIELD_NUMBER: _builtins.int
+    LAG_BYTES_FIELD_NUMBER: _builtins.int
+    PROBLEM_FIELD_NUMBER: _builtins.int
+    CONTENTS_FIELD_NUMBER: _builtins.int
+    DURABLE_LSN_FIELD_NUMBER: _builtins.int
+    password: _builtins.str
+    lag_bytes: _builtins.int
+    problem: _builtins.str
+    """what blocks a switchover at this moment"""
+    durable_lsn: _builtins.int
+    """a record end after all that TAKE_OVER did; 0: unknown"""
+    @_builtins.property
+    def contents(self) -> Global___BlueContents: ...
+    def __init__(
+        self,
+        *,
+        password: _builtins.str = ...,
+        lag_bytes: _builtins.int | None = ...,
+        problem: _builtins.str = ...,
+        contents: Global___BlueContents | None = ...,
+        durable_lsn: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "contents", b"contents", "lag_bytes", b"lag_bytes"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "contents", b"contents", "durable_lsn", b"durable_lsn", "lag_bytes", b"lag_bytes", "password", b"password", "problem", b"problem"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__lag_bytes: _TypeAlias = _typing.Literal["lag_bytes"]  # noqa: Y015
+    _WhichOneofArgType__lag_bytes: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__lag_bytes) -> _WhichOneofReturnType__lag_bytes | None: ...
+
+Global___BlueGreenResponse: _TypeAlias = BlueGreenResponse  # noqa: Y015
+
+@_typing.final
+class BlueContents(_message.Message):
+    """What green must have before it replaces blue. Names are quoted."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Table(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        DATABASE_FIELD_NUMBER: _builtins.int
+        NAME_FIELD_NUMBER: _builtins.int
+        QUERY_FIELD_NUMBER: _builtins.int
+        CHECKSUM_FIELD_NUMBER: _builtins.int
+        database: _builtins.str
+        name: _builtins.str
+        query: _builtins.str
+        """for its checksum"""
+        checksum: _builtins.str
+        def __init__(
+            self,
+            *,
+            database: _builtins.str = ...,
+            name: _builtins.str = ...,
+            query: _builtins.str = ...,
+            checksum: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["checksum", b"checksum", "database", b"database", "name", b"name", "query", b"query"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Sequence(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        DATABASE_FIELD_NUMBER: _builtins.int
+        NAME_FIELD_NUMBER: _builtins.int
+        LAST_VALUE_FIELD_NUMBER: _builtins.int
+        IS_CALLED_FIELD_NUMBER: _builtins.int
+        database: _builtins.str
+        name: _builtins.str
+        last_value: _builtins.int
+        is_called: _builtins.bool
+        def __init__(
+            self,
+            *,
+            database: _builtins.str = ...,
+            name: _builtins.str = ...,
+            last_value: _builtins.int = ...,
+            is_called: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["database", b"database", "is_called", b"is_called", "last_value", b"last_value", "name", b"name"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    POSITION_FIELD_NUMBER: _builtins.int
+    TABLES_FIELD_NUMBER: _builtins.int
+    SEQUENCES_FIELD_NUMBER: _builtins.int
+    position: _builtins.str
+    """an LSN, or a GTID set"""
+    @_builtins.property
+    def tables(self) -> _containers.RepeatedCompositeFieldContainer[Global___BlueContents.Table]:
+        """the smallest ones"""
+
+    @_builtins.property
+    def sequences(self) -> _containers.RepeatedCompositeFieldContainer[Global___BlueContents.Sequence]: ...
+    def __init__(
+        self,
+        *,
+        position: _builtins.str = ...,
+        tables: _abc.Iterable[Global___BlueContents.Table] | None = ...,
+        sequences: _abc.Iterable[Global___BlueContents.Sequence] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["position", b"position", "sequences", b"sequences", "tables", b"tables"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BlueContents: _TypeAlias = BlueContents  # noqa: Y015
+
+@_typing.final
 class GrantIntegrationRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -385,6 +630,7 @@ class ComputeStatus(_message.Message):
     RPO_BLOCKED_FIELD_NUMBER: _builtins.int
     CAPACITY_ACU_FIELD_NUMBER: _builtins.int
     MEMBERSHIP_EPOCH_FIELD_NUMBER: _builtins.int
+    UPGRADE_STEP_FIELD_NUMBER: _builtins.int
     PAUSING_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
     instance: _builtins.str
@@ -420,6 +666,8 @@ class ComputeStatus(_message.Message):
     """the present capacity of a serverless instance; 0 for any other"""
     membership_epoch: _builtins.int
     """it counts no storage node that left at or before this epoch"""
+    upgrade_step: _builtins.str
+    """for people; set once the writer has stopped for a major upgrade"""
     pausing: _builtins.bool
     """in PreparePause, and not to be routed to; only with --no-handover"""
     @_builtins.property
@@ -457,12 +705,13 @@ class ComputeStatus(_message.Message):
         rpo_blocked: _builtins.bool = ...,
         capacity_acu: _builtins.float = ...,
         membership_epoch: _builtins.int = ...,
+        upgrade_step: _builtins.str = ...,
         pausing: _builtins.bool = ...,
         engine: Global___Engine | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["engine", b"engine", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle_end_lsn", b"bundle_end_lsn", "capacity_acu", b"capacity_acu", "cut_off", b"cut_off", "engine", b"engine", "flush_lsn", b"flush_lsn", "followers", b"followers", "handover", b"handover", "incarnation", b"incarnation", "instance", b"instance", "links", b"links", "membership_epoch", b"membership_epoch", "pausing", b"pausing", "postgres_pid", b"postgres_pid", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "rpo_blocked", b"rpo_blocked", "shipped_bytes", b"shipped_bytes", "state", b"state", "takes_clients", b"takes_clients", "tier", b"tier", "timeline", b"timeline", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle_end_lsn", b"bundle_end_lsn", "capacity_acu", b"capacity_acu", "cut_off", b"cut_off", "engine", b"engine", "flush_lsn", b"flush_lsn", "followers", b"followers", "handover", b"handover", "incarnation", b"incarnation", "instance", b"instance", "links", b"links", "membership_epoch", b"membership_epoch", "pausing", b"pausing", "postgres_pid", b"postgres_pid", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "rpo_blocked", b"rpo_blocked", "shipped_bytes", b"shipped_bytes", "state", b"state", "takes_clients", b"takes_clients", "tier", b"tier", "timeline", b"timeline", "upgrade_step", b"upgrade_step", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

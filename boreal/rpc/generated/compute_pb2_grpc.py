@@ -89,6 +89,16 @@ class ComputeStub:
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.GrantIntegrationRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.IntegrationLogin.FromString,
                 _registered_method=True)
+        self.CheckUpgrade = channel.unary_unary(
+                '/boreal.Compute/CheckUpgrade',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.CheckUpgradeRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.CheckUpgradeResponse.FromString,
+                _registered_method=True)
+        self.ControlBlueGreen = channel.unary_unary(
+                '/boreal.Compute/ControlBlueGreen',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.BlueGreenRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.BlueGreenResponse.FromString,
+                _registered_method=True)
 
 
 class ComputeServicer:
@@ -186,6 +196,22 @@ class ComputeServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CheckUpgrade(self, request, context):
+        """Whether the writer could upgrade its databases to a build of a later major version. BadUsage,
+        with the reasons; NotWriter.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ControlBlueGreen(self, request, context):
+        """One step of a blue/green deployment, at either cluster's writer. Each can be repeated. BadUsage
+        says why green would lack changes; NotNow; NotWriter.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ComputeServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -243,6 +269,16 @@ def add_ComputeServicer_to_server(servicer, server):
                     servicer.GrantIntegration,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.GrantIntegrationRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.IntegrationLogin.SerializeToString,
+            ),
+            'CheckUpgrade': grpc.unary_unary_rpc_method_handler(
+                    servicer.CheckUpgrade,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.CheckUpgradeRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.CheckUpgradeResponse.SerializeToString,
+            ),
+            'ControlBlueGreen': grpc.unary_unary_rpc_method_handler(
+                    servicer.ControlBlueGreen,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.BlueGreenRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.BlueGreenResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -542,6 +578,60 @@ class Compute:
             '/boreal.Compute/GrantIntegration',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.GrantIntegrationRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.IntegrationLogin.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CheckUpgrade(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Compute/CheckUpgrade',
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.CheckUpgradeRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.CheckUpgradeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ControlBlueGreen(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Compute/ControlBlueGreen',
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.BlueGreenRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.BlueGreenResponse.FromString,
             options,
             channel_credentials,
             insecure,

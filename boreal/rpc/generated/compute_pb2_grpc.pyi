@@ -79,6 +79,14 @@ class ComputeStub:
     """The login with which the warehouse reads every table and the log. The writer creates or repairs
     the account if necessary; open sessions go on. Fails with NotWriter.
     """
+    CheckUpgrade: _grpc.UnaryUnaryMultiCallable[_compute_pb2.CheckUpgradeRequest, _compute_pb2.CheckUpgradeResponse]
+    """Whether the writer could upgrade its databases to a build of a later major version. BadUsage,
+    with the reasons; NotWriter.
+    """
+    ControlBlueGreen: _grpc.UnaryUnaryMultiCallable[_compute_pb2.BlueGreenRequest, _compute_pb2.BlueGreenResponse]
+    """One step of a blue/green deployment, at either cluster's writer. Each can be repeated. BadUsage
+    says why green would lack changes; NotNow; NotWriter.
+    """
 
 @_typing.type_check_only
 class ComputeAsyncStub(ComputeStub):
@@ -126,6 +134,14 @@ class ComputeAsyncStub(ComputeStub):
     GrantIntegration: _aio.UnaryUnaryMultiCallable[_compute_pb2.GrantIntegrationRequest, _compute_pb2.IntegrationLogin]  # type: ignore[assignment]
     """The login with which the warehouse reads every table and the log. The writer creates or repairs
     the account if necessary; open sessions go on. Fails with NotWriter.
+    """
+    CheckUpgrade: _aio.UnaryUnaryMultiCallable[_compute_pb2.CheckUpgradeRequest, _compute_pb2.CheckUpgradeResponse]  # type: ignore[assignment]
+    """Whether the writer could upgrade its databases to a build of a later major version. BadUsage,
+    with the reasons; NotWriter.
+    """
+    ControlBlueGreen: _aio.UnaryUnaryMultiCallable[_compute_pb2.BlueGreenRequest, _compute_pb2.BlueGreenResponse]  # type: ignore[assignment]
+    """One step of a blue/green deployment, at either cluster's writer. Each can be repeated. BadUsage
+    says why green would lack changes; NotNow; NotWriter.
     """
 
 class ComputeServicer(metaclass=_abc_1.ABCMeta):
@@ -237,6 +253,26 @@ class ComputeServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_compute_pb2.IntegrationLogin, _abc.Awaitable[_compute_pb2.IntegrationLogin]]:
         """The login with which the warehouse reads every table and the log. The writer creates or repairs
         the account if necessary; open sessions go on. Fails with NotWriter.
+        """
+
+    @_abc_1.abstractmethod
+    def CheckUpgrade(
+        self,
+        request: _compute_pb2.CheckUpgradeRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_compute_pb2.CheckUpgradeResponse, _abc.Awaitable[_compute_pb2.CheckUpgradeResponse]]:
+        """Whether the writer could upgrade its databases to a build of a later major version. BadUsage,
+        with the reasons; NotWriter.
+        """
+
+    @_abc_1.abstractmethod
+    def ControlBlueGreen(
+        self,
+        request: _compute_pb2.BlueGreenRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_compute_pb2.BlueGreenResponse, _abc.Awaitable[_compute_pb2.BlueGreenResponse]]:
+        """One step of a blue/green deployment, at either cluster's writer. Each can be repeated. BadUsage
+        says why green would lack changes; NotNow; NotWriter.
         """
 
 def add_ComputeServicer_to_server(servicer: ComputeServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

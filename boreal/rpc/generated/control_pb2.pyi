@@ -892,6 +892,7 @@ class ClusterIdentity(_message.Message):
     INHERITED_FIELD_NUMBER: _builtins.int
     FOREIGN_FIELD_NUMBER: _builtins.int
     FLEET_FIELD_NUMBER: _builtins.int
+    BLUE_GREEN_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """of the cluster's first volume: backtracks keep it, a clone has another"""
     inherited: _builtins.bool
@@ -906,6 +907,8 @@ class ClusterIdentity(_message.Message):
     """The fleet's id (ReplicatorHeartbeatResponse.fleet), which every writer records in the catalogs.
     A writer that finds another one there sets the master user's password to this fleet's.
     """
+    blue_green: _builtins.str
+    """The blue/green deployment that the cluster is a part of. A writer removes what others have left."""
     def __init__(
         self,
         *,
@@ -913,10 +916,11 @@ class ClusterIdentity(_message.Message):
         inherited: _builtins.bool = ...,
         foreign: _builtins.bool = ...,
         fleet: _builtins.str = ...,
+        blue_green: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fleet", b"fleet", "foreign", b"foreign", "id", b"id", "inherited", b"inherited"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blue_green", b"blue_green", "fleet", b"fleet", "foreign", b"foreign", "id", b"id", "inherited", b"inherited"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -945,6 +949,14 @@ class Order(_message.Message):
         """be its writer, under `volume.epoch`"""
         YIELD: Order._Kind.ValueType  # 5
         """a writer: let transactions end, make the WAL durable, stop the server"""
+        UPGRADE: Order._Kind.ValueType  # 6
+        """A writer: yield, make `new_volume` with the build of the last Compute.CheckUpgrade, and report
+        VolumeCreated. It gives up when the order changes.
+        """
+        DRAIN: Order._Kind.ValueType  # 7
+        """A writer: end the clients' sessions for good, but keep the server. It stops when the order
+        changes.
+        """
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     KIND_UNSPECIFIED: Order.Kind.ValueType  # 0
@@ -958,12 +970,21 @@ class Order(_message.Message):
     """be its writer, under `volume.epoch`"""
     YIELD: Order.Kind.ValueType  # 5
     """a writer: let transactions end, make the WAL durable, stop the server"""
+    UPGRADE: Order.Kind.ValueType  # 6
+    """A writer: yield, make `new_volume` with the build of the last Compute.CheckUpgrade, and report
+    VolumeCreated. It gives up when the order changes.
+    """
+    DRAIN: Order.Kind.ValueType  # 7
+    """A writer: end the clients' sessions for good, but keep the server. It stops when the order
+    changes.
+    """
 
     KIND_FIELD_NUMBER: _builtins.int
     VOLUME_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
     FORMER_GONE_FIELD_NUMBER: _builtins.int
     START_OVER_FIELD_NUMBER: _builtins.int
+    NEW_VOLUME_FIELD_NUMBER: _builtins.int
     kind: Global___Order.Kind.ValueType
     reason: _builtins.str
     former_gone: _builtins.bool
@@ -974,6 +995,7 @@ class Order(_message.Message):
     """With READ: this incarnation was to write once. It is never told to again, so only its next can
     be of use to the cluster as more than a reader.
     """
+    new_volume: _builtins.str
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     def __init__(
@@ -984,10 +1006,11 @@ class Order(_message.Message):
         reason: _builtins.str = ...,
         former_gone: _builtins.bool = ...,
         start_over: _builtins.bool = ...,
+        new_volume: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["former_gone", b"former_gone", "kind", b"kind", "reason", b"reason", "start_over", b"start_over", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["former_gone", b"former_gone", "kind", b"kind", "new_volume", b"new_volume", "reason", b"reason", "start_over", b"start_over", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1024,6 +1047,7 @@ class VolumeCreatedRequest(_message.Message):
     END_LSN_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     FOREIGN_FIELD_NUMBER: _builtins.int
+    FAILURE_FIELD_NUMBER: _builtins.int
     instance: _builtins.str
     system_identifier: _builtins.int
     cluster: _builtins.str
@@ -1033,6 +1057,8 @@ class VolumeCreatedRequest(_message.Message):
     """
     foreign: _builtins.bool
     """see ClusterIdentity"""
+    failure: _builtins.str
+    """from a major upgrade: why there is no such volume"""
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     @_builtins.property
@@ -1049,10 +1075,11 @@ class VolumeCreatedRequest(_message.Message):
         end_lsn: _builtins.int = ...,
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         foreign: _builtins.bool = ...,
+        failure: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "end_lsn", b"end_lsn", "foreign", b"foreign", "instance", b"instance", "settings", b"settings", "system_identifier", b"system_identifier", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "end_lsn", b"end_lsn", "failure", b"failure", "foreign", b"foreign", "instance", b"instance", "settings", b"settings", "system_identifier", b"system_identifier", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1756,7 +1783,6 @@ class Event(_message.Message):
         """its unreplicated WAL is a snapshot, which `instance` names"""
         GLOBAL_RESEEDING: Event._Kind.ValueType  # 29
         UPGRADE_STARTED: Event._Kind.ValueType  # 30
-        """a minor version upgrade"""
         UPGRADE_COMPLETED: Event._Kind.ValueType  # 31
         UPGRADE_FAILED: Event._Kind.ValueType  # 32
         """it was refused by the check, or has been rolled back"""
@@ -1770,6 +1796,11 @@ class Event(_message.Message):
         STORAGE_FULL: Event._Kind.ValueType  # 38
         STORAGE_AVAILABLE: Event._Kind.ValueType  # 39
         """no member's disk is full any more"""
+        BLUE_GREEN_AVAILABLE: Event._Kind.ValueType  # 40
+        BLUE_GREEN_INVALID: Event._Kind.ValueType  # 41
+        BLUE_GREEN_SWITCHOVER_STARTED: Event._Kind.ValueType  # 42
+        BLUE_GREEN_SWITCHOVER_COMPLETED: Event._Kind.ValueType  # 43
+        BLUE_GREEN_SWITCHOVER_FAILED: Event._Kind.ValueType  # 44
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     KIND_UNSPECIFIED: Event.Kind.ValueType  # 0
@@ -1807,7 +1838,6 @@ class Event(_message.Message):
     """its unreplicated WAL is a snapshot, which `instance` names"""
     GLOBAL_RESEEDING: Event.Kind.ValueType  # 29
     UPGRADE_STARTED: Event.Kind.ValueType  # 30
-    """a minor version upgrade"""
     UPGRADE_COMPLETED: Event.Kind.ValueType  # 31
     UPGRADE_FAILED: Event.Kind.ValueType  # 32
     """it was refused by the check, or has been rolled back"""
@@ -1821,6 +1851,11 @@ class Event(_message.Message):
     STORAGE_FULL: Event.Kind.ValueType  # 38
     STORAGE_AVAILABLE: Event.Kind.ValueType  # 39
     """no member's disk is full any more"""
+    BLUE_GREEN_AVAILABLE: Event.Kind.ValueType  # 40
+    BLUE_GREEN_INVALID: Event.Kind.ValueType  # 41
+    BLUE_GREEN_SWITCHOVER_STARTED: Event.Kind.ValueType  # 42
+    BLUE_GREEN_SWITCHOVER_COMPLETED: Event.Kind.ValueType  # 43
+    BLUE_GREEN_SWITCHOVER_FAILED: Event.Kind.ValueType  # 44
 
     ID_FIELD_NUMBER: _builtins.int
     UNIX_MS_FIELD_NUMBER: _builtins.int

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from boreal.engines.postgres.relations import RELATIONS, USER_SCHEMA
 from boreal_cli.imports.postgres.capabilities import Capabilities
 from boreal_cli.imports.postgres.server import Session, column, run
-from boreal_cli.imports.postgres.tables import RELATIONS, USER_SCHEMA
 from boreal_cli.imports.source import Finding, left_behind, note, refused
 
 # ruff: noqa: S608 - the queries are composed of constants

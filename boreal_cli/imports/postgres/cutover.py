@@ -16,6 +16,7 @@ from contextlib import contextmanager
 
 from psycopg import errors
 
+from boreal.engines.postgres.relations import RELATIONS, USER_SCHEMA
 from boreal.errors import NotNow
 from boreal_cli.imports.cutover_budget import split_by_budget
 from boreal_cli.imports.postgres import tables
@@ -44,11 +45,11 @@ where database = {THIS_DATABASE} and pid is distinct from pg_backend_pid()
 and mode in ('RowExclusiveLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')
 and relation in (
   select r.oid from pg_class r join pg_namespace n on n.oid = relnamespace
-  where relkind in ('r', 'p') and {tables.USER_SCHEMA})
+  where relkind in ('r', 'p') and {USER_SCHEMA})
 and (pid is null or pid in (select pid from pg_stat_activity where usesysid is not null))
 """
 """Sessions that hold or wait for a lock that writing takes. Autovacuum has no user."""
-_FORCED_ROW_SECURITY = f"select name from ({tables.RELATIONS}) r where relforcerowsecurity"
+_FORCED_ROW_SECURITY = f"select name from ({RELATIONS}) r where relforcerowsecurity"
 """After the cut-over, the master user cannot read all rows of these tables."""
 
 

@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Iterator
 from dataclasses import replace
 
+from boreal.engines.postgres.relations import RELATIONS
 from boreal.errors import Unreachable
 from boreal_cli.imports.postgres import schema
 from boreal_cli.imports.postgres.checks import matching, relations
@@ -14,7 +15,7 @@ from boreal_cli.imports.postgres.databases import read_database
 from boreal_cli.imports.postgres.replication import Replication
 from boreal_cli.imports.postgres.roles import read_roles
 from boreal_cli.imports.postgres.server import Server, Session, column, value
-from boreal_cli.imports.postgres.tables import RELATIONS, Published, read_tables
+from boreal_cli.imports.postgres.tables import Published, read_tables
 from boreal_cli.imports.source import Finding, note, refused
 
 # ruff: noqa: S608 - the queries are composed of constants

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from psycopg import errors
 from psycopg.conninfo import make_conninfo
 
+from boreal.engines.postgres.relations import RELATIONS
 from boreal.errors import BadUsage, EngineError, NotNow, Unreachable
 from boreal.waiting import wait_until
 from boreal_cli.imports.postgres.server import (
@@ -24,7 +25,7 @@ from boreal_cli.imports.postgres.server import (
     run_secret,
     value,
 )
-from boreal_cli.imports.postgres.tables import RELATIONS, Published, Table
+from boreal_cli.imports.postgres.tables import Published, Table
 
 # ruff: noqa: S608 - a token has only hexadecimal digits
 

@@ -17,12 +17,12 @@ from typing import IO
 
 from psycopg.errors import Diagnostic
 
+from boreal.engines.postgres.relations import USER_SCHEMA
 from boreal.errors import EngineError, ProcessFailed
 from boreal_cli.imports.files.script import Statement, items
 from boreal_cli.imports.postgres.programs import client_for
 from boreal_cli.imports.postgres.roles import ADMIN
 from boreal_cli.imports.postgres.server import Server, Session, column, explained
-from boreal_cli.imports.postgres.tables import USER_SCHEMA
 from boreal_cli.printable import printable
 from boreal_cli.reporter import Reporter
 

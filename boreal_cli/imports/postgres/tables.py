@@ -11,40 +11,26 @@ from psycopg import errors
 from psycopg.pq import TransactionStatus
 
 from boreal.engines.postgres import table_checksum
+from boreal.engines.postgres.relations import (
+    HAS_KEY,
+    RELATIONS,
+    SEQUENCE_NAMES,
+    SET_SEQUENCES,
+    STORED_COLUMNS,
+    sequence_queries,
+)
 from boreal_cli.imports.postgres.server import Session, column, explained, literal, run, value
 
-USER_SCHEMA = "n.nspname !~ '^pg_' and n.nspname <> 'information_schema'"
-"""A condition on pg_namespace n."""
 _CHUNK_BYTES = 128 * 1024
-_SEQUENCES_PER_QUERY = 200
-
-RELATIONS = f"""
-select c.*, format('%I.%I', n.nspname, c.relname) as name, config.condition
-from pg_class c join pg_namespace n on n.oid = c.relnamespace
-left join (
-  select unnest(extconfig) as oid, unnest(extcondition) as condition from pg_extension
-) config on config.oid = c.oid
-where {USER_SCHEMA} and (config.oid is not null or not exists (
-  select from pg_depend where classid = 'pg_class'::regclass and objid = c.oid and deptype = 'e'))
-"""  # noqa: S608
-"""Users' relations, and those of extensions that hold users' rows (pg_extension_config_dump)."""
 _TABLES = f"""
 select name,
-  array(select quote_ident(attname) from pg_attribute
-        where attrelid = r.oid and attnum > 0 and not attisdropped and attgenerated = ''
-        order by attnum),
+  {STORED_COLUMNS},
   array(select quote_ident(attname) from pg_attribute
         where attrelid = r.oid and not attisdropped and attgenerated <> '' order by attnum),
   condition,
   case
     when relpersistence <> 'p' or condition is not null then 'nothing'
-    when exists (
-      select from pg_index where indrelid = r.oid and indisvalid and indimmediate
-      and case relreplident when 'i' then indisreplident when 'n' then false else indisprimary end
-      and not exists (
-        select from pg_attribute where attrelid = r.oid and attgenerated <> ''
-        and (attnum = any (indkey) or relreplident = 'f'))
-    ) then 'all'
+    when {HAS_KEY} then 'all'
     when exists (select from pg_index where indrelid = r.oid and (indisunique or indisexclusion))
       then 'truncates'
     else 'inserts'
@@ -157,20 +143,11 @@ def _time_zone_of(source: Session, target: Session) -> Iterator[None]:
 
 def read_sequences(source: Session) -> list[tuple[str, int, bool]]:
     """The quoted name, `last_value` and `is_called` of each."""
-    names = column(source, f"select name from ({RELATIONS}) r where relkind = 'S' order by 1")  # noqa: S608
-    queries = [f"select {literal(name)}, last_value, is_called from {name}" for name in names]  # noqa: S608
-    return [
-        row
-        for start in range(0, len(queries), _SEQUENCES_PER_QUERY)
-        for row in run(source, " union all ".join(queries[start : start + _SEQUENCES_PER_QUERY]))
-    ]
+    queries = sequence_queries(column(source, SEQUENCE_NAMES), literal)
+    return [row for query in queries for row in run(source, query)]
 
 
 def set_sequences(target: Session, sequences: Sequence[tuple[str, int, bool]]) -> None:
     """Give them the states that `read_sequences` has returned."""
     if sequences:
-        target.execute(
-            "select count(setval(name::regclass, last_value, is_called))"
-            " from unnest(%s::text[], %s::bigint[], %s::bool[]) s (name, last_value, is_called)",
-            [list(each) for each in zip(*sequences, strict=True)],
-        )
+        target.execute(SET_SEQUENCES, [list(each) for each in zip(*sequences, strict=True)])

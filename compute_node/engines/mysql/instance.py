@@ -29,10 +29,15 @@ from compute_node.engines.mysql.context import InstanceContext, Server
 from compute_node.engines.mysql.metrics import flush_metrics, page_metrics, statistics_metrics
 from compute_node.engines.mysql.reader import Reader
 from compute_node.engines.mysql.replication import integrations
+from compute_node.engines.mysql.replication.blue_green import MysqlDeployment
 from compute_node.engines.mysql.replication.import_channel import ImportChannel
 from compute_node.engines.mysql.server import master_password
 from compute_node.engines.mysql.server.accounts import REPLICATION
-from compute_node.engines.mysql.server.clients import current_activity, end_sessions
+from compute_node.engines.mysql.server.clients import (
+    current_activity,
+    end_sessions,
+    end_transactions,
+)
 from compute_node.engines.mysql.server.configuration import handover_socket
 from compute_node.engines.mysql.server.sampler import sampling
 from compute_node.engines.mysql.server.user_settings import UserSettings
@@ -48,7 +53,7 @@ from compute_node.metrics import (
     storage_read_metrics,
     writer_metrics,
 )
-from compute_node.orders import Order, OrderKind, check_order
+from compute_node.orders import STEPPING_DOWN, Order, OrderKind, check_order
 from compute_node.sampling import Sampler
 from compute_node.scaling.resources import Resources
 from compute_node.shipping.durable_wal import BACKLOG_BYTES
@@ -98,6 +103,9 @@ class MysqlInstance(Instance):
         self._writer: Writer | None = None
         """Set once the volume is recovered."""
         self._import = ImportChannel(config)
+        self._deployment = MysqlDeployment(
+            spec.orders, config, lambda: self._require_server().mysqld, self._import
+        )
 
     # --- state -----------------------------------------------------------------------------------
 
@@ -263,6 +271,12 @@ class MysqlInstance(Instance):
             user=REPLICATION, password=password, volume_id=self._storage.volume
         )
 
+    async def control_blue_green(
+        self, request: compute_pb2.BlueGreenRequest
+    ) -> compute_pb2.BlueGreenResponse:
+        """By binlog replication."""
+        return await self._deployment.control(request)
+
     def _trim_wal_buffer(self) -> None:
         if self._writer:
             self._writer.shipper.trim_buffer(BACKLOG_BYTES)
@@ -293,7 +307,8 @@ class MysqlInstance(Instance):
             state = self._incarnation.state
             if state is not IncarnationState.YIELDING:
                 self._incarnation.become(IncarnationState.STOPPING, "asked to stop")
-            if state in {IncarnationState.WRITER, IncarnationState.YIELDING}:
+            serves = state in {IncarnationState.WRITER, IncarnationState.YIELDING}
+            if serves and not self._deployment.drained.is_set():
                 await self._drain(final_bundle=state is IncarnationState.WRITER)
             if state is IncarnationState.YIELDING:
                 self._incarnation.become(IncarnationState.STOPPING, "stepped down")
@@ -320,9 +335,12 @@ class MysqlInstance(Instance):
                     reading.cancel()
                     await asyncio.wait({reading})  # a reader would follow any newer epoch
                 spawn(self._write(order.epoch, spawn), "writer")
-            elif order.kind is OrderKind.YIELD and writes:
+            elif order.kind in STEPPING_DOWN and writes:
                 await self._promoted.wait()
                 self._incarnation.become(IncarnationState.YIELDING, "ordered to step down")
+                if order.kind is OrderKind.DRAIN and await self._drain_fully():
+                    self._deployment.drained.set()
+                    await self._orders.other_than(order)
                 return
 
     async def _write(self, epoch: Epoch, spawn: Spawn) -> NoReturn:
@@ -355,6 +373,7 @@ class MysqlInstance(Instance):
             self.context.write_replica_status()
             self._promoted.set()
             _log.info("promoted", epoch=epoch, end=end, pages=server.pages.pages, **watch.took_ms)
+            spawn(self._deployment.run(), "blue/green")
             await writer.serve(server)
 
     async def _drain(self, *, final_bundle: bool) -> None:
@@ -371,3 +390,14 @@ class MysqlInstance(Instance):
                     await self.take_bundle()
         except (TimeoutError, BorealError, OSError, pymysql.Error) as error:
             _log.warning("stopping without draining", reason=str(error))
+
+    async def _drain_fully(self) -> bool:
+        """`_drain`, and end the transactions that outlast it. Returns whether none is left."""
+        await self._drain(final_bundle=False)
+        try:
+            async with asyncio.timeout(_STOP_S):
+                await end_transactions(self._require_server().mysqld)
+        except (TimeoutError, BorealError, OSError, pymysql.Error) as error:
+            _log.warning("a transaction does not end", reason=str(error))
+            return False
+        return True

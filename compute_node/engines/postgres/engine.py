@@ -19,6 +19,7 @@ from compute_node.engines.physical_source import PhysicalSource
 from compute_node.engines.postgres import shim
 from compute_node.engines.postgres.bundles.create_volume import create_volume
 from compute_node.engines.postgres.instance import PostgresInstance
+from compute_node.engines.postgres.major_upgrade.pg_upgrade import Workspace
 from compute_node.engines.postgres.metrics import disk_metrics
 from compute_node.engines.postgres.server import orphans
 from compute_node.engines.postgres.server.configuration import extension_library
@@ -74,8 +75,9 @@ class PostgresEngine(Engine):
         return PostgresInstance(self.config, self._binaries, self._shim, self._settings, spec)
 
     async def kill_orphans(self) -> None:
-        """Kill every PostgreSQL process that runs in PGDATA."""
+        """Kill every PostgreSQL process that runs in PGDATA, or for a major upgrade."""
         await orphans.kill_orphans(self.config.pgdata)
+        await Workspace(self.config).remove()
 
     async def apply_settings(self, chosen: Mapping[str, str]) -> None:
         """Settings are validated by a trial start of PostgreSQL."""

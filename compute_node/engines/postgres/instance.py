@@ -11,6 +11,7 @@ import signal
 from collections.abc import (
     AsyncGenerator,
     AsyncIterator,
+    Callable,
     Collection,
     Iterator,
 )
@@ -32,12 +33,13 @@ from boreal.errors import (
 from boreal.observability import logs
 from boreal.rpc.edge import identity_directory, volume_ref
 from boreal.rpc.generated import compute_pb2
-from boreal.types import Epoch, Lsn, NodeName
+from boreal.types import Epoch, Lsn, NodeName, VolumeId
 from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
 from compute_node.config import INTEGRATION, ComputeConfig
 from compute_node.engines import Instance, InstanceSpec
 from compute_node.engines.postgres.auto_pause import current_activity, prepared
+from compute_node.engines.postgres.blue_green.deployment import PostgresDeployment
 from compute_node.engines.postgres.bundles.restore import restore
 from compute_node.engines.postgres.bundles.unlogged_transfer import (
     clean_end,
@@ -48,6 +50,7 @@ from compute_node.engines.postgres.cache_reuse.record import last_write_ns, note
 from compute_node.engines.postgres.context import InstanceContext
 from compute_node.engines.postgres.draining import drain, drain_subscribers
 from compute_node.engines.postgres.local_wal import LocalWal
+from compute_node.engines.postgres.major_upgrade.upgrade import MajorUpgrade
 from compute_node.engines.postgres.metrics import (
     cache_metrics,
     page_metrics,
@@ -93,7 +96,7 @@ from compute_node.metrics import (
     storage_read_metrics,
     writer_metrics,
 )
-from compute_node.orders import Order, OrderKind, check_order
+from compute_node.orders import STEPPING_DOWN, Order, OrderKind, check_order
 from compute_node.sampling import Sampler
 from compute_node.shipping.disk_fault import DiskFault
 from compute_node.shipping.durable_wal import BACKLOG_BYTES
@@ -155,6 +158,8 @@ class PostgresInstance(Instance):
             extension_library(config.engine_dir, binaries.major),
             binaries.account,
         )
+        self._upgrade = MajorUpgrade(config, binaries, self.postgres)
+        self._deployment = PostgresDeployment(spec.orders, self.postgres, config.pgdata)
         self._cache: BoundedCache | None = None
         self._reader: Reader | None = None
         """Set during the restore. It stops running when the promotion begins."""
@@ -351,6 +356,22 @@ class PostgresInstance(Instance):
             password=await self._integration.grant(),
             volume_id=self._storage.volume,
         )
+
+    async def check_upgrade(self, build: str) -> None:
+        """See `MajorUpgrade`."""
+        await self._upgrade.check(build)
+
+    async def upgrade(
+        self, volume: VolumeId, view: ClusterView, progress: Callable[[str], None]
+    ) -> int:
+        """By pg_upgrade."""
+        return await self._upgrade.convert(self._storage, self._clean_end, volume, view, progress)
+
+    async def control_blue_green(
+        self, request: compute_pb2.BlueGreenRequest
+    ) -> compute_pb2.BlueGreenResponse:
+        """By logical replication."""
+        return await self._deployment.control(request)
 
     def _require_writer(self) -> Writer:
         if self._writer is None:
@@ -574,21 +595,28 @@ class PostgresInstance(Instance):
                 reading.cancel()
                 await asyncio.wait({reading})  # a reader would follow any newer epoch
                 promotion = spawn(self._become_writer(context, order.epoch, spawn), "promote")
-            elif order.kind is OrderKind.YIELD and promotion is not None:
+            elif order.kind in STEPPING_DOWN and promotion is not None:
                 await promotion
-                await self._step_down(context.lease)
+                await self._step_down(context.lease, order)
                 return
 
     async def _become_writer(self, context: InstanceContext, epoch: Epoch, spawn: Spawn) -> None:
         self._writer = await promote(context, epoch, self._spec.orders, spawn, lambda: self._view)
+        spawn(self._deployment.run(), "blue/green")
 
-    async def _step_down(self, lease: Lease) -> None:
-        """Step down for a switchover, letting running transactions finish."""
+    async def _step_down(self, lease: Lease, order: Order) -> None:
+        """Step down, letting running transactions finish."""
         self._incarnation.become(IncarnationState.YIELDING, "ordered to step down")
         unlogged = False
         try:
             await drain(self._config, self.postgres, lease)
-            await self._drain_subscribers()
+            if order.kind is OrderKind.UPGRADE:
+                await self._upgrade.check_drained()
+            if order.kind is OrderKind.DRAIN:
+                self._deployment.drained.set()
+                await self._spec.orders.other_than(order)
+            else:
+                await self._drain_subscribers()
             unlogged = await asyncio.to_thread(has_unlogged_data, self._config.pgdata)
         except (BorealError, OSError, psycopg.Error, TimeoutError) as error:
             # Acknowledged commits are durable, and the next writer's recovery finds them.
@@ -597,7 +625,7 @@ class PostgresInstance(Instance):
             _log.warning("unlogged tables will be empty: they are not replicated to other regions")
             unlogged = False
         self._incarnation.become(IncarnationState.STOPPING, "stepped down for another writer")
-        if unlogged:
+        if unlogged or order.kind is OrderKind.UPGRADE:
             await self._shut_down()
         else:
             await self.postgres.stop(signal.SIGQUIT)

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from boreal.engines import majors
 from boreal.engines.versions import version_of
-from boreal.errors import BadUsage
-from boreal.rpc.generated.catalog_pb2 import EngineBuild, InstanceSpec, Placement
+from boreal.errors import BadUsage, NotNow
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, InstanceSpec, Placement
 from boreal.rpc.generated.control_pb2 import ComputeHeartbeatRequest
 from control_plane.catalog.plan import Observed
 from control_plane.catalog.status import running_versions
@@ -21,7 +21,8 @@ def assigned_build(entry: Entry, request: ComputeHeartbeatRequest) -> str:
     name = request.status.instance
     instance = next((each for each in entry.spec.instances if each.name == name), InstanceSpec())
     placed = (entry.placement or Placement()).instances.get(name)
-    if placed and placed.restarts != instance.restarts and request.HasField("known"):
+    is_replaced = placed and placed.restarts != instance.restarts and request.HasField("known")
+    if is_replaced and _runs_major(entry.spec, request):
         return ""  # the runtime is replacing this agent, so its server need not restart twice
     return instance.build or entry.spec.build.source
 
@@ -29,14 +30,22 @@ def assigned_build(entry: Entry, request: ComputeHeartbeatRequest) -> str:
 def check_major(entry: Entry, request: ComputeHeartbeatRequest, *, in_image: bool) -> None:
     """Raise BadUsage for an agent that neither runs the cluster's major nor can switch to it."""
     spec, version = entry.spec, request.status.engine.version
-    if not version or has_major_of(spec, EngineBuild(engine=spec.engine, version=version)):
+    if _runs_major(spec, request):
         return
+    started_here = (each.name for each in spec.instances if not each.external)
+    if spec.former_majors and not in_image and request.status.instance in started_here:
+        raise NotNow(f"this instance is about to be restarted on {spec.build.version}")
     if not (in_image and spec.build.source in request.builds):
         own = majors.numbered(spec.major)
         raise BadUsage(
             f"the cluster {spec.name} runs PostgreSQL {own.number}, and this instance has "
             f"{version[:80]}; start it with --postgres {own.bundled}, or from an image with it"
         )
+
+
+def _runs_major(spec: ClusterSpec, request: ComputeHeartbeatRequest) -> bool:
+    version = request.status.engine.version
+    return not version or has_major_of(spec, EngineBuild(engine=spec.engine, version=version))
 
 
 def as_reported(entry: Entry, seen: Observed) -> Observed:

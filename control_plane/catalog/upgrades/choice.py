@@ -3,27 +3,39 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from boreal.client.upgrades import UNDER_WAY, title
+from boreal.engines import majors
 from boreal.engines.versions import check_major, is_version, release_of
 from boreal.errors import BadUsage
 from boreal.maintenance import Window
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, PendingUpgrade, Upgrade
+from boreal.rpc.generated.catalog_pb2 import (
+    BlueGreen,
+    ClusterSpec,
+    EngineBuild,
+    PendingUpgrade,
+    Upgrade,
+)
 from control_plane.runtime.builds import Builds, Default, has_major_of
+
+_RECORDS: Final = (
+    *("build", "upgrade", "failed_builds", "fleet_installation", "former_majors"),
+    *("blue_green", "green_of", "incoming"),
+)
 
 
 def keep_records(spec: ClusterSpec, before: ClusterSpec) -> None:
     """Replace what only the control plane sets by that of `before`, in place."""
-    for name in ("build", "upgrade", "failed_builds"):
+    labels = BlueGreen(tags=spec.blue_green.tags, attributes=spec.blue_green.attributes)
+    for name in _RECORDS:
         spec.ClearField(name)
-    spec.MergeFrom(
-        ClusterSpec(
-            build=before.build if before.HasField("build") else None,
-            upgrade=before.upgrade if before.HasField("upgrade") else None,
-            failed_builds=before.failed_builds,
-        )
-    )
-    spec.fleet_installation = before.fleet_installation
+    kept = {field.name: value for field, value in before.ListFields() if field.name in _RECORDS}
+    spec.MergeFrom(ClusterSpec(**kept))
+    if spec.HasField("blue_green"):
+        spec.blue_green.ClearField("tags")
+        spec.blue_green.ClearField("attributes")
+        spec.blue_green.MergeFrom(labels)
     builds = {each.name: each.build for each in before.instances}
     for each in spec.instances:
         each.build = builds.get(each.name, "")
@@ -116,7 +128,7 @@ def find(
     return found[0]
 
 
-def check_possible(spec: ClusterSpec, to: str) -> None:
+def check_possible(spec: ClusterSpec, to: str, *, allow_major: bool = False) -> None:
     """Raise BadUsage if the cluster cannot be upgraded to `to`, whatever builds the fleet has."""
     if spec.snapshot:
         raise BadUsage(f"{spec.name} is a snapshot: restore it, and upgrade that cluster")
@@ -124,16 +136,30 @@ def check_possible(spec: ClusterSpec, to: str) -> None:
         raise BadUsage(f"the cluster {spec.name} is being deleted")
     check_major(spec.engine, to)
     if is_version(to):
-        _check_same_major(spec, EngineBuild(engine=spec.engine, version=to))
+        _check_major(spec, EngineBuild(engine=spec.engine, version=to), allow_major=allow_major)
 
 
-def _check_same_major(spec: ClusterSpec, build: EngineBuild) -> None:
-    if not has_major_of(spec, build):
+def _check_major(spec: ClusterSpec, build: EngineBuild, *, allow_major: bool) -> None:
+    if has_major_of(spec, build):
+        return
+    if release_of(build.version)[0] < majors.numbered(spec.major).number:
         raise BadUsage(
-            f"{build.version} is another major version than {spec.name} runs, and Boreal has no "
-            "major upgrade in place. Create a cluster of that version, and bring the data there "
-            "with pg_dump or by logical replication"
+            f"{build.version} is an earlier major version than {spec.name} runs, and there is no "
+            "way back in place. Restore a snapshot from before the upgrade, or use pg_dump"
         )
+    if not allow_major:
+        raise BadUsage(
+            f"{build.version} is another major version than {spec.name} runs. "
+            "`boreal upgrade --allow-major-version-upgrade` converts the cluster, which takes no "
+            "writes meanwhile; `boreal blue-green` avoids most of that downtime"
+        )
+
+
+def _named(builds: Sequence[EngineBuild], to: str, how_to_add: str) -> EngineBuild:
+    """As `find`. A major version's number means its newest build."""
+    of_major = [each for each in builds if release_of(each.version)[:1] == release_of(to)]
+    newest = max(of_major, key=lambda each: release_of(each.version), default=None)
+    return newest if newest and to.isdecimal() else find(builds, to, how_to_add)
 
 
 def target_of(
@@ -142,6 +168,7 @@ def target_of(
     to: str,
     *,
     allow_downgrade: bool,
+    allow_major: bool = False,
     how_to_add: str = Builds.how_to_add,
 ) -> EngineBuild:
     """The build that a request means. BadUsage unless the cluster can get it."""
@@ -149,7 +176,7 @@ def target_of(
         raise BadUsage(f"{spec.build.source} does not run; `boreal up --{spec.engine}` replaces it")
     builds = [each for each in builds if each.engine == spec.engine]
     scheduled = spec.upgrade.target if spec.upgrade.stage == Upgrade.SCHEDULED else None
-    target = find(builds, to, how_to_add) if to else scheduled or newest(spec, builds)
+    target = _named(builds, to, how_to_add) if to else scheduled or newest(spec, builds)
     if target is None:
         failed = ", ".join(map(title, spec.failed_builds))
         remedy = f"Name a build that failed before to try it again: {failed}" if failed else ""
@@ -157,7 +184,7 @@ def target_of(
             f"{spec.name} runs {title(spec.build)}, and no newer build is pending. "
             f"{remedy or how_to_add}"
         )
-    _check_same_major(spec, target)
+    _check_major(spec, target, allow_major=allow_major or target == scheduled)
     if target == spec.build:
         raise BadUsage(f"{spec.name} runs {title(target)} already")
     if release_of(target.version) < release_of(spec.build.version) and not allow_downgrade:

@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import replace
 from typing import Final
 
-from boreal.client.upgrades import BUSY, UNDER_WAY
+from boreal.client.blue_green import is_deployed
+from boreal.client.upgrades import BUSY, UNDER_WAY, is_major
 from boreal.errors import BadUsage, NotNow
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.names import MAX_INSTANCES
 from boreal.observability import logs
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Upgrade, UpgradeRequest
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, Upgrade, UpgradeRequest
+from boreal.rpc.generated.control_pb2 import VolumeCreatedRequest
 from boreal.types import InstanceName
 from control_plane.catalog.plan import Observed
 from control_plane.catalog.status import observed, running_versions
-from control_plane.catalog.store import Entry, now_ms
-from control_plane.catalog.upgrades import agents, choice, transitions
+from control_plane.catalog.store import Catalog, Entry, now_ms
+from control_plane.catalog.upgrades import agents, choice, conversion, transitions
 from control_plane.catalog.upgrades.transitions import DEFAULT_TIMEOUT_S, Situation, Step
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.view import ReplicaStage
@@ -26,6 +29,7 @@ from control_plane.runtime.builds import Builds, has_major_of
 
 _TOLERATED_INCARNATIONS: Final = 5
 """Of an instance that does not serve. A restart that succeeds shows up to three."""
+_MAX_ERROR: Final = 4000
 
 _log = logs.Log()
 
@@ -33,11 +37,16 @@ _log = logs.Log()
 class UpgradeDriver:
     """Keeps only timers and counters; after a crash they begin again."""
 
-    def __init__(self, runtime: Runtime, entry: Entry) -> None:
+    def __init__(
+        self, runtime: Runtime, entry: Entry, ensure_snapshot: Callable[[str], None]
+    ) -> None:
+        """`ensure_snapshot` begins the cluster's snapshot of that name, unless it exists."""
+        self._ensure_snapshot = ensure_snapshot
         self._runtime = runtime
         self._entry = entry
         self._timed: Upgrade | None = None
         self._timeout = LoadAwareTimeout(DEFAULT_TIMEOUT_S)
+        self._build_checked: Upgrade | None = None
         self._incarnations: defaultdict[tuple[str, int, str], set[str]] = defaultdict(set)
 
     @property
@@ -52,7 +61,7 @@ class UpgradeDriver:
             return
         spec, problem = entry.spec, None
         if spec.upgrade.stage == Upgrade.CHECKING:
-            problem = await self._runtime.builds.problem(spec.upgrade.target, spec.upgrade.former)
+            problem = await self._check(spec.upgrade)
             if entry.spec.upgrade != spec.upgrade:
                 return
         # Just after the control plane's start, instances that serve have not reported yet.
@@ -61,7 +70,26 @@ class UpgradeDriver:
             if step is None or not self._take(step) or step.switch_to:
                 break
             problem = None
+        if entry.spec.upgrade.stage == Upgrade.CONVERTING and _conversion(entry):
+            self._ensure_snapshot(entry.spec.upgrade.snapshot)  # so it has the last commit
         self._note_replaced_files()
+
+    async def _check(self, upgrade: Upgrade) -> str | None:
+        """`Situation.problem`."""
+        if upgrade != self._build_checked:
+            if problem := await self._runtime.builds.problem(upgrade.target, upgrade.former):
+                return problem
+            self._build_checked = upgrade
+        if not is_major(upgrade):
+            return ""
+        if self._entry.spec.power == ClusterSpec.PAUSED:
+            resumed = deepcopy(self._entry.spec)
+            resumed.power = ClusterSpec.RUNNING
+            self._entry.save(resumed)
+        try:
+            return await conversion.check(self._entry)
+        except NotNow as error:
+            return error.message if upgrade == self._timed and self._timeout.is_over() else None
 
     def _take(self, step: Step) -> bool:
         if step.switch_to:
@@ -70,7 +98,11 @@ class UpgradeDriver:
             except (NotNow, BadUsage) as error:  # tried again, until the step is overdue
                 _log.info("the upgrade's failover has to wait", why=error.message)
                 return False
-        _store(self._entry, step)
+        if step.spec.upgrade.stage == Upgrade.CONVERTING != self._entry.spec.upgrade.stage:
+            _store(self._entry, step)
+            self._entry.service.coordinator.begin_conversion()
+        else:
+            _store(self._entry, step)
         self._timed = None
         return True
 
@@ -92,11 +124,13 @@ class UpgradeDriver:
             seen=seen,
             now_ms=now_ms(),
             builds=self._runtime.builds.known,
-            obstacle=_obstacle(self._entry, seen, self._runtime.builds),
+            obstacle=_obstacle(self._entry, seen, self._runtime.builds)
+            or _deployment_obstacle(spec),
             problem=problem,
             failing=self._failing(spec, seen),
             overdue=self.is_busy and self._timeout.is_over(),
             free_name=next(free, "") if has_room else "",
+            conversion=_conversion(self._entry),
         )
 
     def _failing(self, spec: ClusterSpec, seen: Observed) -> frozenset[str]:
@@ -143,20 +177,67 @@ def handle(request: UpgradeRequest, entry: Entry, runtime: Runtime) -> None:
     if request.when == UpgradeRequest.CANCEL:
         _store(entry, transitions.cancel(spec))
         return
-    choice.check_possible(spec, request.to)
-    runtime.builds.check_changeable()
-    if obstacle := _obstacle(entry, observed(entry), runtime.builds):
-        raise BadUsage(f"{spec.name} cannot be upgraded: {obstacle}")
+    if reason := _deployment_obstacle(spec):
+        raise BadUsage(f"{spec.name} cannot be upgraded: {reason}")
+    target = target_for(request, entry, runtime.builds)
+    begin(
+        entry, target, at_once=request.when == UpgradeRequest.IMMEDIATE, timeout_s=request.timeout_s
+    )
+
+
+def target_for(request: UpgradeRequest, entry: Entry, builds: Builds) -> EngineBuild:
+    """The build that a request means. BadUsage unless the cluster can get it."""
+    spec = entry.spec
+    choice.check_possible(spec, request.to, allow_major=request.allow_major)
+    builds.check_changeable()
+    if reason := _obstacle(entry, observed(entry), builds):
+        raise BadUsage(f"{spec.name} cannot be upgraded: {reason}")
     target = choice.target_of(
         spec,
-        runtime.builds.known,
+        builds.targets if request.to else builds.known,
         request.to,
         allow_downgrade=request.allow_downgrade,
-        how_to_add=runtime.builds.how_to_add,
+        allow_major=request.allow_major,
+        how_to_add=builds.how_to_add,
     )
-    at_once = request.when == UpgradeRequest.IMMEDIATE
-    step = transitions.request(spec, target, now_ms(), at_once=at_once, timeout_s=request.timeout_s)
+    if not has_major_of(spec, target) and (reason := conversion.obstacle(entry)):
+        raise BadUsage(f"{spec.name} cannot be upgraded: {reason}")
+    return target
+
+
+def begin(entry: Entry, target: EngineBuild, *, at_once: bool = True, timeout_s: int = 0) -> None:
+    """Begin or schedule an upgrade. NotNow if one is under way."""
+    step = transitions.request(entry.spec, target, now_ms(), at_once=at_once, timeout_s=timeout_s)
     _store(entry, step)
+
+
+def take_conversion(
+    request: VolumeCreatedRequest, entry: Entry, catalog: Catalog, builds: Builds
+) -> None:
+    """Take the result of a major upgrade from the writer. Idempotent. Refused, NotNow."""
+    durable = entry.service.state.current
+    if request.volume.volume_id in durable.complete_volumes:
+        return
+    is_awaited = durable.creation and durable.creation.volume == request.volume.volume_id
+    why = request.failure[:_MAX_ERROR] or conversion.obstacle(entry)
+    if why and is_awaited and entry.spec.upgrade.stage == Upgrade.CONVERTING:
+        _store(entry, transitions.fail(entry.spec, why))
+    elif not request.failure:
+        conversion.commit(request, entry, catalog, builds)
+
+
+def _conversion(entry: Entry) -> str | None:
+    """`Situation.conversion`."""
+    report = entry.service.writer_report
+    if entry.service.state.current.creation is None:
+        return None
+    return report.status.upgrade_step if report else ""
+
+
+def _deployment_obstacle(spec: ClusterSpec) -> str:
+    if is_deployed(spec):
+        return "it is a part of a blue/green deployment; switch that over or delete it first"
+    return ""
 
 
 def _obstacle(entry: Entry, seen: Observed, builds: Builds) -> str:
@@ -180,6 +261,9 @@ def _store(entry: Entry, step: Step) -> None:
         took_ms = 0 if kind is EventKind.UPGRADE_STARTED else max(0, now - upgrade.started_unix_ms)
         nobody = InstanceName("")
         events = [Event(unix_ms=now, kind=kind, instance=nobody, message=message, took_ms=took_ms)]
+    if upgrade.stage == Upgrade.FAILED and entry.spec.upgrade.stage == Upgrade.CONVERTING:
+        entry.service.state.abort_creation()
+        entry.service.coordinator.announce()
     entry.save(step.spec, *events)
     stage = Upgrade.Stage.Name(upgrade.stage)
     _log.info("upgrade", cluster=step.spec.name, stage=stage, step=upgrade.step or upgrade.error)

@@ -1,9 +1,13 @@
-"""The state machine of a minor version upgrade. Pure.
+"""The state machine of an upgrade. Pure.
 
     SCHEDULED -> CHECKING -> APPLYING <-> AT_NEXT_START
-                     |        |    `-> COMPLETED
-                     v        v
-                  FAILED <- ROLLING_BACK
+                  |  |        |    `-> COMPLETED
+                  |  v        v            ^
+                  | FAILED <- ROLLING_BACK |
+                  |  ^                     |
+                  CONVERTING --------> STARTING      (to another major version)
+
+A major upgrade has one commit, `converted`, which switches the volume, the major and the build.
 
 `InstanceSpec.build` marks the instances that have the new build. APPLYING marks them all, and
 ROLLING_BACK unmarks them all, by the same rules. Each step follows from the spec and from what runs
@@ -21,7 +25,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from boreal.client.capacity import add_instance
-from boreal.client.upgrades import UNDER_WAY, title
+from boreal.client.upgrades import UNDER_WAY, is_major, title
 from boreal.errors import BadUsage, Internal, NotNow
 from boreal.maintenance import Window
 from boreal.names import LAST_TIER
@@ -39,7 +43,9 @@ _NEXT: Final = {
     Upgrade.COMPLETED: _AT_REST,
     Upgrade.FAILED: _AT_REST,
     Upgrade.SCHEDULED: {*_AT_REST, Upgrade.NONE},
-    Upgrade.CHECKING: {Upgrade.APPLYING, Upgrade.FAILED},
+    Upgrade.CHECKING: {Upgrade.APPLYING, Upgrade.CONVERTING, Upgrade.FAILED},
+    Upgrade.CONVERTING: {Upgrade.STARTING, Upgrade.FAILED},
+    Upgrade.STARTING: {Upgrade.COMPLETED},
     Upgrade.APPLYING: {Upgrade.AT_NEXT_START, Upgrade.ROLLING_BACK, Upgrade.COMPLETED},
     Upgrade.AT_NEXT_START: {Upgrade.APPLYING, Upgrade.ROLLING_BACK},
     Upgrade.ROLLING_BACK: {Upgrade.FAILED},
@@ -63,6 +69,8 @@ class Situation:
     """The last step was taken longer ago than the upgrade's timeout."""
     free_name: str = ""
     """For another instance; empty if there is no room."""
+    conversion: str | None = None
+    """What the writer says of a major upgrade, empty until it has stopped; None: it has ended."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,9 +119,13 @@ def cancel(spec: ClusterSpec) -> Step:
     match spec.upgrade.stage:
         case Upgrade.SCHEDULED:
             return _enter(spec, Upgrade.NONE, "")
-        case Upgrade.CHECKING:
-            spec.upgrade.error = why
-            return _finish(spec)
+        case Upgrade.CHECKING | Upgrade.CONVERTING:
+            return fail(spec, why)
+        case Upgrade.STARTING:
+            raise BadUsage(
+                f"{spec.name} has its new version already. The snapshot {spec.upgrade.snapshot} "
+                "has its last state before the upgrade"
+            )
         case Upgrade.APPLYING | Upgrade.AT_NEXT_START:
             return _roll_back(spec, why)
         case Upgrade.ROLLING_BACK:
@@ -128,10 +140,26 @@ def advance(spec: ClusterSpec, now: Situation) -> Step | None:
     before, spec = spec, deepcopy(spec)
     if spec.upgrade.stage == Upgrade.CHECKING:
         return _after_check(spec, now.problem)
+    if spec.upgrade.stage == Upgrade.CONVERTING:
+        return _while_converting(spec, now)
+    if spec.upgrade.stage == Upgrade.STARTING:
+        return _after_conversion(spec, now)
     if not any(each.name == spec.upgrade.temporary_reader for each in _staying(spec)):
         spec.upgrade.temporary_reader = ""  # a later instance of that name is the user's
     step = _while_running(spec, now) if spec.power == ClusterSpec.RUNNING else _at_rest(spec, now)
     return step or (None if spec == before else Step(spec=spec))
+
+
+def fail(spec: ClusterSpec, why: str) -> Step:
+    """End an upgrade that has changed nothing so far."""
+    spec = deepcopy(spec)
+    spec.upgrade.error = why
+    return _finish(spec)
+
+
+def converted(spec: ClusterSpec) -> Step:
+    """The writer has made the new volume. `spec` has the new version, and is changed in place."""
+    return _enter(spec, Upgrade.STARTING, f"starting on {spec.upgrade.target.version}")
 
 
 # --- stages: these change `spec` in place ---------------------------------------------------------
@@ -177,10 +205,34 @@ def _begin(spec: ClusterSpec, now_ms: int) -> Step:
 def _after_check(spec: ClusterSpec, problem: str | None) -> Step | None:
     if problem is None:
         return None
-    if not problem:
-        return _enter(spec, Upgrade.APPLYING, "the new build passed its check")
-    spec.upgrade.error = problem
-    return _finish(spec)
+    if problem:
+        return fail(spec, problem)
+    if is_major(spec.upgrade):
+        suffix = f"{spec.upgrade.started_unix_ms // 1000 % 16**6:06x}"
+        spec.upgrade.snapshot = f"preupgrade-{spec.name[:13].rstrip('-')}-{suffix}"
+        return _enter(spec, Upgrade.CONVERTING, "stopping the writer")
+    return _enter(spec, Upgrade.APPLYING, "the new build passed its check")
+
+
+def _while_converting(spec: ClusterSpec, now: Situation) -> Step | None:
+    if now.conversion is None:
+        return fail(spec, f"the writer ended while {spec.upgrade.step}")
+    if now.conversion not in {"", spec.upgrade.step}:
+        spec.upgrade.step = now.conversion
+        return Step(spec=spec)
+    if now.overdue:
+        timeout_s = step_timeout_s(spec.upgrade)
+        return fail(spec, f"{spec.upgrade.step} took over {timeout_s} s; --timeout allows more")
+    return None
+
+
+def _after_conversion(spec: ClusterSpec, now: Situation) -> Step | None:
+    awaited = {each.name for each in _staying(spec) if not each.external} - now.seen.suspended
+    serves = {now.seen.writer, *awaited} <= now.seen.serving
+    if not (serves or now.overdue or spec.power != ClusterSpec.RUNNING):
+        return None
+    event = EventKind.UPGRADE_COMPLETED, f"the cluster runs {title(spec.build)}"
+    return _enter(spec, Upgrade.COMPLETED, "", event)
 
 
 def _roll_back(spec: ClusterSpec, why: str, broken: Sequence[InstanceSpec] = ()) -> Step:

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from boreal.engines.postgres.relations import RELATIONS
 from boreal_cli.imports.postgres.physical.checks import DATABASES
 from boreal_cli.imports.postgres.server import Server, Session, column, literal, run
-from boreal_cli.imports.postgres.tables import RELATIONS
 
 # ruff: noqa: S608 - names are quoted by the server
 

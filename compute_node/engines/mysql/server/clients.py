@@ -11,6 +11,7 @@ from pymysql.constants import ER
 
 from boreal.rpc.generated.compute_pb2 import Activity
 from compute_node.config import ADMIN
+from compute_node.engines.blue_green import NAME as GREEN
 from compute_node.engines.mysql.server.accounts import REPLICATION
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Row, Session
@@ -19,10 +20,12 @@ _TRANSACTIONS_S = 1.0
 """The grace period for running transactions."""
 _POLL_S = 0.11
 """InnoDB refreshes INNODB_TRX only if nobody has read it for 0.1 s."""
+_GONE_POLL_S = 0.01
 
 CLIENTS = f"""
     SELECT id FROM information_schema.processlist
-    WHERE user NOT IN ('system user', 'event_scheduler', '{ADMIN}', '{REPLICATION}')"""  # noqa: S608
+    WHERE user NOT IN ('system user', 'event_scheduler', '{ADMIN}', '{REPLICATION}')
+    AND NOT (user = '{GREEN}' AND command = 'Binlog Dump GTID')"""  # noqa: S608
 _IDLE_CLIENTS = f"""{CLIENTS} AND command = 'Sleep'
     AND id NOT IN (SELECT trx_mysql_thread_id FROM information_schema.innodb_trx)"""  # noqa: S608
 
@@ -54,6 +57,13 @@ async def end_sessions(mysqld: Mysqld) -> int:
         if not left or time.monotonic() > deadline:
             return len(left)
         await asyncio.sleep(_POLL_S)
+
+
+async def end_transactions(mysqld: Mysqld) -> None:
+    """Kill the clients' sessions, and return once they are gone, so that none can still commit."""
+    while left := await mysqld.session.execute(CLIENTS + " AND user <> 'unauthenticated user'"):
+        await kill_sessions(mysqld.session, left)
+        await asyncio.sleep(_GONE_POLL_S)
 
 
 async def kill_sessions(admin: Session, sessions: Iterable[Row]) -> None:

@@ -1,7 +1,7 @@
 """Volume bootstrap: run initdb and import its output into the six storage nodes.
 
-This is the only time that pages are sent to storage. The volume's WAL begins with the segment that
-holds initdb's last checkpoint, so the first bundle is restored like any other.
+Pages are sent to storage only when a volume is created. Its WAL begins with the segment that holds
+the last checkpoint, so the first bundle is restored like any other.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import asyncio
 import shutil
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -21,6 +21,7 @@ from boreal.observability import logs
 from boreal.quorum import Lineage
 from boreal.rpc.generated import control_pb2
 from boreal.types import (
+    PAGE_BYTES,
     RELATION_SEGMENT_BLOCKS,
     BlockNumber,
     Epoch,
@@ -36,8 +37,9 @@ from compute_node.engines.postgres.bundles.bundle import Bundle
 from compute_node.engines.postgres.bundles.files import collect_files
 from compute_node.engines.postgres.names import DATABASE, LOCALE
 from compute_node.engines.postgres.server import catalog, control_file, pgdata
+from compute_node.engines.postgres.server.pgdata import RelationFile
 from compute_node.shipping.wal_copy import EVERY_NODE, ship_initial_wal
-from compute_node.storage.page_import import PageRun
+from compute_node.storage.page_import import MAX_IMPORT_BYTES, PageRun, Runs
 from compute_node.storage.volume_client import VolumeClient
 
 _log = logs.Log()
@@ -57,9 +59,8 @@ class FreshCluster:
     """Its WAL from the start of the checkpoint's segment up to `end`."""
 
 
-def make_cluster(config: ComputeConfig, binaries: PostgresBinaries) -> FreshCluster:
-    """Run initdb and create Boreal's roles and functions. Blocks for a second or two."""
-    path = config.data_dir / "initdb"
+def initdb(path: Path, binaries: PostgresBinaries) -> None:
+    """Make an empty data directory at `path`. Blocks for a second or two."""
     shutil.rmtree(path, ignore_errors=True)
     path.mkdir(mode=0o700)
     binaries.account.own(path)
@@ -75,18 +76,29 @@ def make_cluster(config: ComputeConfig, binaries: PostgresBinaries) -> FreshClus
         *binaries.major.initdb_options,
         "--set=dynamic_shared_memory_type=mmap",  # a kill leaves nothing in /dev/shm
     )
+
+
+def make_cluster(config: ComputeConfig, binaries: PostgresBinaries) -> FreshCluster:
+    """Run initdb and create Boreal's roles and functions. Blocks for a second or two."""
+    path = config.data_dir / "initdb"
+    initdb(path, binaries)
     for_all, roles = catalog.database_sql(), catalog.role_sql()
     shared = catalog.new_volume_sql(config.master_password, binaries.major)
-    _run_single_user(binaries, path, "template1", [*roles, *for_all])
-    _run_single_user(binaries, path, "template0", for_all)
-    _run_single_user(binaries, path, DATABASE, [*for_all, *shared])
+    run_single_user(binaries, path, "template1", [*roles, *for_all])
+    run_single_user(binaries, path, "template0", for_all)
+    run_single_user(binaries, path, DATABASE, [*for_all, *shared])
+    return read_cluster(path)
+
+
+def read_cluster(path: Path) -> FreshCluster:
+    """Read the control file and the last WAL segment of a server that was shut down."""
     control = (path / control_file.PATH).read_bytes()
     checkpoint = control_file.checkpoint_of(control)
     start = wal_segment_start(checkpoint)
     segment = (path / "pg_wal" / wal_file_name(1, start)).read_bytes()
     end = last_record_end(segment, start)
     if end is None:
-        raise CorruptWal("initdb left no WAL record", lsn=start)
+        raise CorruptWal("the new data directory has no WAL record", lsn=start)
     return FreshCluster(
         path=path,
         system_identifier=control_file.system_identifier_of(control),
@@ -96,9 +108,10 @@ def make_cluster(config: ComputeConfig, binaries: PostgresBinaries) -> FreshClus
     )
 
 
-def _run_single_user(
+def run_single_user(
     binaries: PostgresBinaries, path: Path, database: str, statements: Sequence[str]
 ) -> None:
+    """Run one-line statements without a server. ProcessFailed."""
     done = subprocess.run(
         [
             *(str(binaries.tool("postgres")), "--single", "-D", str(path)),
@@ -117,13 +130,39 @@ def _run_single_user(
         raise ProcessFailed(f"could not prepare {database}: {done.stderr.strip()[-2000:]}")
 
 
-def base_pages(cluster: Path) -> Iterator[PageRun]:
-    """Every page of every relation, fork by fork; free space maps stay with the bundle."""
-    for file in pgdata.relation_files(cluster):
+def base_pages(cluster: Path, files: Iterable[RelationFile] | None = None) -> Iterator[PageRun]:
+    """The pages of these relation files, or of all; free space maps stay with the bundle."""
+    for file in pgdata.relation_files(cluster) if files is None else files:
         if file.fork.fork is Fork.FSM:
             continue
-        first = BlockNumber(file.segment * RELATION_SEGMENT_BLOCKS)
-        yield PageRun(relation=file.fork, first=first, pages=(cluster / file.path).read_bytes())
+        first = file.segment * RELATION_SEGMENT_BLOCKS
+        with (cluster / file.path).open("rb") as opened:
+            while (pages := opened.read(MAX_IMPORT_BYTES)) or not first:
+                yield PageRun(relation=file.fork, first=BlockNumber(first), pages=pages)
+                first += len(pages) // PAGE_BYTES or 1
+
+
+async def store_cluster(
+    storage: VolumeClient, cluster: FreshCluster, pages: Runs, *, encrypted: bool
+) -> None:
+    """Create the volume of `storage`, with these pages and the cluster's other files.
+
+    All six nodes are needed, because a node cannot get the base pages from its peers' WAL. A partly
+    created volume is never used: the next attempt gets a new id.
+    """
+    start = wal_segment_start(cluster.checkpoint)
+    await storage.create_volume(
+        system_identifier=cluster.system_identifier, start=start, encrypted=encrypted
+    )
+    await storage.import_pages(cluster.end, pages)
+    await ship_initial_wal(storage, Lineage.of([(storage.epoch, start)]), cluster.wal)
+    bundle = Bundle(
+        redo=cluster.end,
+        end=cluster.end,
+        timeline=Timeline(1),
+        files=tuple(await asyncio.to_thread(lambda: list(collect_files(cluster.path)))),
+    )
+    await bundle.store(storage)
 
 
 async def create_volume(
@@ -133,34 +172,15 @@ async def create_volume(
     epoch: Epoch,
     members: Sequence[control_pb2.StorageNode],
 ) -> int:
-    """Create `volume` on every storage node; return its system identifier.
-
-    All six nodes are needed, because a node cannot get the base pages from its peers' WAL. A partly
-    created volume is never used: the next attempt gets a new id.
-    """
+    """Create `volume` with an empty database; return its system identifier."""
     began = time.monotonic()
     cluster = await asyncio.to_thread(make_cluster, config, binaries)
     _log.info("initdb done", seconds=round(time.monotonic() - began, 2))
-    start = wal_segment_start(cluster.checkpoint)
     storage = VolumeClient(volume, epoch, engine=binaries.major.volume_engine, rule=EVERY_NODE)
     try:
         await storage.set_members(members)
-        await storage.create_volume(
-            system_identifier=cluster.system_identifier,
-            start=start,
-            encrypted=config.encrypt,
-        )
         pages = await asyncio.to_thread(lambda: list(base_pages(cluster.path)))  # some 25 MB
-        await storage.import_pages(cluster.end, pages)
-        pages.clear()
-        await ship_initial_wal(storage, Lineage.of([(epoch, start)]), cluster.wal)
-        bundle = Bundle(
-            redo=cluster.end,
-            end=cluster.end,
-            timeline=Timeline(1),
-            files=tuple(await asyncio.to_thread(lambda: list(collect_files(cluster.path)))),
-        )
-        await bundle.store(storage)
+        await store_cluster(storage, cluster, pages, encrypted=config.encrypt)
     finally:
         await storage.close()
         await asyncio.to_thread(shutil.rmtree, cluster.path)

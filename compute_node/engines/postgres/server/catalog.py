@@ -155,9 +155,20 @@ def new_volume_sql(password: str, major: Major) -> list[str]:
     return [
         f"create role {MASTER} login createdb createrole password {literal}",
         f"alter database {DATABASE} owner to {MASTER}",
+        *_major_sql(major),
+        *volume_sql(CatalogVersion()),
+    ]
+
+
+def upgraded_sql(major: Major) -> list[str]:
+    """The statements after pg_upgrade, which drops what is in pg_catalog. `migrate` restores it."""
+    return [*_major_sql(major), f"comment on role {ADMIN} is '{CatalogVersion(number=0)}'"]
+
+
+def _major_sql(major: Major) -> list[str]:
+    return [
         *(f"grant {each} to {MANAGERS}" for each in major.master_grants),
         *(f"alter role {ADMIN} set {each}" for each in major.admin_settings),
-        *volume_sql(CatalogVersion()),
     ]
 
 

@@ -55,6 +55,11 @@ async def adopt(server: AdminSessions, cluster: ClusterIdentity, password: str) 
 async def set_password(connection: Connection, password: str, role: str = MASTER) -> None:
     """Set it without logging. The session's later statements are not logged either."""
     hashed = connection.pgconn.encrypt_password(password.encode(), role.encode(), b"scram-sha-256")
-    await connection.execute(_UNLOGGED)
+    await hide_statements(connection)
     statement = sql.SQL("alter role {} password {}")
     await connection.execute(statement.format(sql.Identifier(role), hashed.decode()))
+
+
+async def hide_statements(connection: Connection) -> None:
+    """Keep the session's later statements out of the log and the statistics."""
+    await connection.execute(_UNLOGGED)

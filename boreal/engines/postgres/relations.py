@@ -1,0 +1,45 @@
+"""The SQL by which an import and a blue/green deployment find tables, and carry sequences over."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, LiteralString
+
+# ruff: noqa: S608 - the queries are composed of constants and quoted names
+
+USER_SCHEMA: Final = "n.nspname !~ '^pg_' and n.nspname <> 'information_schema'"
+"""A condition on pg_namespace n."""
+RELATIONS: Final = f"""
+select c.*, format('%I.%I', n.nspname, c.relname) as name, config.condition
+from pg_class c join pg_namespace n on n.oid = c.relnamespace
+left join (
+  select unnest(extconfig) as oid, unnest(extcondition) as condition from pg_extension
+) config on config.oid = c.oid
+where {USER_SCHEMA} and (config.oid is not null or not exists (
+  select from pg_depend where classid = 'pg_class'::regclass and objid = c.oid and deptype = 'e'))
+"""
+"""Users' relations, and those of extensions that hold users' rows (pg_extension_config_dump)."""
+HAS_KEY: Final = """exists (
+  select from pg_index where indrelid = r.oid and indisvalid and indimmediate
+  and case relreplident when 'i' then indisreplident when 'n' then false else indisprimary end
+  and not exists (
+    select from pg_attribute where attrelid = r.oid and attgenerated <> ''
+    and (attnum = any (indkey) or relreplident = 'f')))"""
+"""A condition on pg_class r: a key identifies its rows for logical replication."""
+STORED_COLUMNS: Final = """array(select quote_ident(attname) from pg_attribute
+  where attrelid = r.oid and attnum > 0 and not attisdropped and attgenerated = ''
+  order by attnum)"""
+"""The quoted names of the columns of pg_class r, without generated ones."""
+SEQUENCE_NAMES: Final = f"select name from ({RELATIONS}) r where relkind = 'S' order by 1"
+SET_SEQUENCES: Final[LiteralString] = (
+    "select count(setval(name::regclass, last_value, is_called))"
+    " from unnest(%s::text[], %s::bigint[], %s::bool[]) s (name, last_value, is_called)"
+)
+_SEQUENCES_PER_QUERY: Final = 200
+
+
+def sequence_queries(names: Sequence[str], literal: Callable[[str], str]) -> Iterator[str]:
+    """Queries for the quoted name, `last_value` and `is_called` of each of these sequences."""
+    queries = [f"select {literal(name)}, last_value, is_called from {name}" for name in names]
+    for start in range(0, len(queries), _SEQUENCES_PER_QUERY):
+        yield " union all ".join(queries[start : start + _SEQUENCES_PER_QUERY])

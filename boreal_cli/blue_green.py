@@ -1,0 +1,157 @@
+"""`boreal blue-green`: asks the control plane, and follows it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from typing import Any
+
+from boreal.capacity import CapacityRange
+from boreal.client.blue_green import PROVISIONING, SWITCHING_OVER, status_of
+from boreal.client.capacity import set_range
+from boreal.client.catalog import CatalogClient
+from boreal.client.control import Place, connect, of_control_plane
+from boreal.engines import lookup
+from boreal.errors import Failed, UnknownOutcome
+from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenChange, CatalogEntry, ClusterSpec
+from boreal_cli.interrupt import on_interrupt
+from boreal_cli.printable import printable
+from boreal_cli.reporter import Reporter
+from boreal_cli.status_view import size
+from boreal_cli.table import Column, Line, table
+from boreal_cli.upgrades import builds
+
+_COLUMNS = (Column("blue"), Column("green"), Column("status"), Column("details", wraps=True))
+_KEPT_OF_NAME = 25
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Green:
+    """How green is to differ from blue."""
+
+    name: str | None
+    to: str
+    settings: Sequence[str]
+    capacity: CapacityRange | None
+
+
+def explaining_interrupts() -> AbstractContextManager[object]:
+    """Ctrl-C ends only the command."""
+    return on_interrupt(lambda: "interrupted. The work goes on: `boreal blue-green` shows it")
+
+
+async def find(place: Place) -> list[CatalogEntry]:
+    """The blue clusters."""
+    async with connect(place) as control:
+        listing = await of_control_plane(control.catalog.listing(), place)
+    return [each for each in listing.entries if each.spec.HasField("blue_green")]
+
+
+async def create(place: Place, green: Green, reporter: Reporter) -> CatalogEntry:
+    """Return once green follows. BadUsage, Failed."""
+    to = builds.source_of(green.to)
+    await builds.fetch(place, to, allow_major=True)
+    async with connect(place) as control:
+        blue = (await of_control_plane(control.catalog.get(place.name), place)).spec
+        spec = ClusterSpec(name=green.name or f"{blue.name[:_KEPT_OF_NAME]}-green")
+        if green.capacity:
+            for each in blue.instances:
+                spec.instances.add(tier=each.tier)
+            set_range(spec, green.capacity)
+        settings = lookup(blue.engine).settings.parse(green.settings)
+        asked = BlueGreenChange.Create(green=spec, to=to, settings=settings)
+        change = BlueGreenChange(name=place.name, create=asked)
+        entry = await _follow(control.catalog, change, PROVISIONING, reporter)
+    if entry.spec.blue_green.stage == BlueGreen.INVALID:
+        raise Failed(
+            f"{printable(entry.spec.blue_green.error)}. `boreal blue-green delete --with-green` "
+            "removes the deployment"
+        )
+    return entry
+
+
+async def switch_over(place: Place, timeout_s: int, reporter: Reporter) -> CatalogEntry:
+    """Return once both clusters have each other's state. BadUsage, Failed."""
+    asked = BlueGreenChange.Switchover(timeout_s=timeout_s)
+    async with connect(place) as control:
+        change = BlueGreenChange(name=place.name, switchover=asked)
+        await of_control_plane(control.catalog.get(place.name), place)
+        entry = await _follow(control.catalog, change, SWITCHING_OVER, reporter)
+    deployment = entry.spec.blue_green
+    if deployment.stage != BlueGreen.COMPLETED:
+        raise Failed(f"{entry.spec.name} stays as it was: {printable(deployment.error)}")
+    return entry
+
+
+async def delete(place: Place, *, with_green: bool) -> None:
+    """Delete the cluster's deployment; `with_green`, return once that cluster is gone too."""
+    change = BlueGreenChange(name=place.name, delete=BlueGreenChange.Delete(with_green=with_green))
+    async with connect(place) as control:
+        blue = await of_control_plane(control.catalog.get(place.name), place)
+        await control.catalog.change_blue_green(change)
+        green = await control.catalog.find(blue.spec.blue_green.green.name)
+        if green and green.spec.deleting:
+            await control.catalog.wait_deleted(green.spec)
+
+
+async def _follow(
+    catalog: CatalogClient, change: BlueGreenChange, stages: Collection[int], reporter: Reporter
+) -> CatalogEntry:
+    """Send the change, and report each step while the deployment is in one of the stages."""
+    entry = await catalog.change_blue_green(change)
+    while entry.spec.HasField("blue_green") and entry.spec.blue_green.stage in stages:
+        began, step = time.monotonic(), entry.spec.blue_green.step
+        entry = await _next_step(catalog, entry, reporter)
+        if step:
+            reporter.phase(printable(step), time.monotonic() - began)
+    if not entry.spec.HasField("blue_green"):
+        raise Failed("the deployment was deleted meanwhile")
+    return entry
+
+
+async def _next_step(
+    catalog: CatalogClient, entry: CatalogEntry, reporter: Reporter
+) -> CatalogEntry:
+    """A large database takes longer than one wait, so it waits while the control plane answers."""
+    before = entry.spec.blue_green
+    while True:
+        try:
+            return await catalog.wait(
+                entry.spec, lambda x: x.spec.blue_green != before, before.step
+            )
+        except UnknownOutcome:
+            problem = (await catalog.get(entry.spec.name)).state.blue_green.problem
+            reporter.notice(printable(f"still {before.step}: {problem or 'it takes long'}"))
+
+
+def to_json(entry: CatalogEntry) -> dict[str, Any]:
+    """The stable form for programs."""
+    deployment, state = entry.spec.blue_green, entry.state.blue_green
+    return {
+        "id": deployment.id,
+        "blue": entry.spec.name,
+        "green": deployment.green.name,
+        "status": status_of(deployment),
+        "step": deployment.step or None,
+        "error": deployment.error or None,
+        "lag_bytes": state.lag_bytes if state.HasField("lag_bytes") else None,
+        "problem": state.problem or None,
+    }
+
+
+def to_lines(found: Sequence[dict[str, Any]], width: int) -> list[Line]:
+    """A table for people."""
+
+    def details(each: dict[str, Any]) -> str:
+        lag = "" if each["lag_bytes"] is None else f"lag {size(each['lag_bytes'])}"
+        return printable(
+            "; ".join(filter(None, (each["step"], each["error"], each["problem"], lag)))
+        )
+
+    rows = [
+        (each["blue"], each["green"], each["status"].lower().replace("_", " "), details(each))
+        for each in found
+    ]
+    return table(_COLUMNS, rows, width)

@@ -1,0 +1,67 @@
+"""A cluster's blue/green deployment, on the page of either of its clusters. Pure."""
+
+from __future__ import annotations
+
+from boreal.client.blue_green import PROVISIONING, SWITCHING_OVER
+from boreal.rpc.generated.catalog_pb2 import BlueGreen, CatalogEntry
+from boreal_console.commands import Action, boreal
+from boreal_console.fleet import Fleet
+from boreal_console.nodes import IDLE, WARNING, Node, notice, offer
+
+
+def summary(entry: CatalogEntry) -> str:
+    """For the list of clusters; empty if it is a part of no deployment."""
+    if entry.spec.green_of:
+        return f"green of {entry.spec.origin.source}"
+    deployment = entry.spec.blue_green
+    is_blue = entry.spec.HasField("blue_green") and deployment.stage != BlueGreen.COMPLETED
+    return f"blue of {deployment.green.name}" if is_blue else ""
+
+
+def notices(fleet: Fleet, entry: CatalogEntry) -> list[Node]:
+    """Its state, with the actions that are possible."""
+    spec, deployment, state = entry.spec, entry.spec.blue_green, entry.state.blue_green
+    if spec.green_of:
+        blue = spec.origin.source
+        return [
+            notice(f"This is the green cluster of {blue}, whose page has the deployment.", IDLE)
+        ]
+    if not spec.HasField("blue_green"):
+        return []
+    green, delete = deployment.green.name, offer(_delete(fleet, entry))
+    if deployment.stage in PROVISIONING | SWITCHING_OVER:
+        text = f"Blue/green deployment with {green}: {deployment.step}. {state.problem}".strip()
+        return [notice(text, WARNING, *([delete] if deployment.stage in PROVISIONING else []))]
+    if deployment.stage == BlueGreen.COMPLETED:
+        return [notice(f"Switched over. {green} has the former state.", IDLE, delete)]
+    if deployment.stage == BlueGreen.INVALID:
+        return [notice(f"{green} cannot take over: {deployment.error}.", WARNING, delete)]
+    lag = f", {state.lag_bytes:,} bytes behind" if state.HasField("lag_bytes") else ""
+    text = f"The green cluster {green} follows this one{lag}."
+    text += f" A switchover is blocked: {state.problem}." if state.problem else ""
+    text += f" The last one failed: {deployment.error}." if deployment.error else ""
+    tone = WARNING if state.problem or deployment.error else IDLE
+    return [notice(text, tone, offer(_switch_over(fleet, entry)), delete)]
+
+
+def _switch_over(fleet: Fleet, entry: CatalogEntry) -> Action:
+    blue, green = entry.spec.name, entry.spec.blue_green.green.name
+    return Action(
+        label="Switch over",
+        title=f"Switch {blue} over to {green}",
+        effect=f"{blue} gets the data, version, settings and sizes of {green}, and keeps its "
+        "endpoints. No commit is lost, but writes stall for some seconds and all sessions end.",
+        command=lambda _: boreal(fleet.setup, "blue-green switchover", cluster=blue),
+        destructive=True,
+    )
+
+
+def _delete(fleet: Fleet, entry: CatalogEntry) -> Action:
+    blue, green = entry.spec.name, entry.spec.blue_green.green.name
+    return Action(
+        label="Delete deployment",
+        title=f"Delete the blue/green deployment of {blue}",
+        effect=f"Both clusters stay, and {green} no longer follows.",
+        command=lambda _: boreal(fleet.setup, "blue-green delete", cluster=blue),
+        destructive=True,
+    )

@@ -1,0 +1,376 @@
+"""The SQL of a blue/green deployment, on blue's and on green's writer."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from itertools import groupby
+from pathlib import Path
+from typing import Any, Final, cast
+
+import psycopg
+from psycopg import sql
+from psycopg.conninfo import make_conninfo
+
+from boreal.checksum_budget import split_smallest
+from boreal.engines.postgres import relations, table_checksum
+from boreal.errors import BadUsage, NotNow
+from boreal.rpc.generated.compute_pb2 import BlueContents, BlueGreenRequest, BlueGreenResponse
+from boreal.types import format_lsn
+from compute_node.config import ADMIN
+from compute_node.engines.blue_green import CHECKSUM_BYTES, NAME, Deployment, listed
+from compute_node.engines.postgres.blue_green import limits
+from compute_node.engines.postgres.server import catalog, master_password, unlogged
+from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
+from compute_node.engines.postgres.server.server import make_durable
+from compute_node.orders import Orders
+
+# ruff: noqa: S608 - the statements are composed of constants and quoted names
+
+_RECORD: Final = "boreal.blue_green"
+_POLL_S: Final = 0.005
+_LOCK_TIMEOUT: Final = "set lock_timeout = '5s'"
+_OURS: Final = f"starts_with({{}}::text, '{NAME}')".format
+_GUARD: Final = f"""
+create schema {NAME};
+create function {NAME}.guard() returns event_trigger language plpgsql
+security definer set search_path = pg_catalog, pg_temp as $$
+declare
+  keyless regclass;
+begin
+  for keyless in
+    select r.oid from pg_publication p join pg_publication_rel on prpubid = p.oid
+    join pg_class r on r.oid = prrelid where pubname = '{NAME}' and not {limits.HAS_IDENTITY}
+  loop
+    execute format('alter publication {NAME} drop table only %s', keyless);
+  end loop;
+end $$;
+create event trigger {NAME} on ddl_command_end execute function {NAME}.guard();
+alter event trigger {NAME} enable always"""
+"""A table that loses its key leaves the publication in the same transaction, so writes go on."""
+_UNPUBLISHED: Final = f"""select name from {limits.TABLES} and r.oid not in (
+  select prrelid from pg_publication_rel join pg_publication p on p.oid = prpubid
+  where pubname = '{NAME}')"""
+_SLOTS: Final = f"from pg_replication_slots where {_OURS('slot_name')}"
+_LAG: Final = f"""select count(*), coalesce(max(pg_current_wal_lsn() - confirmed_flush_lsn), 0)
+  {_SLOTS} and wal_status <> 'lost'"""
+_ROOM: Final = """select least(current_setting('max_logical_replication_workers')::int,
+  current_setting('max_worker_processes')::int - 2, current_setting('max_wal_senders')::int - 1,
+  current_setting('max_replication_slots')::int - 1)"""
+_COMMITTING: Final = f"""select from pg_stat_activity
+  where backend_type = 'client backend' and usename <> '{ADMIN}' and backend_xid is not null"""
+_WORKERS: Final = f"""from pg_stat_subscription w join pg_stat_subscription_stats using (subid)
+  join pg_subscription s on s.oid = subid join pg_database d on d.oid = subdbid
+  where {_OURS("s.subname")}"""
+_SIZES: Final = f"select name, {relations.STORED_COLUMNS}, pg_table_size(oid) from {limits.TABLES}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Record:
+    """What blue stores of its deployment, and green inherits."""
+
+    id: str = ""
+    slots: Mapping[str, str] = field(default_factory=dict)
+    """By database. One without tables has none."""
+    fingerprints: Mapping[str, str] = field(default_factory=dict)
+    """By what a change of each means. Empty until all is set up."""
+
+
+class PostgresDeployment(Deployment):
+    """See `Deployment`."""
+
+    error = psycopg.Error
+
+    def __init__(self, orders: Orders, server: AdminSessions, pgdata: Path) -> None:
+        super().__init__(orders)
+        self._server = server
+        self._pgdata = pgdata
+        self._compared: list[BlueContents.Table] = []
+        self._apply_errors: dict[str, int] = {}
+
+    async def recorded(self) -> str:
+        """It is a setting of the admin role."""
+        return (await self._record()).id
+
+    async def remove(self) -> None:
+        """The slots go first: they hold WAL, and need no lock."""
+        session = await self._server.session()
+        await _rows(session, f"select pg_terminate_backend(active_pid, 2000) {_SLOTS}")
+        await _rows(session, f"select pg_drop_replication_slot(slot_name) {_SLOTS}")
+        for database in await catalog.open_databases(session):
+            async with self._server.connect(database) as connection:
+                await connection.execute(_LOCK_TIMEOUT)
+                await _unsubscribe(connection)
+                await _run(connection, f"drop schema if exists {NAME} cascade")
+                await _run(connection, f"drop publication if exists {NAME}")
+        async with self._server.connect(session.info.dbname) as connection:
+            await connection.execute(_LOCK_TIMEOUT)
+            if await _rows(connection, f"select from pg_roles where rolname = '{NAME}'"):
+                await _run(connection, f"drop owned by {NAME}; drop role {NAME}")
+            await _run(connection, f"alter role {ADMIN} reset {_RECORD}")
+
+    # --- blue ------------------------------------------------------------------------------------
+
+    async def check(self) -> None:
+        """Raise BadUsage with every reason."""
+        session = await self._server.session()
+        reasons, with_tables = await self._blockers(), 0
+        for database in await catalog.open_databases(session):
+            async with self._server.connect(database) as connection:
+                found = await _complaints(connection, limits.UNSUPPORTED)
+                reasons += (f"in database {database}, {each}" for each in found)
+                with_tables += bool(await _rows(connection, f"select from {limits.TABLES} limit 1"))
+        ((room,),) = await _rows(session, _ROOM)
+        if with_tables > room:
+            reasons.append(
+                f"{with_tables} databases have tables, and replication has room for {room}; "
+                "raise max_logical_replication_workers, max_worker_processes, max_wal_senders "
+                "and max_replication_slots"
+            )
+        if reasons:
+            raise BadUsage("; ".join(reasons))
+
+    async def publish(self, deployment: str) -> str:
+        """An attempt that was interrupted is removed first."""
+        if not (record := await self._record()).fingerprints:
+            if record.id:
+                await self.remove()
+            await self._set_up(deployment)
+        password = secrets.token_urlsafe(32)
+        async with self._server.connect("template1") as connection:
+            await master_password.set_password(connection, password, NAME)
+        return password
+
+    async def _set_up(self, deployment: str) -> None:
+        """The fingerprints precede the slots, so no DDL before green's start goes unnoticed."""
+        await self.check()
+        session = await self._server.session()
+        await self._store(_Record(id=deployment))
+        await _run(session, f"create role {NAME} login replication")
+        slots = {}
+        for database in await catalog.open_databases(session):
+            async with self._server.connect(database) as connection:
+                if slot := await _publish(connection):
+                    slots[database] = slot
+        fingerprints = await self._fingerprints(with_rows=True)
+        for database in await catalog.open_databases(session):
+            async with self._server.connect(database) as connection:
+                if await _rows(connection, _UNPUBLISHED):
+                    raise NotNow(f"tables are being created in database {database}")
+                if database in slots:
+                    create = "select pg_create_logical_replication_slot(%s, 'pgoutput')"
+                    await connection.execute(create.encode(), (slots[database],))
+        await self._store(_Record(id=deployment, slots=slots, fingerprints=fingerprints))
+
+    async def watch(self) -> BlueGreenResponse:
+        """It scans no large objects or materialized views, which `read` does."""
+        return await self._watch(with_rows=False)
+
+    async def _watch(self, *, with_rows: bool) -> BlueGreenResponse:
+        record, now = await self._record(), await self._fingerprints(with_rows=with_rows)
+        if not record.fingerprints:
+            raise BadUsage("blue has no record of the deployment")
+        if changed := [what for what in now if now[what] != record.fingerprints.get(what)]:
+            raise BadUsage(f"logical replication does not carry blue's change of {changed[0]}")
+        ((slots, lag_bytes),) = await _rows(await self._server.session(), _LAG)
+        if slots < len(record.slots):
+            raise BadUsage("a replication slot on blue was dropped, or green fell too far behind")
+        problem = "; ".join(await self._blockers())
+        return BlueGreenResponse(lag_bytes=max(int(lag_bytes), 0), problem=problem)
+
+    async def read(self, *, final: bool) -> BlueGreenResponse:
+        """The position is after the last commit of a client."""
+        session = await self._server.session()
+        while final and await _rows(session, _COMMITTING):  # they have been told to end
+            await asyncio.sleep(_POLL_S)
+        position = format_lsn(await make_durable(session))
+        response = await self._watch(with_rows=True)
+        if not final:
+            self._compared = await self._smallest_tables()
+        contents = response.contents
+        contents.position = position
+        contents.tables.extend(self._compared)
+        for table, checksum in zip(
+            contents.tables, await self.checksums(contents.tables), strict=True
+        ):
+            table.checksum = checksum
+        for database in await catalog.open_databases(session):
+            async with self._server.connect(database) as connection:
+                names = [name for (name,) in await _rows(connection, relations.SEQUENCE_NAMES)]
+                for query in relations.sequence_queries(names, _literal):
+                    for name, value, called in await _rows(connection, query):
+                        contents.sequences.add(
+                            database=database, name=name, last_value=value, is_called=called
+                        )
+        return response
+
+    async def _blockers(self) -> list[str]:
+        reasons = await _complaints(await self._server.session(), limits.BLOCKERS)
+        if (await asyncio.to_thread(unlogged.find, self._pgdata)).has_content:
+            reasons.append("unlogged tables are not replicated: truncate them, or SET LOGGED")
+        return reasons
+
+    async def _fingerprints(self, *, with_rows: bool) -> dict[str, str]:
+        session = await self._server.session()
+        found = {what: await _value(session, query) for what, query in limits.SHARED.items()}
+        for database in await catalog.open_databases(session):
+            async with self._server.connect(database) as connection:
+                queries = {"the schema": limits.SCHEMA}
+                if with_rows:
+                    queries["large objects"] = limits.LARGE_OBJECTS
+                    views = await _rows(connection, limits.MATERIALIZED_VIEWS)
+                    versions = (limits.versions_of(name) for (name,) in views)
+                    queries["a materialized view"] = limits.fingerprint("select 0", *versions)
+                for what, query in queries.items():
+                    found[f"{what} in database {database}"] = await _value(connection, query)
+        return found
+
+    async def _smallest_tables(self) -> list[BlueContents.Table]:
+        sizes = {}
+        for database in (await self._record()).slots:
+            async with self._server.connect(database) as connection:
+                for name, columns, size_bytes in await _rows(connection, _SIZES):
+                    query = table_checksum.checksum_query(columns, f"from only {name}")
+                    sizes[database, name, query] = size_bytes or 0
+        return [
+            BlueContents.Table(database=database, name=name, query=query)
+            for database, name, query in sorted(split_smallest(sizes, CHECKSUM_BYTES)[0])
+        ]
+
+    # --- green -----------------------------------------------------------------------------------
+
+    async def subscribe(self, request: BlueGreenRequest) -> None:
+        """The origin, not the slot, says where to begin: a failover may set a slot back."""
+        host, _, port = request.endpoint.rpartition(":")
+        session = await self._server.session()
+        # Blue sends the transactions that were prepared at the clone's time once they commit.
+        inherited = "select database::text, gid from pg_prepared_xacts"
+        for database, name in await _rows(session, inherited):
+            async with self._server.connect(database) as connection:
+                await _run(connection, f"rollback prepared {_literal(name)}")
+        for database, slot in (await self._record()).slots.items():
+            login = make_conninfo(
+                host=host, port=port, user=NAME, password=request.password, dbname=database
+            )
+            async with self._server.connect(database) as connection:
+                await master_password.hide_statements(connection)
+                await _subscribe(connection, slot, login, format_lsn(request.start_lsn))
+
+    async def problem(self) -> str:
+        """A worker that fails starts again at once, so its errors are counted."""
+        query = f"select datname::text, apply_error_count, w.pid is not null {_WORKERS}"
+        rows, before = await _rows(await self._server.session(), query), self._apply_errors
+        self._apply_errors = {database: errors for database, errors, _ in rows}
+        failing = [
+            database
+            for database, errors, runs in rows
+            if not runs or errors > before.get(database, errors)
+        ]
+        return f"replication fails in {listed(failing)}; green's log says why" if failing else ""
+
+    async def catch_up(self, position: str) -> None:
+        """A worker notes a keepalive's position after it has applied all that came before."""
+        session, slots = await self._server.session(), (await self._record()).slots
+        reached = f"select count(*) {_WORKERS} and latest_end_lsn >= {_literal(position)}"
+        while await _rows(session, reached) != [(len(slots),)]:
+            await asyncio.sleep(_POLL_S)
+
+    async def checksums(self, tables: Sequence[BlueContents.Table]) -> list[str]:
+        """The tables are in the order of their databases."""
+        found = []
+        settings = (f"set {name} = '{value}'" for name, value in table_checksum.SETTINGS.items())
+        prepare = "; ".join((*settings, _LOCK_TIMEOUT))
+        for database, its in groupby(tables, key=lambda table: table.database):
+            async with self._server.connect(database) as connection:
+                await _run(connection, prepare)
+                found += [str(await _rows(connection, table.query)) for table in its]
+        return found
+
+    async def take_over(self, contents: BlueContents) -> int:
+        """Set the sequences."""
+        for database, its in groupby(contents.sequences, key=lambda each: each.database):
+            states = [(each.name, each.last_value, each.is_called) for each in its]
+            async with self._server.connect(database) as connection:
+                columns = [list(each) for each in zip(*states, strict=True)]
+                await connection.execute(relations.SET_SEQUENCES, columns)
+        return await make_durable(await self._server.session())
+
+    async def _record(self) -> _Record:
+        text = await catalog.recorded(await self._server.session(), _RECORD)
+        return _Record(**json.loads(bytes.fromhex(text))) if text else _Record()
+
+    async def _store(self, record: _Record) -> None:
+        text = json.dumps(asdict(record)).encode().hex()  # a database's name may have a `=`
+        await catalog.record(await self._server.session(), _RECORD, text)
+
+
+async def _publish(connection: Connection) -> str:
+    """Publish all tables of the database; return the name for its slot, or none without tables."""
+    names = [
+        f"only {name}" for (name,) in await _rows(connection, f"select name from {limits.TABLES}")
+    ]
+    if not names:
+        return ""
+    here = "select oid, datname::text from pg_database where datname = current_database()"
+    ((oid, database),) = await _rows(connection, here)
+    await connection.execute(_LOCK_TIMEOUT)
+    await _run(connection, f"create publication {NAME} for table {', '.join(names)}; {_GUARD}")
+    closed = f"select where not has_database_privilege('{NAME}', {oid}::oid, 'connect')"
+    if await _rows(connection, closed):
+        grant = sql.SQL("grant connect on database {} to {}")
+        await connection.execute(grant.format(sql.Identifier(database), sql.Identifier(NAME)))
+    return f"{NAME}_{oid}"
+
+
+async def _subscribe(connection: Connection, slot: str, login: str, start: str) -> None:
+    """With `local`, commits do not wait for storage, and blue still hears only of durable ones."""
+    own = f"from pg_subscription where subname = '{slot}'"
+    if await _rows(connection, f"select {own}"):
+        await _run(connection, f"alter subscription {slot} connection {_literal(login)}")
+        return
+    async with connection.transaction():
+        await _run(
+            connection,
+            f"create subscription {slot} connection {_literal(login)} publication {NAME} with ("
+            "create_slot = false, copy_data = false, streaming = off, synchronous_commit = local)",
+        )
+        await _run(
+            connection, f"select pg_replication_origin_advance('pg_' || oid, '{start}') {own}"
+        )
+
+
+async def _unsubscribe(connection: Connection) -> None:
+    """Drop the database's subscription, and leave blue's slot alone."""
+    own = f"""select quote_ident(subname) from pg_subscription join pg_database d on d.oid = subdbid
+      where {_OURS("subname")} and datname = current_database()"""
+    for (name,) in await _rows(connection, own):
+        await _run(connection, f"alter subscription {name} disable")
+        await _run(connection, f"alter subscription {name} set (slot_name = none)")
+        await _run(connection, f"drop subscription {name}")
+
+
+async def _complaints(connection: Connection, queries: Mapping[str, str]) -> list[str]:
+    found = {text: await _rows(connection, query) for query, text in queries.items()}
+    return [f"{text}: {listed(name for (name,) in rows)}" for text, rows in found.items() if rows]
+
+
+def _literal(text: str) -> str:
+    return sql.Literal(text).as_string()
+
+
+async def _run(connection: Connection, statements: str) -> None:
+    await connection.execute(statements.encode())
+
+
+async def _rows(connection: Connection, query: str) -> list[tuple[Any, ...]]:
+    return cast(
+        "list[tuple[Any, ...]]", await (await connection.execute(query.encode())).fetchall()
+    )
+
+
+async def _value(connection: Connection, query: str) -> str:
+    ((value,),) = await _rows(connection, query)
+    return str(value)

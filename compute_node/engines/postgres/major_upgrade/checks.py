@@ -1,0 +1,81 @@
+"""What a major upgrade needs to know of the running writer."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from pathlib import Path
+from typing import Final, cast
+
+from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.engines.versions import POSTGIS, release_of, version_of
+from boreal.errors import BadUsage, OversizeRequest
+from compute_node.engines.postgres.bundles.unlogged_transfer import check_size
+from compute_node.engines.postgres.server import unlogged
+from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
+from compute_node.engines.postgres.server.catalog import open_databases
+from compute_node.engines.postgres.server.conversion_sql import FIRST_USER_OID
+
+# ruff: noqa: S608 - the queries are composed of constants
+
+_OBSTACLES: Final = {
+    "select gid from pg_prepared_xacts": "commit or roll back the prepared transactions",
+    "select slot_name::text from pg_replication_slots where slot_type = 'logical'": (
+        "drop the logical replication slots"
+    ),
+    "select subname::text from pg_subscription": "drop the subscriptions",
+    "select datname::text from pg_database where not datallowconn and datname <> 'template0'": (
+        "allow connections to the databases"
+    ),
+    "select datname::text from pg_database where datconnlimit = -2": "drop the invalid databases",
+}
+_EXTENSIONS: Final = "select extname::text, extversion from pg_extension"
+_USER_FILES: Final = f"""
+    select (select oid from pg_database where datname = current_database()), relfilenode
+    from pg_class where relkind in ('r', 'i', 'm', 't') and relpersistence <> 't'
+    and (oid >= {FIRST_USER_OID}
+      or relname in ('pg_largeobject', 'pg_largeobject_loid_pn_index'))"""
+_DEFAULT_VERSION: Final = re.compile(r"^default_version\s*=\s*'([^']*)'", re.MULTILINE)
+_SHOWN: Final = 5
+
+UserFiles = frozenset[tuple[int, int]]
+"""The database and the file number of each relation whose pages pg_upgrade does not read."""
+
+
+async def check(server: AdminSessions, pgdata: Path, target: PostgresBinaries) -> UserFiles:
+    """Raise BadUsage, with every reason, if the upgrade would fail or lose something."""
+    session, reasons = await server.session(), []
+    for query, remedy in _OBSTACLES.items():
+        if names := [str(name) for (name,) in await _rows(session, query)]:
+            reasons.append(f"{remedy}: {', '.join(names[:_SHOWN])}")
+    files = set[tuple[int, int]]()
+    for database in await open_databases(session):
+        async with server.connect(database) as connection:
+            files.update(cast("list[tuple[int, int]]", await _rows(connection, _USER_FILES)))
+            for name, version in await _rows(connection, _EXTENSIONS):
+                if problem := _extension_problem(target, str(name), str(version)):
+                    reasons.append(f"in database {database}, {problem}")
+    try:
+        check_size(await asyncio.to_thread(unlogged.find, pgdata))
+    except OversizeRequest as error:
+        reasons.append(f"unlogged tables would be emptied: {error.message}")
+    if reasons:
+        raise BadUsage("; ".join(reasons))
+    return frozenset(files)
+
+
+def _extension_problem(target: PostgresBinaries, name: str, installed: str) -> str:
+    """pg_upgrade keeps an extension's version, so the new library must have all its functions."""
+    build = version_of(target.version)
+    if name not in target.extensions:
+        remedy = f"upgrade to {build}{POSTGIS}" if name.startswith("postgis") else "drop it"
+        return f"the extension {name} is missing from {build}: {remedy}"
+    control = next(target.home.glob(f"share/**/extension/{name}.control"), None)
+    found = _DEFAULT_VERSION.search(control.read_text(errors="replace")) if control else None
+    if found and release_of(found[1]) < release_of(installed):
+        return f"the extension {name} is at {installed}, and {build} has only {found[1]}"
+    return ""
+
+
+async def _rows(connection: Connection, query: str) -> list[tuple[object, ...]]:
+    return await (await connection.execute(query.encode())).fetchall()

@@ -1,0 +1,154 @@
+"""Which clusters can have a blue/green deployment, and what a switchover changes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from copy import deepcopy
+from typing import Final
+
+from boreal.client.blue_green import is_deployed
+from boreal.client.upgrades import UNDER_WAY
+from boreal.engines import POSTGRES
+from boreal.errors import BadUsage
+from boreal.rpc.generated.catalog_pb2 import (
+    BlueGreen,
+    ClusterSpec,
+    Configuration,
+    InstanceSpec,
+    Origin,
+    Upgrade,
+)
+from control_plane.catalog.capacity import complete_capacity
+from control_plane.catalog.upgrades.version_switch import switch_version
+from control_plane.cluster.membership import Stage
+from control_plane.cluster.state import DurableState
+
+_READ_ONLY: Final = {POSTGRES: {"default_transaction_read_only": "on"}}
+"""MySQL's green is read-only while it has its channel."""
+
+
+def read_only_settings(spec: ClusterSpec) -> Mapping[str, str]:
+    """The settings that make the cluster refuse writes by default."""
+    return _READ_ONLY.get(spec.engine, {})
+
+
+def as_writable(
+    green: ClusterSpec, settings: Mapping[str, str], of_blue: Mapping[str, str]
+) -> dict[str, str]:
+    """Green's settings, but read-only by default only if blue is."""
+    names = read_only_settings(green)
+    kept = {name: value for name, value in settings.items() if name not in names}
+    return kept | {name: of_blue[name] for name in names if name in of_blue}
+
+
+def check_deletable(green: ClusterSpec, durable: DurableState) -> None:
+    """Raise BadUsage if the green cluster must not go with its deployment."""
+    if green.deletion_protection:
+        raise BadUsage(f"{green.name} has deletion protection; turn that off first")
+    if green.integrations or durable.membership.is_member:
+        raise BadUsage(obstacle(green, durable))
+
+
+def check_undeployed(spec: ClusterSpec, done: str) -> None:
+    """Raise BadUsage if the cluster is a part of a deployment, whose other one could not follow."""
+    if is_deployed(spec):
+        raise BadUsage(
+            f"{spec.name} is a part of a blue/green deployment, and cannot be {done}; `boreal "
+            "blue-green delete` ends that"
+        )
+
+
+def obstacle(spec: ClusterSpec, durable: DurableState) -> str:
+    """Why the cluster cannot be switched over now; empty if it can."""
+    if durable.membership.stage is not Stage.ALONE:
+        return f"{spec.name} is a member of a global cluster; `boreal global detach` takes it out"
+    if spec.integrations:
+        return f"{spec.name} is the source of a zero-ETL integration; delete that first"
+    if spec.upgrade.stage in {Upgrade.SCHEDULED, *UNDER_WAY}:
+        return f"{spec.name} is being upgraded, or about to be; `boreal upgrade --cancel` ends that"
+    return ""
+
+
+def check_new(blue: ClusterSpec, durable: DurableState) -> None:
+    """Raise BadUsage unless the cluster can get a deployment."""
+    if blue.snapshot or blue.deleting or blue.power == ClusterSpec.STOPPED or not blue.instances:
+        raise BadUsage(f"{blue.name} has no writer; a blue/green deployment needs one")
+    if is_deployed(blue) or blue.blue_green.stage == BlueGreen.INVALID:
+        raise BadUsage(
+            f"{blue.name} is a part of a deployment; `boreal blue-green delete` ends that"
+        )
+    if reason := obstacle(blue, durable):
+        raise BadUsage(reason)
+
+
+def green_spec(asked: ClusterSpec, blue: ClusterSpec, writer: str) -> ClusterSpec:
+    """The clone to create: like blue, except where `asked` says otherwise."""
+    green = deepcopy(asked)
+    green.origin.CopyFrom(Origin(source=blue.name, source_uid=blue.uid))
+    green.pause_after_s, green.power = 0, ClusterSpec.RUNNING
+    if blue.HasField("capacity") and not green.HasField("capacity"):
+        green.capacity.CopyFrom(blue.capacity)
+    for each in () if asked.instances else _writer_first(blue, writer):
+        green.instances.append(_shape(each))
+        green.instances[-1].tier = each.tier
+    return green
+
+
+def configuration_of(spec: ClusterSpec, writer: str, settings: Mapping[str, str]) -> Configuration:
+    """What the other cluster gets of this one at a switchover."""
+    return Configuration(
+        major=spec.major,
+        build=spec.build if spec.HasField("build") else None,
+        fleet_installation=spec.fleet_installation,
+        settings=settings,
+        capacity=spec.capacity if spec.HasField("capacity") else None,
+        instances=map(_shape, _writer_first(spec, writer)),
+    )
+
+
+def exchanged(
+    before: ClusterSpec,
+    durable: DurableState,
+    settings: Mapping[str, str],
+    now_ms: int,
+    *,
+    in_image: bool,
+) -> ClusterSpec:
+    """The spec of a cluster that enters the other one's volume. `settings` are its present ones.
+
+    It keeps its instances. If it has more than the other, the rest become like the other's last.
+    """
+    spec, incoming = deepcopy(before), before.incoming
+    writer = durable.writer.instance if durable.writer else ""
+    switch_version(spec, incoming, durable.volume_history, now_ms, in_image=in_image)
+    spec.ClearField("capacity")
+    if incoming.HasField("capacity"):
+        spec.capacity.CopyFrom(incoming.capacity)
+    counts = {each.name: each.restarts for each in before.instances}
+    for number, instance in enumerate(_writer_first(spec, writer) if incoming.instances else ()):
+        model = incoming.instances[min(number, len(incoming.instances) - 1)]
+        resizes = model.HasField("size") and model.size != instance.size and not instance.external
+        if resizes:
+            instance.size.CopyFrom(model.size)
+            instance.restarts = counts[instance.name] + 1
+        instance.serverless = model.serverless
+    complete_capacity(spec)
+    if spec.green_of:
+        spec.green_of = ""
+    else:
+        deployment = spec.blue_green
+        deployment.stage, deployment.step = BlueGreen.EXCHANGING, "starting blue on green's state"
+        deployment.former_volume_id = durable.volume or ""
+        former = {**settings, **read_only_settings(spec)}
+        deployment.former.CopyFrom(configuration_of(before, writer, former))
+    return spec
+
+
+def _writer_first(spec: ClusterSpec, writer: str) -> list[InstanceSpec]:
+    staying = (each for each in spec.instances if not each.deleting)
+    return sorted(staying, key=lambda each: each.name != writer)
+
+
+def _shape(instance: InstanceSpec) -> InstanceSpec:
+    size = instance.size if instance.HasField("size") else None
+    return InstanceSpec(size=size, serverless=instance.serverless)

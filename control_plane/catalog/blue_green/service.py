@@ -1,0 +1,169 @@
+"""Serves Catalog.ChangeBlueGreen, and has a driver run for each deployment."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
+from copy import deepcopy
+from typing import Protocol
+
+from boreal.client.blue_green import SWITCHING_OVER, is_active, status_of
+from boreal.engines import lookup
+from boreal.errors import BadUsage, NotNow
+from boreal.rpc.generated.catalog_pb2 import (
+    BlueGreen,
+    BlueGreenChange,
+    ClusterSpec,
+    UpgradeRequest,
+)
+from boreal.rpc.generated.compute_pb2 import BlueGreenRequest
+from control_plane.catalog.blue_green import rules
+from control_plane.catalog.blue_green.driver import (
+    CreateGreen,
+    Driver,
+    call,
+    event_of,
+    release_green,
+)
+from control_plane.catalog.store import Catalog, Entry, now_ms
+from control_plane.catalog.upgrades.driver import target_for
+from control_plane.catalog.validation import MAX_SPEC_BYTES
+from control_plane.change_signal import ChangeSignal
+from control_plane.cluster.events import EventKind
+from control_plane.runtime.builds import Builds
+
+
+class Clusters(Protocol):
+    """What deployments need of the catalog's service."""
+
+    catalog: Catalog
+    builds: Builds
+
+    @property
+    def create(self) -> CreateGreen:
+        """Adds a cluster, and waits for its volume."""
+
+    def admit_new(self, request: ClusterSpec) -> ClusterSpec:
+        """Raise BadUsage unless the cluster could be added."""
+
+    def held(self, name: str) -> AbstractAsyncContextManager[Entry]:
+        """A context in which the cluster is not paused."""
+
+
+class Deployments:
+    """The blue/green deployments of a fleet. Each is a record in its blue cluster's spec."""
+
+    def __init__(
+        self, clusters: Clusters, changed: ChangeSignal, confirmed: Callable[[], Awaitable[None]]
+    ) -> None:
+        """No driver acts before `confirmed` returns: the catalog may be an older one."""
+        self._clusters = clusters
+        self._catalog = clusters.catalog
+        self._changed = changed
+        self._confirmed = confirmed
+        self._drivers: dict[Entry, asyncio.Task[None]] = {}
+        for entry in self._catalog:
+            if is_active(entry.spec):
+                self._start(entry)
+
+    async def change(self, request: BlueGreenChange) -> Entry:
+        """Store what the request asks for; return the blue cluster. BadUsage, NotNow."""
+        blue, kind = self._catalog.get(request.name), request.WhichOneof("change")
+        if kind == "create":
+            rules.check_new(blue.spec, blue.service.state.current)
+            async with self._clusters.held(request.name):
+                await self._create(blue, request.create)
+            return blue
+        if not blue.spec.HasField("blue_green") or request.id not in {"", blue.spec.blue_green.id}:
+            raise BadUsage(
+                f"{blue.spec.name} has no deployment; `boreal blue-green create` makes one"
+            )
+        if kind == "switchover":
+            self._switch_over(blue, request.switchover.timeout_s)
+        elif kind == "delete":
+            self._delete(blue, with_green=request.delete.with_green)
+        else:
+            raise BadUsage("create, switch over or delete a blue/green deployment")
+        return blue
+
+    async def _create(self, blue: Entry, asked: BlueGreenChange.Create) -> None:
+        deployment = BlueGreen(
+            id=f"bgd-{secrets.token_hex(8)}",
+            step="publishing blue's changes",
+            settings=asked.settings,
+            created_unix_ms=now_ms(),
+            tags=asked.tags,
+            attributes=asked.attributes,
+        )
+        lookup(blue.spec.engine).settings.admit(asked.settings)
+        if asked.to:
+            upgrade = UpgradeRequest(to=asked.to, allow_major=True)
+            deployment.target.CopyFrom(target_for(upgrade, blue, self._clusters.builds))
+        writer = blue.service.state.current.writer
+        green = rules.green_spec(asked.green, blue.spec, writer.instance if writer else "")
+        self._clusters.admit_new(green)
+        deployment.green.CopyFrom(green)
+        if blue.spec.ByteSize() + deployment.ByteSize() > MAX_SPEC_BYTES:
+            raise BadUsage(f"a cluster's spec has at most {MAX_SPEC_BYTES} bytes; remove some tags")
+        try:
+            await call(blue, BlueGreenRequest(action=BlueGreenRequest.CHECK))
+        except BadUsage as error:
+            raise BadUsage(f"green could not follow {blue.spec.name}: {error.message}") from None
+        rules.check_new(blue.spec, blue.service.state.current)  # other calls were handled meanwhile
+        spec = deepcopy(blue.spec)
+        spec.blue_green.CopyFrom(deployment)
+        blue.save(spec)
+        self._start(blue)
+
+    def _switch_over(self, blue: Entry, timeout_s: int) -> None:
+        spec = deepcopy(blue.spec)
+        deployment = spec.blue_green
+        if deployment.stage != BlueGreen.AVAILABLE:
+            why = deployment.error or deployment.step or "it has been switched over"
+            raise BadUsage(f"the deployment of {spec.name} is {status_of(deployment)}: {why}")
+        deployment.stage, deployment.step = BlueGreen.PREPARING, "checking both, and the lag"
+        deployment.error, deployment.timeout_s = "", timeout_s
+        deployment.switchover_unix_ms = now_ms()
+        started = EventKind.BLUE_GREEN_SWITCHOVER_STARTED
+        blue.save(spec, event_of(started, f"to {deployment.green.name}"))
+
+    def _delete(self, blue: Entry, *, with_green: bool) -> None:
+        """Green goes first, so that a crash leaves no cluster that cannot be deleted."""
+        deployment = blue.spec.blue_green
+        if deployment.stage in SWITCHING_OVER:
+            raise NotNow(f"the switchover of {blue.spec.name} is under way: {deployment.step}")
+        if with_green and deployment.stage == BlueGreen.COMPLETED:
+            raise BadUsage(
+                f"{deployment.green.name} has blue's former state now; delete it by itself"
+            )
+        green = self._catalog.find(deployment.green.name)
+        is_ours = green and (
+            green.spec.green_of == deployment.id or green.spec.uid == deployment.green.uid
+        )
+        if green and is_ours and with_green:
+            rules.check_deletable(green.spec, green.service.state.current)
+        if driver := self._drivers.pop(blue, None):
+            driver.cancel()
+        release_green(self._catalog, deployment.id)
+        if green and is_ours and with_green:
+            spec = deepcopy(green.spec)
+            spec.deleting = True
+            green.save(spec)
+        elif green and is_ours and deployment.stage != BlueGreen.COMPLETED:
+            green.service.replace_settings(
+                rules.as_writable(green.spec, green.service.settings, blue.service.settings)
+            )
+        spec = deepcopy(blue.spec)
+        spec.ClearField("blue_green")
+        blue.deployment = None
+        blue.save(spec)
+
+    def _start(self, blue: Entry) -> None:
+        async def run() -> None:
+            await self._confirmed()
+            await Driver(self._catalog, blue, self._clusters.create, self._changed).run()
+
+        task = self._drivers[blue] = self._catalog.spawn(run())
+        blue.tasks[:] = [*(each for each in blue.tasks if not each.done()), task]

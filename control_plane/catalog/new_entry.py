@@ -1,0 +1,36 @@
+"""What the control plane chooses for a new entry of the catalog."""
+
+from __future__ import annotations
+
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
+from control_plane.catalog.store import Catalog, new_uid, now_ms
+from control_plane.catalog.upgrades import choice
+from control_plane.runtime.builds import Builds
+
+
+def stamp(spec: ClusterSpec, source: ClusterSpec | None, catalog: Catalog, builds: Builds) -> None:
+    """Give it its identity, and what it inherits from its source or the fleet, in place."""
+    spec.uid, spec.generation, spec.created_unix_ms = new_uid(), 1, now_ms()
+    spec.pending = True
+    if source:
+        spec.origin.source, spec.origin.source_uid = source.name, source.uid
+        spec.encrypted = False
+        choice.inherit_build(spec, source)
+        if spec.snapshot and source.HasField("capacity"):  # for the clusters restored from it
+            spec.capacity.CopyFrom(source.capacity)
+    if not spec.snapshot:
+        choice.follow_fleet(spec, builds.default_for(spec))
+    if spec.snapshot and not spec.backup_retention_days:
+        has_archive = bool(catalog.first.state.current.archive_url)
+        inherited = source.backup_retention_days if source else 0
+        spec.backup_retention_days = inherited or int(has_archive)
+
+
+def own_snapshot(
+    name: str, source: ClusterSpec, catalog: Catalog, builds: Builds, lsn: int = 0
+) -> ClusterSpec:
+    """A snapshot that the control plane takes by itself, even beyond the quota."""
+    spec = ClusterSpec(name=name, snapshot=True, origin=Origin(lsn=lsn))
+    spec.engine, spec.major = source.engine, source.major
+    stamp(spec, source, catalog, builds)
+    return spec

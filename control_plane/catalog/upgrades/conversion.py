@@ -1,0 +1,86 @@
+"""The control plane's part in a major upgrade: the writer's check, and the commit."""
+
+from __future__ import annotations
+
+from copy import deepcopy
+from typing import Final
+
+from boreal.engines import majors
+from boreal.errors import BadUsage, BorealError, NotNow, Refused, UnknownCall
+from boreal.load_aware_timeout import stretched_s
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Configuration, Upgrade
+from boreal.rpc.generated.compute_pb2 import CheckUpgradeRequest
+from boreal.rpc.generated.control_pb2 import VolumeCreatedRequest
+from boreal.types import InstanceName, VolumeId
+from control_plane.catalog.status import is_created
+from control_plane.catalog.store import Catalog, Entry, now_ms
+from control_plane.catalog.upgrades import transitions
+from control_plane.catalog.upgrades.version_switch import restarted, switch_version
+from control_plane.cluster.event_recorder import EventRecorder
+from control_plane.cluster.membership import Stage
+from control_plane.cluster.switchover import serving_writer
+from control_plane.runtime.builds import BUNDLED, Builds
+
+_CHECK_S: Final = 120.0
+
+
+def obstacle(entry: Entry) -> str:
+    """Why the cluster cannot get another major version, whatever its databases hold."""
+    spec = entry.spec
+    if entry.service.state.current.membership.stage is not Stage.ALONE:
+        return "it is a member of a global cluster; `boreal global detach` takes it out"
+    if spec.integrations:
+        return "it is the source of a zero-ETL integration; delete that first"
+    if spec.power == ClusterSpec.STOPPED:
+        return "it is stopped, and its writer makes the new volume; start it first"
+    if all(each.deleting for each in spec.instances):
+        return "it has no instance, and its writer makes the new volume; add one first"
+    return ""
+
+
+async def check(entry: Entry) -> str:
+    """Why the upgrade would fail; empty if the writer is ready. NotNow if that is not known."""
+    if reason := obstacle(entry):
+        return reason
+    coordinator = entry.service.coordinator
+    view = coordinator.view()
+    writer = serving_writer(view)
+    if down := [node.name for node in view.storage if not node.alive]:
+        return f"a new volume needs all of its storage nodes; start {', '.join(down)}"
+    request = CheckUpgradeRequest(build=entry.spec.upgrade.target.source)
+    try:
+        async with entry.service.writer_agent("CheckUpgrade") as stub:
+            await stub.CheckUpgrade(request, timeout=stretched_s(_CHECK_S))
+    except UnknownCall:
+        return f"{writer.instance} runs an earlier release of Boreal; restart it"
+    except BadUsage as error:
+        return error.message
+    except BorealError as error:
+        raise NotNow(error.message) from error
+    if serving_writer(coordinator.view()) != writer:
+        raise NotNow("there was a failover")
+    return ""
+
+
+def commit(request: VolumeCreatedRequest, entry: Entry, catalog: Catalog, builds: Builds) -> None:
+    """Switch the cluster to the new volume and version. Refused if it was given up; NotNow."""
+    before, state = entry.spec, entry.service.state
+    volume, creation = VolumeId(request.volume.volume_id), state.current.creation
+    if before.upgrade.stage != Upgrade.CONVERTING or not creation or creation.volume != volume:
+        raise Refused(f"the upgrade that volume {volume} was made for has been given up")
+    snapshot = catalog.find(before.upgrade.snapshot)
+    if snapshot is None or not is_created(snapshot):
+        raise NotNow(f"the snapshot {before.upgrade.snapshot} is still being taken")
+    spec, now, target = deepcopy(before), now_ms(), before.upgrade.target
+    major = majors.stored(majors.of_version(target.version))
+    version = Configuration(major=major, build=target, fleet_installation=BUNDLED)
+    switch_version(spec, version, state.current.volume_history, now, in_image=builds.in_image)
+    event = EventRecorder(now_ms).volume_created(volume, InstanceName(request.instance))
+    entry.save_with(
+        transitions.converted(spec).spec,
+        lambda json: state.finish_creation(
+            volume, request.system_identifier, event, now_ms=now, spec=json
+        ),
+    )
+    entry.service.coordinator.retire_agents(restarted(spec, before))
+    entry.service.coordinator.announce()
