@@ -36,6 +36,7 @@ from bench.systems import System
 from bench.workspace import make_workspace, require_disk
 from boreal.engines import POSTGRES
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
+from boreal.engines.versions import chosen_major
 from boreal.quorum import SIX_WAY
 
 _MAX_CLIENTS = 80
@@ -111,6 +112,7 @@ class _Options:
     """The command's options. One that is None has a default for each benchmark."""
 
     engine: str
+    engine_version: str | None
     only: tuple[_Table | Part, ...] | None
     phases: tuple[tuple[Phase, int | None], ...] | None
     seconds: int | None
@@ -155,6 +157,7 @@ class _Options:
             size_bytes=(self.goals_scale or self.scale or SCALE) * SCALE_BYTES,
             steps=tuple(steps),
             stock=self.has(BASELINE),
+            major=chosen_major(self.engine, self.engine_version),
         )
 
     def goals_plan(self) -> GoalsPlan:
@@ -190,6 +193,7 @@ class _Options:
 
 @click.command(context_settings={"show_default": True})
 @engine_option
+@click.option("--engine-version", metavar="MAJOR", help="PostgreSQL's, for `sustained`.")
 @click.option(
     "--only",
     type=_Choices(_selection),
@@ -235,6 +239,8 @@ def main(*, directory: Path, results: Path, **given: Any) -> None:
         too_many = max(options.readers or (0,)) > SIX_WAY.copies
         if options.engine != POSTGRES and (has_others or too_many):
             raise click.UsageError("MySQL has only the sustained benchmark, with up to six readers")
+        if options.engine_version and has_others:
+            raise click.UsageError("only the sustained benchmark takes --engine-version")
         require_disk(directory)
         bench = _Bench(plan, goals, directory, results)
         try:

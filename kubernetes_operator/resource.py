@@ -136,8 +136,8 @@ class Resource:
             and chosen_major(entry.engine, spec["engineVersion"]) != entry.major
         ):
             raise BadUsage(
-                f"`engineVersion`: {self.name} has another major version, which cannot be changed. "
-                "Remove the field, or create another cluster"
+                f"`engineVersion`: {self.name} has another major version, which this field cannot "
+                "change. Remove it; `boreal upgrade --allow-major-version-upgrade` upgrades"
             )
         if annotation(self.body, ADOPT_ANNOTATION) == entry.uid:
             entry.owner = self.owner

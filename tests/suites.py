@@ -42,6 +42,7 @@ BUDGETS_S = {
     "e2e/postgres": 420,
     "e2e/regions": 770,
     "e2e/serverless": 320,
+    "e2e/versions": 200,
     "e2e/zero_etl": 400,
     "released": 440,
     "deploy": 1300,

@@ -75,6 +75,8 @@ class SustainedPlan:
     steps: tuple[Step, ...]
     stock: bool = True
     """Whether the baseline is measured too."""
+    major: int = 0
+    """As in `ClusterSpec`."""
 
 
 def parse_phase(word: str) -> tuple[Phase, int | None]:

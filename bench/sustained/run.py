@@ -25,10 +25,11 @@ from bench.sustained.systems import BorealContender, Contender
 from bench.sustained.workloads import Pgbench, Sysbench, Workload
 from bench.systems import StockQuorum
 from bench.workspace import make_workspace, require_disk, require_space
-from boreal.engines import MYSQL, POSTGRES
+from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.engines.mysql.binaries import find_binaries as find_mysql
 from boreal.engines.postgres.binaries import find_binaries as find_postgres
+from boreal.engines.postgres.installation import BUNDLED
 from boreal.errors import BorealError, ProcessFailed
 from boreal.quorum import SIX_WAY
 from lab.sessions import SqlError, connect, retrying
@@ -70,13 +71,16 @@ class _Run:
         self._path = results / f"sustained-{plan.engine}-{date:%Y%m%d-%H%M%S}.json"
         self._results: dict[Step, dict[str, Measured]] = {}
         self._failure: str | None = None
-        self._binaries = find_mysql(workspace) if plan.engine == MYSQL else find_postgres(workspace)
+        build = majors.numbered(plan.major).bundled if plan.major else BUNDLED
+        self._binaries = (
+            find_mysql(workspace) if plan.engine == MYSQL else find_postgres(workspace, build)
+        )
         self._workload: Workload = (
             Sysbench(plan.size_bytes)
             if isinstance(self._binaries, MysqlBinaries)
             else Pgbench(self._binaries, plan.size_bytes)
         )
-        self._boreal = BorealContender(plan.engine, workspace / BOREAL)
+        self._boreal = BorealContender(plan.engine, workspace / BOREAL, plan.major)
         self._systems: dict[str, Contender] = {BOREAL: self._boreal}
         self._freezers = {BOREAL: Freezer(), STOCK: Freezer()}
         self._metadata = {

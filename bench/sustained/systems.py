@@ -55,9 +55,12 @@ class Contender(Protocol):
 class BorealContender:
     """A local cluster. Its readers are added when needed, so each begins with an empty cache."""
 
-    def __init__(self, engine: str, directory: Path) -> None:
+    def __init__(self, engine: str, directory: Path, major: int = 0) -> None:
         self._engine = engine
-        self._boreal = Boreal(directory, options=(f"--engine={engine}", *_RETENTION[engine]))
+        version = [f"--engine-version={major}"] if major else []
+        self._boreal = Boreal(
+            directory, options=(f"--engine={engine}", *version, *_RETENTION[engine])
+        )
         self.start_empty = self._boreal.start
         self.stop = self._boreal.discard
         self.set_readers = self._boreal.set_readers

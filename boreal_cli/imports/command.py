@@ -9,6 +9,8 @@ from dataclasses import dataclass
 import click
 
 from boreal.capacity import CapacityRange
+from boreal.engines import MYSQL, POSTGRES, majors
+from boreal.engines.versions import chosen_major
 from boreal.errors import BadUsage
 from boreal_cli.common import agrees
 from boreal_cli.imports import run, view
@@ -40,6 +42,7 @@ class Command:
         retention_days: int | None,
         capacity: CapacityRange | None = None,
         engine: str = "",
+        engine_version: str | None = None,
         allow_untested: bool = False,
     ) -> None:
         """Check the source and, unless `check_only`, import it. A physical import is resumed."""
@@ -51,8 +54,15 @@ class Command:
         self.destination.check_available()
         if not check_only:
             self.destination.check_password()
+        is_mysql = engine == MYSQL or self.given.lower().startswith(f"{MYSQL}://")
+        major = chosen_major(MYSQL if is_mysql else POSTGRES, engine_version)
         checked = checked_source(
-            self.given, self.destination.place, method, engine=engine, allow_untested=allow_untested
+            self.given,
+            self.destination.place,
+            method,
+            majors.numbered(major),
+            engine=engine,
+            allow_untested=allow_untested,
         )
         source, findings = checked.source, checked.findings
         if engine not in {"", source.engine}:
@@ -79,6 +89,7 @@ class Command:
             port=port,
             pause_after_s=pause_after_s,
             capacity=capacity,
+            major=major,
             encrypt=encrypt,
             retention_days=retention_days,
             reporter=Terminal(err=self.as_json),

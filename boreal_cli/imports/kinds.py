@@ -7,6 +7,7 @@ import re
 from pathlib import Path
 
 from boreal.client.control import Place
+from boreal.engines.majors import Major
 from boreal.errors import BadUsage
 from boreal_cli.imports.source import Checked, Method, Source
 
@@ -15,23 +16,30 @@ _POSTGRES = ("postgres", "postgresql")
 
 
 def checked_source(
-    given: str, place: Place, method: Method, *, engine: str = "", allow_untested: bool = False
+    given: str,
+    place: Place,
+    method: Method,
+    major: Major,
+    *,
+    engine: str = "",
+    allow_untested: bool = False,
 ) -> Checked:
     """Open the source by the method that fits it, and check it."""
     scheme = _scheme(given)
     if method is Method.AUTO and scheme in _POSTGRES:
         from boreal_cli.imports.postgres.choice import choose
 
-        return choose(scheme + given[len(scheme) :], place, allow_untested=allow_untested)
+        return choose(scheme + given[len(scheme) :], place, major, allow_untested=allow_untested)
     method = Method.LOGICAL if method is Method.AUTO else method
-    source = open_source(given, place, method, engine=engine, allow_untested=allow_untested)
+    source = open_source(given, place, method, major, engine=engine, allow_untested=allow_untested)
     return Checked(source=source, method=method, findings=source.check())
 
 
 def open_source(
     given: str,
     place: Place,
-    method: Method = Method.LOGICAL,
+    method: Method,
+    major: Major,
     *,
     engine: str = "",
     allow_untested: bool = False,
@@ -40,14 +48,16 @@ def open_source(
     scheme = _scheme(given)
     if method is Method.PHYSICAL:
         if scheme not in _POSTGRES:
-            raise BadUsage("--method physical needs a running PostgreSQL 16: postgresql://...")
+            raise BadUsage("--method physical needs a running PostgreSQL: postgresql://...")
         from boreal_cli.imports.postgres.physical.source import PhysicalPostgres
 
-        return PhysicalPostgres(scheme + given[len(scheme) :], place, allow_untested=allow_untested)
+        return PhysicalPostgres(
+            scheme + given[len(scheme) :], place, major, allow_untested=allow_untested
+        )
     if scheme in _POSTGRES:
         from boreal_cli.imports.postgres.live import LivePostgres
 
-        return LivePostgres(scheme + given[len(scheme) :], place)
+        return LivePostgres(scheme + given[len(scheme) :], place, major)
     if scheme == "mysql":
         from boreal_cli.imports.mysql.live import LiveMysql
 
@@ -56,7 +66,7 @@ def open_source(
     if not scheme and (not re.search("[@=]", given) or os.path.lexists(given)):
         from boreal_cli.imports.files.source import FileSource
 
-        return FileSource(Path(given), place, engine)
+        return FileSource(Path(given), place, engine, major)
     raise BadUsage("--from takes a postgresql:// or mysql:// URL, or the path of an existing file")
 
 

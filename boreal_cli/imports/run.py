@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 from boreal.capacity import CapacityRange
 from boreal.client.capacity import set_range
+from boreal.engines import majors
 from boreal.errors import BadUsage, BorealError, Failed
 from boreal.names import check_name
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
@@ -51,13 +52,14 @@ def begin(
     retention_days: int | None,
     reporter: Reporter,
     capacity: CapacityRange | None = None,
+    major: int = 0,
 ) -> str:
     """Create the cluster and copy a checked source into it; return its connection string.
 
     A failure or Ctrl-C aborts the import. After the restart of a server it starts over.
     """
     spec = clusters.new_spec(destination.name, "", None)
-    spec.engine, spec.encrypted = source.engine, encrypt
+    spec.engine, spec.major, spec.encrypted = source.engine, major, encrypt
     spec.backup_retention_days = default_retention(destination.place, retention_days)
     set_range(spec, capacity)
     if method is Method.PHYSICAL:
@@ -250,7 +252,8 @@ def _was_backtracked(entry: CatalogEntry, record: Record) -> bool:
 def _live_source(destination: Destination, record: Record, given: str) -> LiveSource:
     method = Method.PHYSICAL if destination.is_physical() else Method.LOGICAL
     given = given or destination.kept_source() or record.source
-    source = open_source(given, destination.place, method)
+    major = majors.numbered(destination.unfinished()[0].spec.major)
+    source = open_source(given, destination.place, method, major)
     if source.address != record.source or not isinstance(source, LiveSource):
         raise BadUsage(f"{destination.name} is imported from {record.source}; --from must match")
     return source

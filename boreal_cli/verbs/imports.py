@@ -14,12 +14,14 @@ from boreal_cli.backup_options import retention_option
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import data_dir_option, not_empty, on_command_line, place_of
 from boreal_cli.verbs.clusters import encrypt_option, pause_option, pause_with, port_option
+from boreal_cli.verbs.fleet import version_option
 from boreal_cli.version_options import untested_option
 
 _ONLY_AT_BEGIN = (
     "check",
     "method",
     "engine",
+    "engine_version",
     "port",
     "capacity",
     "pause_after",
@@ -44,13 +46,14 @@ _ONLY_AT_BEGIN = (
     type=click.Choice(["auto", "physical", "logical"]),
     default="auto",
     show_default=True,
-    help="For a running PostgreSQL: all of a 16 by base backup and WAL, or one database by SQL.",
+    help="For a running PostgreSQL: all of it by base backup and WAL, or one database by SQL.",
 )
 @click.option(
     "--engine",
     type=click.Choice(list(ENGINE_TITLES)),
     help="For an SQL script without a dump's header.  [default: by its syntax, else postgres]",
 )
+@version_option
 @untested_option
 @click.option("--check", is_flag=True, help="Only list what would be refused or left behind.")
 @click.option("--verify", is_flag=True, help="Compare all tables with the source; writes go on.")
@@ -84,6 +87,7 @@ def import_(
     source: str,
     method: str,
     engine: str | None,
+    engine_version: str | None,
     allow_untested: bool,
     check: bool,
     verify: bool,
@@ -127,6 +131,7 @@ def import_(
         command.begin(
             method=Method(method),
             engine=engine or "",
+            engine_version=engine_version,
             allow_untested=allow_untested,
             check_only=check,
             port=port,

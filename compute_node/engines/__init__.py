@@ -220,7 +220,9 @@ class Engine(ABC):
         """Parse `--setting NAME=VALUE` options."""
 
     @classmethod
-    def physical_source(cls, _access: replicator_pb2.SourceAccess, /) -> PhysicalSource:
+    def physical_source(
+        cls, _access: replicator_pb2.SourceAccess, _major: int, /
+    ) -> PhysicalSource:
         """A running stock server, for the replicator's physical import."""
         raise BadUsage(f"{cls.name} has no physical import")
 

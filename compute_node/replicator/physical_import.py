@@ -104,7 +104,9 @@ class _Import:
     def _source(self) -> PhysicalSource:
         if self._job.source is None:
             raise Internal("the source was not granted")
-        return engine_named(self._engine).physical_source(self._job.source)
+        return engine_named(self._engine).physical_source(
+            self._job.source, self._job.task.spec.major
+        )
 
     def _prepare_scratch(self) -> None:
         """Also removes what a killed replicator has left."""

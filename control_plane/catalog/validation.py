@@ -158,8 +158,6 @@ def major_of(spec: ClusterSpec, source: ClusterSpec | None) -> int:
             f"{source.name} runs PostgreSQL {majors.numbered(source.major).number}, and so do its "
             f"clones and snapshots; for {spec.major}, create an empty cluster"
         )
-    if major and spec.origin.physical_import:
-        raise BadUsage(f"only PostgreSQL {majors.DEFAULT.number} can be imported by base backup")
     return major
 
 

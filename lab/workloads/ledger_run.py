@@ -106,10 +106,15 @@ class LedgerRun:
         gaps = (pair for each in self._clients for pair in pairwise(_commits(each)))
         return max((b.ended_s - a.ended_s for a, b in gaps if b.ended_s >= since_s), default=0.0)
 
-    def violations(self) -> list[str]:
-        """Stop, read the table, and describe each lost write, stale read and second writer."""
+    def violations(self, *, one_history: bool = True) -> list[str]:
+        """Stop, read the table, and describe each lost write, stale read and second writer.
+
+        Timelines and LSNs show a second writer, but only within `one_history` of the WAL. A major
+        upgrade and a blue/green switchover begin another.
+        """
         history = self.stop() + final_reads(self._ledger, self._dsn, self._instances)
-        verdicts = [EXPECTATIONS[name].judge(history) for name in _CHECKS]
+        checks = (name for name in _CHECKS if one_history or name != "one-writer")
+        verdicts = [EXPECTATIONS[name].judge(history) for name in checks]
         return [f"{each.expectation}: {line}" for each in verdicts for line in each.evidence]
 
 

@@ -143,7 +143,7 @@ def obtain(postgres: str, engine_dir: Path) -> Installation:
     package's server. An `engine_dir` that shows this keeps it until the download exists.
     """
     if postgres != BUNDLED:
-        return _of_version(postgres) if is_version(postgres) else locate(Path(postgres))
+        return of_version(postgres) if is_version(postgres) else locate(Path(postgres))
     ran_from_package = any(engine_dir.glob(f"postgresql-*/lib/{_PACKAGE}.libs"))
     return from_pypi() if ran_from_package and not _has_server(_bundled_home()) else bundled()
 
@@ -195,10 +195,11 @@ def _version_of(program: Path) -> str:
 
 def bundled() -> Installation:
     """The bundled installation, downloaded if necessary. BadUsage if that fails."""
-    return _of_version(BUNDLED_VERSION)
+    return of_version(BUNDLED_VERSION)
 
 
-def _of_version(version: str) -> Installation:
+def of_version(version: str) -> Installation:
+    """conda-forge's build of that version, downloaded if necessary. BadUsage if that fails."""
     check_major(POSTGRES, version, exact=True)
     if _has_server(in_image := image_home(POSTGRES, version)):
         return locate(in_image)

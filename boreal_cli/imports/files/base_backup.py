@@ -13,6 +13,7 @@ from psycopg.conninfo import make_conninfo
 
 from boreal.accounts import Account
 from boreal.client.control import Place
+from boreal.engines.majors import Major, numbered
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.installation import MAJOR_VERSION
 from boreal.errors import BadUsage, CorruptData, ProcessFailed, Unreachable
@@ -37,11 +38,13 @@ _PREPARED = "select gid from pg_prepared_xacts where database = current_database
 class BaseBackup:
     """Starts a server on `data`, a private copy inside `home`. It runs until `stack` is closed."""
 
-    def __init__(self, data: Path, home: Scratch, place: Place, stack: ExitStack) -> None:
+    def __init__(
+        self, data: Path, home: Scratch, place: Place, into: Major, stack: ExitStack
+    ) -> None:
         major = _major_version(data)
         account = Account.unprivileged()
         _hand_over(home.path, account)
-        binaries = _binaries(major, account, home, place)
+        binaries = _binaries(major, into, account, home, place)
         self._is_verified = _verify(binaries, data)
         conninfo = make_conninfo(
             host=str(home.path),
@@ -50,7 +53,7 @@ class BaseBackup:
             options=recovery.SESSION_OPTIONS,
         )
         self._log, self._server = home.path / recovery.LOG, Server.parse(conninfo)
-        self._source = OneShot(conninfo, place)
+        self._source = OneShot(conninfo, place, into)
 
     def check(self) -> Sequence[Finding]:
         """What a base backup lacks, and what any server's import leaves behind."""
@@ -98,13 +101,15 @@ def _hand_over(home: Path, account: Account) -> None:
         )
 
 
-def _binaries(major: int, account: Account, home: Scratch, place: Place) -> PostgresBinaries:
-    """For version 16 the instances' own, which has their extensions."""
-    if major != MAJOR_VERSION:
+def _binaries(
+    major: int, into: Major, account: Account, home: Scratch, place: Place
+) -> PostgresBinaries:
+    """For 16 and for the new cluster's version the instances' own, which has their extensions."""
+    if major not in {MAJOR_VERSION, into.number}:
         return PostgresBinaries(home=home_of(major), account=account)
-    if isinstance(place, ClusterConfig):
-        return find_binaries(place.fleet.engine_dir, place.fleet.postgres)
-    return find_binaries(home.path / "engine")
+    local = place.fleet if isinstance(place, ClusterConfig) else None
+    build = local.postgres if local and major == MAJOR_VERSION else numbered(major).bundled
+    return find_binaries(local.engine_dir if local else home.path / "engine", build)
 
 
 def unpack_tars(base: Path, data: Path) -> None:

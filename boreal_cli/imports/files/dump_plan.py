@@ -17,6 +17,7 @@ from boreal_cli.imports.files.dump_roles import DumpRoles
 from boreal_cli.imports.files.psql_commands import check_ignored, connection_of
 from boreal_cli.imports.files.script import Command, Comment, Item, Statement
 from boreal_cli.imports.files.syntax import loose, name_of, pattern, shown, string_of
+from boreal_cli.imports.postgres.checks import NO_MAINTAIN
 from boreal_cli.imports.postgres.databases import Locale
 from boreal_cli.imports.postgres.roles import INTEGRATION, is_built_in
 from boreal_cli.imports.truncation import ADMINER, Markers, Sections, missing_end
@@ -246,7 +247,7 @@ class DumpPlan:
         elif found := _FOREIGN_TABLE.match(text):
             self._foreign_tables.add((self._database, found[1]))
         elif found := _MAINTAIN.match(text):
-            self._leave("the privilege MAINTAIN, which PostgreSQL 16 lacks", shown(found[1]))
+            self._leave(NO_MAINTAIN, shown(found[1]))
 
     def _is_skipped(self, text: bytes) -> bool:
         if (self._may_clean and _CLEANUP.match(text)) or _NEEDLESS.match(text):

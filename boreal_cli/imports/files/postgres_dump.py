@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from boreal.client.control import Place
+from boreal.engines.majors import Major
 from boreal.errors import EngineError
 from boreal.names import DATABASE
 from boreal_cli.imports.files import archive
@@ -19,6 +20,7 @@ from boreal_cli.imports.files.script import items
 from boreal_cli.imports.files.syntax import shown
 from boreal_cli.imports.files.text import Text
 from boreal_cli.imports.postgres.capabilities import Capabilities
+from boreal_cli.imports.postgres.checks import NO_MAINTAIN
 from boreal_cli.imports.postgres.contents import phase
 from boreal_cli.imports.postgres.databases import Database, check_database, create_database
 from boreal_cli.imports.postgres.programs import client_for
@@ -33,9 +35,9 @@ _Statements = Iterator[tuple[str, Step]]
 class PostgresDump:
     """Reads the whole dump once to check it, and again to restore it."""
 
-    def __init__(self, path: Path, place: Place, kind: Kind) -> None:
+    def __init__(self, path: Path, place: Place, major: Major, kind: Kind) -> None:
         self._path, self._kind = path, kind
-        self._capabilities = Capabilities.of(place)
+        self._capabilities = Capabilities.of(place, major)
         self._plan = DumpPlan()
         self._text: Text | None = None
 
@@ -107,7 +109,9 @@ class PostgresDump:
         if not plan.sections.has_any:
             yield note(UNVERIFIED)
         yield from plan.roles.findings()
-        yield from (left_behind(kind, list(names)) for kind, names in plan.left_behind.items())
+        for kind, names in plan.left_behind.items():
+            if not (kind == NO_MAINTAIN and self._capabilities.major.has_maintain):
+                yield left_behind(kind, list(names))
         for database in self._databases():
             yield from check_database(database, self._capabilities)
         if set(plan.databases) == {DATABASE}:

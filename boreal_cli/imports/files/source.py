@@ -10,6 +10,7 @@ from typing import Protocol
 
 from boreal.client.control import Place
 from boreal.engines import MYSQL
+from boreal.engines.majors import DEFAULT, Major
 from boreal_cli.imports.files import unpack
 from boreal_cli.imports.files.base_backup import BaseBackup, unpack_tars
 from boreal_cli.imports.files.mysql_dump import MysqlDump
@@ -29,8 +30,8 @@ class _Reader(Protocol):
 class FileSource:
     """A `Source`. What `check` unpacks or starts lasts until `copy` or this process has ended."""
 
-    def __init__(self, path: Path, place: Place, engine: str = "") -> None:
-        self._path, self._place = path.absolute(), place
+    def __init__(self, path: Path, place: Place, engine: str = "", major: Major = DEFAULT) -> None:
+        self._path, self._place, self._major = path.absolute(), place, major
         self._kind = recognize(self._path, engine=engine)
         self._temporary = ExitStack()
         self._reader: _Reader | None = None
@@ -68,8 +69,8 @@ class FileSource:
             home = self._temporary.enter_context(scratch())
             path = self._unpack(home)
             if self._kind is not Kind.DIRECTORY_DUMP:
-                return BaseBackup(path, home, self._place, self._temporary)
-        return PostgresDump(path, self._place, self._kind)
+                return BaseBackup(path, home, self._place, self._major, self._temporary)
+        return PostgresDump(path, self._place, self._major, self._kind)
 
     def _unpack(self, home: Scratch) -> Path:
         """Make the private copy, and find out what a tar file holds."""

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import locale
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Self
 
 from boreal.client.control import Place
+from boreal.engines import POSTGRES, majors
 from boreal.engines.postgres import extensions
-from boreal.engines.postgres.installation import BUNDLED, bundled, obtain
+from boreal.engines.postgres.installation import obtain, of_version
 from boreal.local.cluster import ClusterConfig
 
 _EVERYWHERE = re.compile(r"C|POSIX|C\.utf-?8", re.IGNORECASE)
@@ -26,23 +27,28 @@ class Capabilities:
     """Those that the master user may create."""
     icu: bool
     is_local: bool
+    major: majors.Major = majors.DEFAULT
 
     @classmethod
-    def of(cls, place: Place) -> Self:
-        """Inspect the fleet's installation."""
+    def of(cls, place: Place, major: majors.Major) -> Self:
+        """Inspect the fleet's installation of that major version."""
         local = place if isinstance(place, ClusterConfig) else None
-        installed = obtain(local.fleet.postgres, local.fleet.engine_dir) if local else bundled()
+        if local:
+            name = replace(local, engine=POSTGRES, major=majors.stored(major)).installation
+            installed = obtain(name, local.fleet.engine_dir)
+        else:
+            installed = of_version(major.bundled)
         controls = (installed.home / installed.share / "extension").glob("*.control")
         trusted = {
             path.stem
             for path in controls
             if _TRUSTED.search(extensions.control_file(path.stem, path.read_text()))
         }
-        own = local is not None and local.fleet.postgres != BUNDLED
         return cls(
             extensions=frozenset({*trusted, "vector"}),
-            icu=own and b"ucol_open" in (installed.home / "bin" / "postgres").read_bytes(),
+            icu=b"ucol_open" in (installed.home / "bin" / "postgres").read_bytes(),
             is_local=local is not None,
+            major=major,
         )
 
     def has_locale(self, name: str) -> bool:

@@ -67,10 +67,6 @@ _CHECKS = (
         relations("relkind = 'r' and row_security_active(oid)"),
     ),
     (
-        refused("PostgreSQL 16 has no virtual generated columns; make them STORED"),
-        relations("oid in (select attrelid from pg_attribute where attgenerated = 'v')"),
-    ),
-    (
         left_behind("tablespaces; their tables and indexes are copied into the volume"),
         (
             "select spcname from pg_tablespace where oid in (select reltablespace from pg_class)"
@@ -114,13 +110,6 @@ _CHECKS = (
         SYSTEM_PRIVILEGES,
     ),
     (
-        left_behind("the privilege MAINTAIN, which PostgreSQL 16 lacks"),
-        relations(
-            "exists (select from aclexplode(relacl)"
-            " where privilege_type = 'MAINTAIN' and grantee <> relowner)"
-        ),
-    ),
-    (
         left_behind("the options of user mappings that the source's user cannot read"),
         "select format('%s at %s', usename, srvname) from pg_user_mappings where umoptions is null",
     ),
@@ -128,6 +117,18 @@ _CHECKS = (
         note("foreign tables are defined again, and their rows stay where they are"),
         relations("relkind = 'f'"),
     ),
+)
+NO_MAINTAIN = "the privilege MAINTAIN, which PostgreSQL 16 lacks"
+_MAINTAIN = (
+    left_behind(NO_MAINTAIN),
+    relations(
+        "exists (select from aclexplode(relacl)"
+        " where privilege_type = 'MAINTAIN' and grantee <> relowner)"
+    ),
+)
+_VIRTUAL = (
+    refused("virtual generated columns; make them STORED, or use --engine-version 18"),
+    relations("oid in (select attrelid from pg_attribute where attgenerated = 'v')"),
 )
 _COLLATIONS = f"""
 select collname, collprovider::text, collcollate::text, collctype::text
@@ -150,6 +151,10 @@ def matching(source: Session, *checks: tuple[Finding, str]) -> Iterator[Finding]
 def check_contents(source: Session, capabilities: Capabilities) -> Iterator[Finding]:
     """Inspect the session's database."""
     yield from matching(source, *_CHECKS)
+    if not capabilities.major.has_virtual_columns:
+        yield from matching(source, _VIRTUAL)
+    if not capabilities.major.has_maintain:
+        yield from matching(source, _MAINTAIN)
     installed = column(source, "select extname from pg_extension order by 1")
     if lacking := [name for name in installed if name not in capabilities.extensions]:
         yield refused(
@@ -161,10 +166,11 @@ def check_contents(source: Session, capabilities: Capabilities) -> Iterator[Find
         name
         for name, provider, *locales in run(source, _COLLATIONS)
         if not (provider == "i" and capabilities.icu)
+        and not (provider == "b" and capabilities.major.has_builtin_locales)
         and not (provider == "c" and all(map(capabilities.has_locale, locales)))
     ]:
         yield refused(
             "collations that the instances lack; install the locale, or run a PostgreSQL with ICU "
-            "(`boreal up --postgres`, or another image)",
+            "(--engine-version 17 or 18)",
             lacking,
         )

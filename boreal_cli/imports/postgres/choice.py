@@ -5,24 +5,25 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from boreal.client.control import Place
+from boreal.engines.majors import Major
 from boreal_cli.imports.postgres.live import LivePostgres
 from boreal_cli.imports.postgres.physical.checks import UNLOGGED
 from boreal_cli.imports.postgres.physical.source import PhysicalPostgres
 from boreal_cli.imports.source import Checked, Finding, Method, Severity, note
 
 
-def choose(url: str, place: Place, *, allow_untested: bool = False) -> Checked:
+def choose(url: str, place: Place, major: Major, *, allow_untested: bool = False) -> Checked:
     """The first finding says which method is taken, and why."""
-    physical = PhysicalPostgres(url, place, allow_untested=allow_untested)
+    physical = PhysicalPostgres(url, place, major, allow_untested=allow_untested)
     findings = physical.check()
     if not physical.database:
         why = note("the method is physical; for the logical one the URL must name a database")
     elif reason := _against(physical, findings):
-        logical = LivePostgres(url, place)
+        logical = LivePostgres(url, place, major)
         why = note(f"the method is logical, not physical: {reason}")
         return Checked(source=logical, method=Method.LOGICAL, findings=[why, *logical.check()])
     else:
-        why = note("the method is physical, because the source is a PostgreSQL 16 that allows it")
+        why = note("the method is physical, because the source allows it")
     return Checked(source=physical, method=Method.PHYSICAL, findings=[why, *findings])
 
 

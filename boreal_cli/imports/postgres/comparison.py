@@ -66,7 +66,7 @@ class Comparison:
         if self._agree(table, list(as_bytes.values())):
             return
         names = [name for name, value in as_bytes.items() if not self._agree(table, [value])]
-        remedy = "PostgreSQL 16 does not read these values as the source prints them"
+        remedy = "the new cluster does not read these values as the source prints them"
         if names and set(names) <= set(table.generated):
             remedy = (
                 "The generation expression gives other values here, as after a change of a "

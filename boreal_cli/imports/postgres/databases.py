@@ -35,7 +35,7 @@ where setdatabase in (0, (select oid from pg_database where datname = current_da
 order by 1, 2, 3
 """
 _READ_ONLY = "default_transaction_read_only"
-_ICU, _LIBC = "i", "c"
+_BUILTIN, _ICU, _LIBC = "b", "i", "c"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,7 +117,8 @@ def new_locale(database: Database, capabilities: Capabilities) -> Locale:
         name if capabilities.has_locale(name) else fallback
         for name in (wanted.collate, wanted.ctype)
     )
-    if wanted.provider == _ICU and capabilities.icu:
+    has = {_ICU: capabilities.icu, _BUILTIN: capabilities.major.has_builtin_locales}
+    if has.get(wanted.provider):
         return replace(wanted, collate=collate, ctype=ctype)
     return Locale(encoding=wanted.encoding, collate=collate, ctype=ctype)
 
@@ -147,6 +148,8 @@ def create_database(target: Session, database: Database, capabilities: Capabilit
     if locale.provider == _ICU:
         options |= {"locale_provider": "icu", "icu_locale": locale.provider_locale}
         options |= {"icu_rules": locale.icu_rules} if locale.icu_rules else {}
+    elif locale.provider == _BUILTIN:
+        options |= {"locale_provider": "builtin", "builtin_locale": locale.provider_locale}
     chosen = " ".join(f"{key} {literal(text)}" for key, text in options.items())
     with explained(f"cannot create the database {database.name}"):
         run(target, f"create database {identifier(database.name)} template template0 {chosen}")

@@ -6,6 +6,7 @@ import time
 from collections.abc import Sequence
 
 from boreal.client.control import Place
+from boreal.engines.majors import Major
 from boreal.errors import BadUsage, BorealError, Failed, NotNow, ProcessFailed, Unreachable
 from boreal.waiting import wait_until
 from boreal_cli.imports.cutover_budget import UNCONFIRMED, compare_deferred, report_earlier_cutover
@@ -59,8 +60,8 @@ and application_name !~ '^boreal[ _]import'
 class LivePostgres(OneShot):
     """A `LiveSource`: one database."""
 
-    def __init__(self, url: str, place: Place) -> None:
-        super().__init__(url, place)
+    def __init__(self, url: str, place: Place, major: Major) -> None:
+        super().__init__(url, place, major)
         if not self._server.database:
             raise BadUsage("--from must name a database: postgresql://USER@HOST:PORT/DATABASE")
 

@@ -7,6 +7,7 @@ from functools import cached_property
 
 from boreal.client.control import Place
 from boreal.engines import POSTGRES
+from boreal.engines.majors import Major
 from boreal.errors import BorealError
 from boreal.names import DATABASE, MASTER_USER
 from boreal_cli.imports.postgres.capabilities import Capabilities
@@ -34,10 +35,10 @@ class OneShot:
 
     engine = POSTGRES
 
-    def __init__(self, conninfo: str, place: Place) -> None:
+    def __init__(self, conninfo: str, place: Place, major: Major) -> None:
         self._server = Server.parse(conninfo)
         self._first = self._server.at(self._server.database or DATABASE)
-        self._place = place
+        self._place, self._major = place, major
 
     @property
     def address(self) -> str:
@@ -101,4 +102,4 @@ class OneShot:
 
     @cached_property
     def _capabilities(self) -> Capabilities:
-        return Capabilities.of(self._place)
+        return Capabilities.of(self._place, self._major)

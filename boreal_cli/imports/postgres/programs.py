@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from boreal.engines.downloads import cached_download
-from boreal.engines.postgres.installation import MAJOR_VERSION, SYSTEM, bundled, client_program
+from boreal.engines.majors import MAJORS
+from boreal.engines.postgres.installation import MAJOR_VERSION, SYSTEM, client_program, of_version
 
 
 def home_of(major: int) -> Path:
@@ -13,11 +14,11 @@ def home_of(major: int) -> Path:
 
     It is the bundled one, the system's, or one from conda-forge. BadUsage if the download fails.
     """
-    if major == MAJOR_VERSION:
-        return bundled().home
     system = SYSTEM.with_name(str(major))
-    if (system / "bin" / "postgres").exists():
+    if major != MAJOR_VERSION and (system / "bin" / "postgres").exists():
         return system
+    if major in MAJORS:
+        return of_version(MAJORS[major].bundled).home
     from boreal import conda  # slow to import, and seldom needed
 
     home = cached_download(f"postgresql-{major}")

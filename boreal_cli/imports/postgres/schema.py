@@ -17,6 +17,7 @@ from typing import IO
 
 from psycopg.errors import Diagnostic
 
+from boreal.engines import majors
 from boreal.engines.postgres.relations import USER_SCHEMA
 from boreal.errors import EngineError, ProcessFailed
 from boreal_cli.imports.files.script import Statement, items
@@ -112,6 +113,7 @@ class Restore:
 
     def __init__(self, target: Session, reporter: Reporter) -> None:
         self._target, self._reporter = target, reporter
+        self._has_maintain = majors.numbered(target.info.server_version // 10_000).has_maintain
         self._owners: list[bytes] = []
         self._privileges: list[bytes] = []
         self._event_triggers: list[bytes] = []
@@ -126,7 +128,9 @@ class Restore:
             elif _OWNER.match(statement):
                 self._owners.append(statement)
             elif _PRIVILEGE.match(statement):
-                self._privileges += without_maintain(statement)
+                self._privileges += (
+                    [statement] if self._has_maintain else without_maintain(statement)
+                )
             else:
                 self._execute(statement)
 

@@ -58,11 +58,11 @@ class PostgresEngine(Engine):
         return tuple(parse(items).items())
 
     @classmethod
-    def physical_source(cls, access: replicator_pb2.SourceAccess, /) -> PhysicalSource:
+    def physical_source(cls, access: replicator_pb2.SourceAccess, major: int, /) -> PhysicalSource:
         """By base backup and streaming replication."""
         from compute_node.engines.postgres.physical_import.source import PostgresSource
 
-        return PostgresSource(access.conninfo, access.slot, access.superuser)
+        return PostgresSource(access.conninfo, access.slot, access.superuser, major)
 
     async def bootstrap(self, order: Order, view: ClusterView) -> int:
         """Run initdb, import its pages, and store the first bundle."""

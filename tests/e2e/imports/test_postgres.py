@@ -15,11 +15,11 @@ from datetime import UTC, datetime
 import psycopg
 import pytest
 
-from boreal.engines.postgres.installation import client_program
 from boreal.errors import Failed
 from boreal.local.cluster import directory_of
 from boreal_cli.imports import cutover_budget, run
 from boreal_cli.imports.destination import Destination
+from boreal_cli.imports.postgres.programs import client_for
 from boreal_cli.reporter import Silent
 from tests.e2e.imports.json_output import checked_json
 from tests.e2e.imports.postgres_source import (
@@ -141,8 +141,8 @@ def writing(source, database, statement):
     assert done
 
 
-def schema_of(dsn):
-    command = [client_program("pg_dump"), "--schema-only", dsn]
+def schema_of(dsn, major=16):
+    command = [client_for("pg_dump", major), "--schema-only", dsn]
     dump = subprocess.run(command, capture_output=True, check=True).stdout
     return [line for line in dump.splitlines() if not line.startswith((b"\\", b"--"))]
 
@@ -384,3 +384,28 @@ def test_the_check_names_all_obstacles_and_changes_nothing(fleet, source, name, 
     assert "\x1b" not in fleet.boreal("import", name, "--from", small, "--check", check=False)
     assert source.leftovers(name) == []
     assert name not in fleet.boreal("clusters")
+
+
+@pytest.mark.heavy
+def test_a_cluster_of_18_takes_what_16_lacks(fleet, name):
+    with running_source(18) as source:
+        source.server.run(
+            "create role clerk",
+            "create database shop template template0 locale_provider builtin builtin_locale 'C'",
+        )
+        source.server.run(
+            "create table t (id int primary key, twice int generated always as (id * 2),"
+            ' a text collate pg_c_utf8, b text collate "de-x-icu")',
+            "insert into t (id) values (1); grant maintain on t to clerk",
+            database="shop",
+        )
+        given = ("import", name, "--from", source.url("shop"), "--method=logical")
+        assert "--engine-version 18" in fleet.boreal(*given, "--check", check=False)
+        assert "left behind" not in fleet.boreal(*given, "--engine-version=18")
+        source.server.run("insert into t (id) values (2)", database="shop")
+        fleet.boreal("import", name, "--finish")
+    with imported(fleet, name, "shop") as new:
+        assert new.execute(
+            "select sum(twice), has_table_privilege('clerk', 't', 'maintain'),"
+            " (select datlocprovider from pg_database where datname = 'shop') from t"
+        ).fetchone() == (6, True, "b")

@@ -1,4 +1,4 @@
-"""Goal: a stock PostgreSQL 16 moves in by base backup and WAL, whole and without its superusers.
+"""Goal: a stock PostgreSQL moves in by base backup and WAL, whole and without its superusers.
 
 Method: `boreal import` from stock servers on loopback, with the replicator and the instance killed
 on the way. Rows, sequences and pg_dump's schema are compared, and no slot may be left.
@@ -124,11 +124,15 @@ def findings(fleet, name, url, *more):
     return result["method"], str(result["findings"])
 
 
-def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, name):
-    with running_source(physical=True, wal_log_hints="on", max_connections="150") as source:
-        server = source.server
-        server.stop()
-        server.engine.run("pg_checksums", "--enable", "--no-sync", f"--pgdata={server.data}")
+@pytest.mark.parametrize(
+    "major", [16, *(pytest.param(x, marks=pytest.mark.heavy) for x in (17, 18))]
+)
+def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, name, major):
+    with running_source(major, physical=True, wal_log_hints="on", max_connections="150") as source:
+        server, version = source.server, f"--engine-version={major}"
+        if server.run("show data_checksums") == [("off",)]:
+            server.stop()
+            server.engine.run("pg_checksums", "--enable", "--no-sync", f"--pgdata={server.data}")
         server.open_timeline()
         server.run("alter system set archive_command = 'false'", "create database shop")
         (server.data / "server.key").write_text("secret")
@@ -137,7 +141,9 @@ def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, nam
             old.execute((SHOP + POWERS).encode())
         url = source.url("shop")
         with writing(source, "shop", CHURN):
-            said = fleet.boreal("import", name, "--from", url, "--method=physical", "--yes")
+            said = fleet.boreal(
+                "import", name, "--from", url, "--method=physical", version, "--yes"
+            )
             assert "left behind: the contents of unlogged tables" in said
             assert "pg_monitor in pg_execute_server_program" in said
             assert "still written to" in fleet.boreal(
@@ -147,7 +153,10 @@ def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, nam
             with pytest.raises(psycopg.OperationalError, match="rejects"):
                 psycopg.connect(cluster.dsn_of("db-1"), user="postgres", password=PASSWORD)
         server.run(CHANGES, "vacuum", database="shop")
-        assert "view information_schema.enabled_roles" in findings(fleet, "x", source.url(""))[1]
+        assert (
+            "view information_schema.enabled_roles"
+            in findings(fleet, "x", source.url(""), version)[1]
+        )
         server.run("create role late bypassrls")
         server.run("create database copied template shop strategy file_copy")
         server.run("alter table scratch set logged", database="copied")
@@ -164,7 +173,8 @@ def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, nam
                 with imported(fleet, name, database) as new:
                     new.execute("alter table private no force row level security")
                     assert contents(new) == contents(old)
-        lost = set(schema_of(url)) ^ set(schema_of(cluster.dsn.rpartition("/")[0] + "/shop"))
+        here = cluster.dsn.rpartition("/")[0] + "/shop"
+        lost = set(schema_of(url, major)) ^ set(schema_of(here, major))
         assert [line for line in lost if not EXPECTED_CHANGES.search(line)] == []
         logins = {"postgres": PASSWORD, "boss": "boss-secret", "clerk": "clerk-secret"}
         for user, password in logins.items():

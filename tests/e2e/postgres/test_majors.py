@@ -79,7 +79,7 @@ def test_data_survives_cold_reads_a_failover_and_a_clone(fleet, major):
 
 def test_what_would_bypass_the_volume_or_change_the_major_is_refused(fleet):
     assert "cannot be changed" in fleet.boreal("settings", "io_method=io_uring", check=False)
-    assert "no major upgrade" in fleet.boreal("upgrade", "--to=17.10", check=False)
+    assert "earlier major version" in fleet.boreal("upgrade", "--to=17.10", check=False)
     assert "runs PostgreSQL 18" in fleet.boreal("up", "--engine-version=17", check=False)
     assert "16, 17 and 18" in fleet.boreal("create", "old", "--engine-version=15", check=False)
     with pytest.raises(psycopg.errors.InsufficientPrivilege):

@@ -69,9 +69,9 @@ def test_a_bad_opt_in_is_refused(rds, entry, bad, code):
 
 
 def test_only_a_newer_version_that_the_fleet_has_is_an_upgrade(rds, entry):
-    asked = {"EngineVersion": "17.4", "AllowMajorVersionUpgrade": True}
-    assert "no major upgrade" in rds.refusal("ModifyDBCluster", **APP, **asked).message
-    asked["EngineVersion"] = "19.1"
+    refused = rds.refusal("ModifyDBCluster", **APP, EngineVersion="17.4")
+    assert "AllowMajorVersionUpgrade" in refused.message
+    asked = {"EngineVersion": "19.1", "AllowMajorVersionUpgrade": True}
     assert "19" in rds.refusal("ModifyDBCluster", **APP, **asked).message
     for version in ("16", "16.8", "16.12", "16.14"):
         shown = rds("ModifyDBCluster", **APP, EngineVersion=version)["DBCluster"]

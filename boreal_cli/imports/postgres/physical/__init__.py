@@ -1,1 +1,1 @@
-"""A running stock PostgreSQL 16, imported whole by base backup and WAL."""
+"""A running stock PostgreSQL, imported whole by base backup and WAL."""

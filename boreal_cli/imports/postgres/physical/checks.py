@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from boreal.engines import POSTGRES
+from boreal.engines.majors import MAJORS, Major
 from boreal.engines.postgres.extensions import CONTRIB, POLICIES
-from boreal.engines.postgres.installation import MAJOR_VERSION
 from boreal.engines.postgres.predefined_roles import INITIAL_MEMBERSHIP
 from boreal.engines.versions import untested
 from boreal.errors import BorealError, Unreachable
@@ -50,7 +50,6 @@ _LAYOUT = {
     "max_toast_chunk_size": 1996,
     "large_object_chunk_size": 2048,
     "float8_pass_by_value": True,
-    "catalog_version_no": 202307071,
 }
 """Columns of pg_control_init() and pg_control_system(), as in the instances' PostgreSQL."""
 _REQUIRED = (
@@ -218,18 +217,22 @@ def check_minor_version(version: str, *, allow_untested: bool) -> Iterator[Findi
         yield note(risk) if allow_untested else refused(f"{risk}. {remedy}")
 
 
-def check_server(source: Session) -> Iterator[Finding]:
+def check_server(source: Session, major: Major) -> Iterator[Finding]:
     """Inspect what all databases share."""
-    if (major := major_version(source)) != MAJOR_VERSION:
-        yield refused(f"the source is PostgreSQL {major}, and the instances run {MAJOR_VERSION}")
+    if (its := major_version(source)) != major.number:
+        remedy = f"; --engine-version {its} changes that" if its in MAJORS else ""
+        yield refused(
+            f"the source is PostgreSQL {its}, and the instances run {major.number}{remedy}"
+        )
         return
     for condition, remedy in _REQUIRED:
         if not value(source, f"select {condition}"):
             yield refused(remedy)
+    ours = {**_LAYOUT, "catalog_version_no": major.catalog_version}
     ((*layout,),) = run(
-        source, f"select {', '.join(_LAYOUT)} from pg_control_init(), pg_control_system()"
+        source, f"select {', '.join(ours)} from pg_control_init(), pg_control_system()"
     )
-    differing = [name for name, has in zip(_LAYOUT, layout, strict=True) if has != _LAYOUT[name]]
+    differing = [name for name, has in zip(ours, layout, strict=True) if has != ours[name]]
     if f" on {platform.machine()}-" not in value(source, "select version()"):
         differing.append("architecture")
     if differing:
@@ -293,6 +296,8 @@ def _sorts_alike(
     can: Capabilities, provider: str, collate: str, ctype: str, *versions: str | None
 ) -> bool:
     """`versions` are the one that the indexes were built with, and the source's present one."""
+    if provider == "b":  # built into the major version
+        return can.has_locale(collate or "C") and can.has_locale(ctype or "C")
     if provider != "c" or not (can.has_locale(collate) and can.has_locale(ctype)):
         return False
     if collate.lower() in _BY_CODE_POINT:

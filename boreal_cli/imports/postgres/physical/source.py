@@ -16,6 +16,7 @@ from psycopg.conninfo import make_conninfo
 
 from boreal.client.control import Place
 from boreal.engines import POSTGRES
+from boreal.engines.majors import Major
 from boreal.errors import BadUsage, BorealError, Failed, NotNow, Unreachable
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.names import DATABASE, IMPORT_INTERRUPTED, MASTER_USER
@@ -69,11 +70,13 @@ class PhysicalPostgres:
 
     engine = POSTGRES
 
-    def __init__(self, url: str, place: Place, *, allow_untested: bool = False) -> None:
+    def __init__(
+        self, url: str, place: Place, major: Major, *, allow_untested: bool = False
+    ) -> None:
         self._allow_untested = allow_untested
         self._server = Server.parse(url)
         self._first = self._server.at(self._server.database or DATABASE)
-        self._place = place
+        self._place, self._major = place, major
         self._unlogged: Sequence[str] = ()
 
     @property
@@ -89,7 +92,7 @@ class PhysicalPostgres:
     def check(self) -> Sequence[Finding]:
         """Inspect the server and, unless that is refused, each database."""
         with self._first.session() as source:
-            findings = list(checks.check_server(source))
+            findings = list(checks.check_server(source, self._major))
             version = value(source, "show server_version")
             findings += checks.check_minor_version(version, allow_untested=self._allow_untested)
             if not _refusals(findings):
@@ -308,7 +311,7 @@ class PhysicalPostgres:
 
     def _findings(self, source: Session) -> list[Finding]:
         return [
-            *checks.check_server(source),
+            *checks.check_server(source, self._major),
             *checks.check_databases(self._server, source, self._capabilities),
         ]
 
@@ -338,7 +341,7 @@ class PhysicalPostgres:
 
     @cached_property
     def _capabilities(self) -> Capabilities:
-        return Capabilities.of(self._place)
+        return Capabilities.of(self._place, self._major)
 
 
 def _obstacles(source: Session, job: Job, findings: Sequence[Finding]) -> list[str]:

@@ -1,1 +1,1 @@
-"""A running stock PostgreSQL 16 as the source of a replica volume. This runs in the replicator."""
+"""A running stock PostgreSQL as the source of a replica volume. This runs in the replicator."""

@@ -1,4 +1,4 @@
-"""A stock PostgreSQL 16 as a `PhysicalSource`: BASE_BACKUP, then START_REPLICATION.
+"""A stock PostgreSQL as a `PhysicalSource`: BASE_BACKUP, then START_REPLICATION.
 
 A base backup's pages are of no single moment, and may be torn. They still count as of its start:
 during a backup the source logs a whole image before the first change of each page, and storage
@@ -15,7 +15,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
 
-from boreal.engines.postgres.installation import MAJOR_VERSION
+from boreal.engines import majors
 from boreal.engines.postgres.timelines import timelines_of
 from boreal.errors import BadUsage, CorruptData, Unreachable
 from boreal.quorum import Lineage
@@ -51,10 +51,11 @@ _ALIGNMENT: Final = 8
 class PostgresSource(PhysicalSource):
     """`superuser` is the name of the source's bootstrap superuser."""
 
-    def __init__(self, conninfo: str, slot: str, superuser: str) -> None:
+    def __init__(self, conninfo: str, slot: str, superuser: str, major: int) -> None:
         if not _SLOT.fullmatch(slot) or not imported.is_usable_name(superuser):
             raise BadUsage("the name of the source's slot or of its superuser is not valid")
         self._conninfo, self._slot, self._superuser = conninfo, slot, superuser
+        self._major = majors.numbered(major).number
 
     @asynccontextmanager
     async def base_backup(self, scratch: Path) -> AsyncIterator[BaseBackup]:
@@ -63,8 +64,8 @@ class PostgresSource(PhysicalSource):
         with tempfile.TemporaryDirectory(dir=scratch) as spool:
             async with connect(self._conninfo, warnings.append) as connection:
                 (version,) = await connection.query("SHOW server_version_num")
-                if int(version) // 10_000 != MAJOR_VERSION:
-                    raise BadUsage(f"the source is not a PostgreSQL {MAJOR_VERSION}")
+                if int(version) // 10_000 != self._major:
+                    raise BadUsage(f"the source is not a PostgreSQL {self._major}")
                 system_identifier, *_ = await connection.query("IDENTIFY_SYSTEM")
                 ((redo, timeline),), tablespaces = await connection.start(_BACKUP)
                 if len(tablespaces) > 1:

@@ -1,0 +1,175 @@
+"""Goal: a switchover loses nothing and keeps the endpoints; what would be lost blocks it."""
+
+from __future__ import annotations
+
+import psycopg
+import pymysql
+import pytest
+from botocore.exceptions import ClientError
+
+from boreal.client.blue_green import PROVISIONING, SWITCHING_OVER
+from boreal.local.cluster import directory_of
+from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenChange, ClusterSpec
+from tests.e2e import rds as calls
+from tests.e2e.backups.helpers import cluster_of
+from tests.e2e.mysql.cluster import MysqlCluster
+from tests.e2e.versions.helpers import changed, deployment, kill, major_of, writing
+from tests.support.waiting import until
+
+_LEFTOVERS = """select (select count(*) from pg_replication_slots where slot_type = 'logical')
+  + (select count(*) from pg_publication) + (select count(*) from pg_subscription)
+  + (select count(*) from pg_roles where rolname = 'boreal_blue_green')"""
+
+pytestmark = pytest.mark.expects("restart", "failover")
+
+
+def await_cleanup(*clusters):
+    for each in clusters:
+        until(lambda x=each: x.query(_LEFTOVERS, across_restarts=True) == [(0,)], "the cleanup")
+
+
+def test_aws_switches_over_to_a_newer_version_with_other_parameters(fleet, rds, shop, name):
+    def reached(status):
+        (found,) = rds.describe_blue_green_deployments(**given)["BlueGreenDeployments"]
+        assert found["Status"] not in {"INVALID_CONFIGURATION", "SWITCHOVER_FAILED"}, found
+        return found if found["Status"] == status else None
+
+    group = {"DBClusterParameterGroupName": f"{name}-18"}
+    family = "aurora-postgresql18"
+    rds.create_db_cluster_parameter_group(**group, DBParameterGroupFamily=family, Description="-")
+    parameter = {"ParameterName": "work_mem", "ParameterValue": "7168", "ApplyMethod": "immediate"}
+    rds.modify_db_cluster_parameter_group(**group, Parameters=[parameter])
+    shop.query("create table orders (id serial primary key); create table keyless (n int)")
+    before = calls.available(rds, name)
+    request = {
+        "BlueGreenDeploymentName": "to-18",
+        "Source": before["DBClusterArn"],
+        "TargetEngineVersion": "18.1",
+        "TargetDBClusterParameterGroupName": f"{name}-18",
+    }
+    with pytest.raises(ClientError, match=r"primary key.*public.keyless"):
+        rds.create_blue_green_deployment(**request)
+    shop.query("alter table keyless replica identity full")
+
+    with writing(shop) as ledger:
+        made = rds.create_blue_green_deployment(**request)["BlueGreenDeployment"]
+        given = {"BlueGreenDeploymentIdentifier": made["BlueGreenDeploymentIdentifier"]}
+        green = until(lambda: reached("AVAILABLE"), "green")["Target"].rpartition(":")[2]
+        assert calls.available(rds, green)["EngineVersion"].startswith("18.")
+        shop.query("insert into orders select from generate_series(1, 3)")
+        rds.switchover_blue_green_deployment(**given)
+        completed = until(lambda: reached("SWITCHOVER_COMPLETED"), "the switchover")
+    print(f"writes stalled for {ledger.longest_stall_s():.2f} s")
+
+    assert (major_of(shop), shop.query("show work_mem")) == (18, [("7MB",)])
+    assert shop.query("insert into orders default values returning id") == [(4,)]
+    after, former = calls.available(rds, name), calls.available(rds, f"{name}-old1")
+    assert [after[x] for x in ("Endpoint", "Port")] == [before[x] for x in ("Endpoint", "Port")]
+    assert (after["EngineVersion"], after["DBClusterParameterGroup"]) == ("18.1", f"{name}-18")
+    assert former["EngineVersion"] == before["EngineVersion"]
+    assert completed["Source"] == former["DBClusterArn"]
+    old = cluster_of(fleet, deployment(shop)["green"])
+    assert (major_of(old), old.query("select count(*) from orders")) == (16, [(3,)])
+    with pytest.raises(psycopg.errors.ReadOnlySqlTransaction), old.connect() as session:
+        session.execute("delete from orders")
+    await_cleanup(shop, old)
+    rds.delete_blue_green_deployment(**given)
+    assert rds.describe_blue_green_deployments()["BlueGreenDeployments"] == []
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ("alter table orders drop constraint orders_pkey", "the schema in database postgres"),
+        ("select lo_create(0)", "large objects"),
+        ("create role clerk", "a role"),
+    ],
+)
+def test_what_replication_misses_blocks_the_switchover_and_blue_writes_on(shop, change, reason):
+    shop.query("create table orders (id int primary key); insert into orders values (1)")
+    shop.boreal("blue-green create")
+    assert "blue/green" in shop.boreal("upgrade", "--to=18", check=False)
+    shop.query(change)
+    shop.query("update orders set id = 2")
+
+    assert reason in shop.boreal("blue-green switchover", check=False)
+
+    assert deployment(shop)["status"] == "INVALID_CONFIGURATION"
+    assert shop.query("update orders set id = 3 where id = 2 returning id") == [(3,)]
+    shop.boreal("blue-green delete", "--with-green")
+    await_cleanup(shop)
+
+
+@pytest.mark.heavy
+def test_a_write_on_green_is_found_before_blue_is_replaced(fleet, shop):
+    shop.query("create table orders (id int primary key); insert into orders values (1)")
+    shop.boreal("blue-green create", "--green=green")
+    with cluster_of(fleet, "green").connect() as session:
+        session.execute("set default_transaction_read_only = off")
+        session.execute("delete from orders")
+
+    assert "differ from blue's in public.orders" in shop.boreal(
+        "blue-green switchover", check=False
+    )
+    assert shop.query("select id from orders", across_restarts=True) == [(1,)]
+
+
+@pytest.mark.heavy
+def test_mysql_carries_ddl_and_keyless_rows_over_a_failover_of_blue(fleet, name):
+    fleet.boreal("create", name, "--engine=mysql")
+    shop, green = (MysqlCluster(directory_of(fleet.directory, x)) for x in (name, "green"))
+    shop.boreal("add-reader")
+    shop.run("create table orders (id int auto_increment primary key)")
+    with writing(shop) as ledger:
+        shop.boreal("blue-green create", "--green=green", "--setting=max_connections=77")
+        with pytest.raises(pymysql.OperationalError, match="read-only"):
+            green.run("insert into orders values ()")
+        shop.run("create table keyless (n int)", "insert into keyless values (1), (1)")
+        shop.boreal("failover")
+        shop.run("insert into orders values (), (), ()")
+        ledger.progress()
+        since_s = ledger.commits[-1].ended_s
+        shop.boreal("blue-green switchover")
+    print(f"writes stalled for {ledger.longest_stall_s(since_s):.2f} s")
+
+    assert shop.run("select @@max_connections, count(*) from keyless") == [(77, 2)]
+    assert shop.run("insert into orders values ()", "select last_insert_id()") == [(4,)]
+    shop.await_replay()
+    assert shop.query("select count(*) from orders", shop.reader_dsn) == [(4,)]
+    assert green.query("select count(*) from orders", across_restarts=True) == [(3,)]
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("victim", ["control", "blue", "green"])
+def test_a_kill_at_each_step_ends_on_one_version_with_every_row(fleet, shop, name, victim):
+    killed_at = set()
+
+    def progress():
+        found = shop.entry().spec.blue_green
+        return found.stage, found.step
+
+    def carry_out(stages, **change):
+        shop.catalog(
+            lambda catalog: catalog.change_blue_green(BlueGreenChange(name=name, **change))
+        )
+        step = progress()
+        while step[0] in stages:
+            exists = victim != "green" or step[0] not in {BlueGreen.PUBLISHING, BlueGreen.CLONING}
+            if exists and step not in killed_at:
+                killed_at.add(step)
+                kill(fleet, cluster_of(fleet, "green") if victim == "green" else shop, victim)
+            step = changed(progress, step)
+        return step[0]
+
+    create = BlueGreenChange.Create(green=ClusterSpec(name="green"), settings={"work_mem": "7MB"})
+    with writing(shop) as ledger:
+        assert carry_out(PROVISIONING, create=create) == BlueGreen.AVAILABLE
+        while carry_out(SWITCHING_OVER, switchover={}) != BlueGreen.COMPLETED:
+            assert deployment(shop)["status"] == "SWITCHOVER_FAILED"
+            print(deployment(shop))
+            ledger.progress()
+            assert shop.query("show work_mem", across_restarts=True) == [("4MB",)]
+    assert shop.query("show work_mem") == [("7MB",)]
+    await_cleanup(shop, cluster_of(fleet, "green"))
+    print(sorted(killed_at))

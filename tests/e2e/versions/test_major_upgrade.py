@@ -1,0 +1,116 @@
+"""Goal: an upgrade to another major version keeps every row, or leaves the old version serving."""
+
+from __future__ import annotations
+
+import pytest
+from botocore.exceptions import ClientError
+
+from boreal.rpc.generated.catalog_pb2 import Upgrade, UpgradeRequest
+from tests.e2e import rds as calls
+from tests.e2e.backups.helpers import await_restorable, cluster_of, time_text
+from tests.e2e.versions.helpers import changed, kill, major_of, writing
+from tests.support.waiting import until
+
+_SCHEMA = (
+    "create table t (id serial primary key, note text)",
+    "insert into t (note) select md5(n::text) from generate_series(1, 20000) n",
+    "insert into t (note) select string_agg(md5(n::text), '') from generate_series(1, 2000) n",
+    "delete from t where id % 10 = 0",
+    "create unlogged table scratch as select 7 n",
+    "select lo_from_bytea(4242, 'large')",
+    "create view replicas as select count(*) from aurora_replica_status()",
+)
+_CONTENTS = """select (select md5(string_agg(t::text, '' order by id)) from t),
+  (select last_value > 20000 from t_id_seq), lo_get(4242)"""
+_UPGRADE = ("upgrade", "--to=18", "--allow-major-version-upgrade")
+_ENDED = {Upgrade.COMPLETED, Upgrade.FAILED}
+
+pytestmark = pytest.mark.expects("restart", "failover")
+
+
+def filled(cluster):
+    for statement in _SCHEMA:
+        cluster.query(statement)
+    return cluster.query(_CONTENTS)
+
+
+def test_aws_upgrades_a_cluster_whose_snapshot_and_backup_still_restore(fleet, rds, shop, name):
+    given = {"DBClusterIdentifier": name}
+    rds.modify_db_cluster(**given, BackupRetentionPeriod=1, ApplyImmediately=True)
+    contents = filled(shop)
+    await_restorable(fleet, name=name)
+    before = await_restorable(fleet, name=name)
+    calls.available(rds, name)
+    upgrade = {**given, "EngineVersion": "18.1", "ApplyImmediately": True}
+    with pytest.raises(ClientError, match="AllowMajorVersionUpgrade"):
+        rds.modify_db_cluster(**upgrade)
+
+    rds.modify_db_cluster(**upgrade, AllowMajorVersionUpgrade=True)
+    until(lambda: shop.entry().spec.upgrade.stage in _ENDED, "the upgrade")
+
+    described = calls.available(rds, name)
+    assert described["EngineVersion"].startswith("18.")
+    assert described["DBClusterParameterGroup"] == "default.aurora-postgresql18"
+    assert (major_of(shop), shop.query(_CONTENTS)) == (18, contents)
+    assert shop.query("select n, nextval('t_id_seq') from scratch, replicas") == [(7, 20002)]
+    shop.query("create extension amcheck")
+    assert shop.query("select bt_index_check('t_pkey', true)::text") == [("",)]
+    assert shop.query("select * from verify_heapam('t', check_toast => true)") == []
+
+    (snapshot,) = rds.describe_db_cluster_snapshots(**given)["DBClusterSnapshots"]
+    assert snapshot["EngineVersion"].startswith("16.")
+    fleet.boreal("restore", "kept", f"--snapshot={snapshot['DBClusterSnapshotIdentifier']}")
+    fleet.boreal("restore", "earlier", f"--from={name}", f"--to={time_text(before)}")
+    for restored in (cluster_of(fleet, "kept"), cluster_of(fleet, "earlier")):
+        assert (major_of(restored), restored.query(_CONTENTS)) == (16, contents)
+
+
+@pytest.mark.heavy
+def test_a_refusal_and_a_failure_leave_the_old_version_serving_and_say_why(fleet, shop, name):
+    contents = filled(shop)
+    assert "--allow-major-version-upgrade" in shop.boreal("upgrade", "--to=18", check=False)
+    shop.query("select pg_create_logical_replication_slot('feed', 'pgoutput')")
+    assert "logical replication slots: feed" in shop.boreal(*_UPGRADE, check=False)
+    shop.query("select pg_drop_replication_slot('feed')")
+
+    shop.query("create table handlers (f regproc)")
+    assert "public.handlers.f" in shop.boreal(*_UPGRADE, check=False)
+    assert (major_of(shop), shop.query(_CONTENTS)) == (16, contents)
+    assert shop.query("select n from scratch") == [(7,)]
+
+    shop.query("drop table handlers")
+    shop.boreal("add-reader")
+    with writing(shop):
+        shop.boreal("upgrade", "--to=17", "--allow-major-version-upgrade")
+    assert (major_of(shop, shop.reader_dsn), shop.query(_CONTENTS)) == (17, contents)
+    assert "0  pages differ" in shop.boreal("verify")
+    assert "upgrade" in shop.boreal("backtrack", "--to=20 seconds ago", "--yes", check=False)
+    shop.boreal("failover")
+    shop.boreal(*_UPGRADE)
+    assert (major_of(shop), shop.query(_CONTENTS)) == (18, contents)
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("victim", ["control", "writer"])
+def test_a_kill_at_each_step_ends_on_one_version_with_every_row(fleet, shop, name, victim):
+    """The control plane's loss delays an upgrade. The writer's fails it, and it is tried again."""
+    contents, killed_at = filled(shop), set()
+
+    def progress():
+        upgrade = shop.entry().spec.upgrade
+        return upgrade.stage, upgrade.step.partition(" ")[0]
+
+    request = UpgradeRequest(name=name, to="18", allow_major=True)
+    with writing(shop):
+        while major_of(shop) == 16:
+            shop.catalog(lambda catalog: catalog.upgrade(request))
+            step = progress()
+            while step[0] not in _ENDED:
+                if step not in killed_at:
+                    killed_at.add(step)
+                    kill(fleet, shop, victim)
+                step = changed(progress, step)
+            assert major_of(shop) == (18 if step[0] == Upgrade.COMPLETED else 16)
+            assert shop.query(_CONTENTS) == contents
+    assert {stage for stage, _ in killed_at} >= {Upgrade.CHECKING, Upgrade.CONVERTING}
+    print(sorted(killed_at), [each["message"] for each in shop.events() if "upgr" in each["kind"]])
