@@ -18,6 +18,7 @@ from aws_api.rds.resources import DELETING, Cluster, Instance
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Group
 from aws_api.wire.errors import AwsError
+from boreal.client.blue_green import read_only_settings
 from boreal.engines import volume_engine
 from boreal.errors import BorealError
 from boreal.observability import logs
@@ -62,6 +63,8 @@ async def apply_group(context: RdsContext, cluster: Cluster) -> None:
     groups = (each for each in context.records.every(Group) if each.family in families)
     of_any_group = {name for each in groups for name in each.values}
     of_any_group |= {name for each in cluster.engine.families for name in each.settings}
+    if cluster.spec.green_of:
+        of_any_group -= read_only_settings(cluster.spec).keys()
     await _change_settings(context, cluster.spec.name, chosen, of_any_group - chosen.keys())
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
+from boreal.engines import POSTGRES
 from boreal.rpc.generated.catalog_pb2 import BlueGreen, ClusterSpec
 
 PROVISIONING: Final = frozenset(
@@ -12,6 +14,13 @@ PROVISIONING: Final = frozenset(
 SWITCHING_OVER: Final = frozenset({BlueGreen.PREPARING, BlueGreen.SWITCHING, BlueGreen.EXCHANGING})
 DEFAULT_TIMEOUT_S: Final = 300
 """For a switchover."""
+_READ_ONLY: Final = {POSTGRES: {"default_transaction_read_only": "on"}}
+"""MySQL's green is read-only while it has its channel."""
+
+
+def read_only_settings(spec: ClusterSpec) -> Mapping[str, str]:
+    """The settings that make the cluster refuse writes by default."""
+    return _READ_ONLY.get(spec.engine, {})
 
 
 def is_active(spec: ClusterSpec) -> bool:

@@ -15,7 +15,7 @@ from boreal_cli.printable import printable
 from boreal_cli.reporter import Reporter
 from boreal_cli.upgrades import builds
 
-_WAITS = 5
+_WAITS = 25
 """For one step: the control plane's timeout can be longer than that of a wait."""
 
 

@@ -68,8 +68,8 @@ def engines(
     "--timeout",
     "timeout_s",
     type=Timeout(),
-    help="Roll back if one step, such as an instance's start, takes longer.  [default: 5min, and "
-    "longer on a busy machine]",
+    help="Roll back if one step, such as an instance's start, takes longer.  [default: 5min, 1h "
+    "in a major upgrade, and longer on a busy machine]",
 )
 @_json_option
 def upgrade(

@@ -11,7 +11,7 @@ from contextlib import suppress
 from copy import deepcopy
 from typing import Final
 
-from boreal.client.blue_green import DEFAULT_TIMEOUT_S, is_active
+from boreal.client.blue_green import DEFAULT_TIMEOUT_S, is_active, read_only_settings
 from boreal.client.upgrades import UNDER_WAY, title
 from boreal.errors import (
     BadUsage,
@@ -39,7 +39,7 @@ _CATCH_UP_S: Final = 10.0
 _STALLED_CALL_S: Final = 20.0
 """For a call while blue takes no writes."""
 _REHEARSAL_S: Final = 2.0
-"""Blue is drained only after reading it, and catching up with it, took less than this."""
+"""Blue is drained only after catching up with it took less than this."""
 _WATCH_S: Final = 5.0
 _RETRY_S: Final = 0.25
 _EXCHANGE_S: Final = 600.0
@@ -137,7 +137,7 @@ class Driver:
 
     async def _clone(self) -> None:
         deployment = self._deployment
-        settings = {**rules.read_only_settings(self._blue.spec), **deployment.settings}
+        settings = {**read_only_settings(self._blue.spec), **deployment.settings}
         if not any(each.spec.green_of == self._id for each in self._catalog):
             await self._create_green(deployment.green, self._id, settings)
         green = self._green()
@@ -194,6 +194,12 @@ class Driver:
         await green.service.take_bundle()
         began = time.monotonic()
         read = await self._read(drained=False)
+        if (read_s := time.monotonic() - began) > stretched_s(_STALLED_CALL_S / 2):
+            raise Failed(
+                f"writes would stall for {read_s:.0f} s while blue's sequences, large objects and "
+                "materialized views are read"
+            )
+        began = time.monotonic()
         request = BlueGreenRequest(action=BlueGreenRequest.CATCH_UP, contents=read.contents)
         try:
             await self._ask(green, request, _CATCH_UP_S)

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from copy import deepcopy
-from typing import Final
 
-from boreal.client.blue_green import is_deployed
+from boreal.client.blue_green import is_active, is_deployed, read_only_settings
+from boreal.client.capacity import change_range, range_of
 from boreal.client.upgrades import UNDER_WAY
-from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
 from boreal.rpc.generated.catalog_pb2 import (
     BlueGreen,
@@ -22,14 +21,6 @@ from control_plane.catalog.capacity import complete_capacity
 from control_plane.catalog.upgrades.version_switch import switch_version
 from control_plane.cluster.membership import Stage
 from control_plane.cluster.state import DurableState
-
-_READ_ONLY: Final = {POSTGRES: {"default_transaction_read_only": "on"}}
-"""MySQL's green is read-only while it has its channel."""
-
-
-def read_only_settings(spec: ClusterSpec) -> Mapping[str, str]:
-    """The settings that make the cluster refuse writes by default."""
-    return _READ_ONLY.get(spec.engine, {})
 
 
 def as_writable(
@@ -45,6 +36,8 @@ def check_deletable(green: ClusterSpec, durable: DurableState) -> None:
     """Raise BadUsage if the green cluster must not go with its deployment."""
     if green.deletion_protection:
         raise BadUsage(f"{green.name} has deletion protection; turn that off first")
+    if is_active(green):
+        raise BadUsage(f"{green.name} has a deployment of its own; delete that first")
     if green.integrations or durable.membership.is_member:
         raise BadUsage(obstacle(green, durable))
 
@@ -121,9 +114,9 @@ def exchanged(
     spec, incoming = deepcopy(before), before.incoming
     writer = durable.writer.instance if durable.writer else ""
     switch_version(spec, incoming, durable.volume_history, now_ms, in_image=in_image)
-    spec.ClearField("capacity")
-    if incoming.HasField("capacity"):
-        spec.capacity.CopyFrom(incoming.capacity)
+    capacity = incoming.capacity if incoming.HasField("capacity") else None
+    if (wanted := range_of(ClusterSpec(capacity=capacity))) != range_of(spec):
+        change_range(spec, wanted)
     counts = {each.name: each.restarts for each in before.instances}
     for number, instance in enumerate(_writer_first(spec, writer) if incoming.instances else ()):
         model = incoming.instances[min(number, len(incoming.instances) - 1)]

@@ -29,6 +29,8 @@ def obstacle(entry: Entry) -> str:
     spec = entry.spec
     if entry.service.state.current.membership.stage is not Stage.ALONE:
         return "it is a member of a global cluster; `boreal global detach` takes it out"
+    if spec.deleting:
+        return "it is being deleted"
     if spec.integrations:
         return "it is the source of a zero-ETL integration; delete that first"
     if spec.power == ClusterSpec.STOPPED:
@@ -71,6 +73,8 @@ def commit(request: VolumeCreatedRequest, entry: Entry, catalog: Catalog, builds
     snapshot = catalog.find(before.upgrade.snapshot)
     if snapshot is None or not is_created(snapshot):
         raise NotNow(f"the snapshot {before.upgrade.snapshot} is still being taken")
+    if snapshot.spec.origin.source_uid != before.uid:
+        raise Refused(f"{before.upgrade.snapshot} is not a snapshot of {before.name}")
     spec, now, target = deepcopy(before), now_ms(), before.upgrade.target
     major = majors.stored(majors.of_version(target.version))
     version = Configuration(major=major, build=target, fleet_installation=BUNDLED)

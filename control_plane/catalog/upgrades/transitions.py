@@ -22,6 +22,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from copy import deepcopy
 from dataclasses import dataclass
+from hashlib import sha256
 from typing import Final
 
 from boreal.client.capacity import add_instance
@@ -35,6 +36,8 @@ from control_plane.catalog.upgrades.choice import newest
 from control_plane.cluster.events import EventKind
 
 DEFAULT_TIMEOUT_S: Final = 300
+_CONVERSION_TIMEOUT_S: Final = 3600
+"""pg_upgrade is one step, and so is a fifth of the copy."""
 _MOST_FAILOVERS: Final = 3
 _KEPT_FAILURES: Final = 20
 _AT_REST: Final = {Upgrade.SCHEDULED, Upgrade.CHECKING}
@@ -85,7 +88,8 @@ class Step:
 
 def step_timeout_s(upgrade: Upgrade) -> int:
     """A short timeout does not hurry a rollback: one that is overdue restarts the writer too."""
-    timeout_s = upgrade.timeout_s or DEFAULT_TIMEOUT_S
+    converts = upgrade.stage == Upgrade.CONVERTING
+    timeout_s = upgrade.timeout_s or (_CONVERSION_TIMEOUT_S if converts else DEFAULT_TIMEOUT_S)
     return max(timeout_s, DEFAULT_TIMEOUT_S) if upgrade.stage == Upgrade.ROLLING_BACK else timeout_s
 
 
@@ -208,7 +212,7 @@ def _after_check(spec: ClusterSpec, problem: str | None) -> Step | None:
     if problem:
         return fail(spec, problem)
     if is_major(spec.upgrade):
-        suffix = f"{spec.upgrade.started_unix_ms // 1000 % 16**6:06x}"
+        suffix = sha256(f"{spec.uid} {spec.upgrade.started_unix_ms}".encode()).hexdigest()[:6]
         spec.upgrade.snapshot = f"preupgrade-{spec.name[:13].rstrip('-')}-{suffix}"
         return _enter(spec, Upgrade.CONVERTING, "stopping the writer")
     return _enter(spec, Upgrade.APPLYING, "the new build passed its check")

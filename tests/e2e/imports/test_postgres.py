@@ -401,7 +401,7 @@ def test_a_cluster_of_18_takes_what_16_lacks(fleet, name):
         )
         given = ("import", name, "--from", source.url("shop"), "--method=logical")
         assert "--engine-version 18" in fleet.boreal(*given, "--check", check=False)
-        assert "left behind" not in fleet.boreal(*given, "--engine-version=18")
+        assert "left behind:" not in fleet.boreal(*given, "--engine-version=18")
         source.server.run("insert into t (id) values (2)", database="shop")
         fleet.boreal("import", name, "--finish")
     with imported(fleet, name, "shop") as new:

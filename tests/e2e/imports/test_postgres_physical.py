@@ -130,8 +130,9 @@ def findings(fleet, name, url, *more):
 def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, name, major):
     with running_source(major, physical=True, wal_log_hints="on", max_connections="150") as source:
         server, version = source.server, f"--engine-version={major}"
-        if server.run("show data_checksums") == [("off",)]:
-            server.stop()
+        has_checksums = server.run("show data_checksums") == [("on",)]
+        server.stop()
+        if not has_checksums:
             server.engine.run("pg_checksums", "--enable", "--no-sync", f"--pgdata={server.data}")
         server.open_timeline()
         server.run("alter system set archive_command = 'false'", "create database shop")

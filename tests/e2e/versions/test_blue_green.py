@@ -39,7 +39,8 @@ def test_aws_switches_over_to_a_newer_version_with_other_parameters(fleet, rds, 
     rds.create_db_cluster_parameter_group(**group, DBParameterGroupFamily=family, Description="-")
     parameter = {"ParameterName": "work_mem", "ParameterValue": "7168", "ApplyMethod": "immediate"}
     rds.modify_db_cluster_parameter_group(**group, Parameters=[parameter])
-    shop.query("create table orders (id serial primary key); create table keyless (n int)")
+    shop.query("create table orders (id serial primary key); create table keyless (n varchar[])")
+    shop.query("create table notes (n json[]); alter table notes replica identity full")
     before = calls.available(rds, name)
     request = {
         "BlueGreenDeploymentName": "to-18",
@@ -47,9 +48,9 @@ def test_aws_switches_over_to_a_newer_version_with_other_parameters(fleet, rds, 
         "TargetEngineVersion": "18.1",
         "TargetDBClusterParameterGroupName": f"{name}-18",
     }
-    with pytest.raises(ClientError, match=r"primary key.*public.keyless"):
+    with pytest.raises(ClientError, match=r"primary key.*: (?=.*public.keyless)(?=.*public.notes)"):
         rds.create_blue_green_deployment(**request)
-    shop.query("alter table keyless replica identity full")
+    shop.query("alter table keyless replica identity full; drop table notes")
 
     with writing(shop) as ledger:
         made = rds.create_blue_green_deployment(**request)["BlueGreenDeployment"]

@@ -7,7 +7,7 @@ from botocore.exceptions import ClientError
 
 from boreal.rpc.generated.catalog_pb2 import Upgrade, UpgradeRequest
 from tests.e2e import rds as calls
-from tests.e2e.backups.helpers import await_restorable, cluster_of, time_text
+from tests.e2e.backups.helpers import await_restorable, cluster_of, now_us, time_text
 from tests.e2e.versions.helpers import changed, kill, major_of, writing
 from tests.support.waiting import until
 
@@ -80,11 +80,12 @@ def test_a_refusal_and_a_failure_leave_the_old_version_serving_and_say_why(fleet
 
     shop.query("drop table handlers")
     shop.boreal("add-reader")
+    before = now_us()
     with writing(shop):
         shop.boreal("upgrade", "--to=17", "--allow-major-version-upgrade")
     assert (major_of(shop, shop.reader_dsn), shop.query(_CONTENTS)) == (17, contents)
     assert "0  pages differ" in shop.boreal("verify")
-    assert "upgrade" in shop.boreal("backtrack", "--to=20 seconds ago", "--yes", check=False)
+    assert "upgrade" in shop.boreal("backtrack", f"--to={time_text(before)}", check=False)
     shop.boreal("failover")
     shop.boreal(*_UPGRADE)
     assert (major_of(shop), shop.query(_CONTENTS)) == (18, contents)

@@ -54,6 +54,7 @@ alter event trigger {NAME} enable always"""
 _UNPUBLISHED: Final = f"""select name from {limits.TABLES} and r.oid not in (
   select prrelid from pg_publication_rel join pg_publication p on p.oid = prpubid
   where pubname = '{NAME}')"""
+_OPEN: Final = "select count(*) from pg_database where datallowconn and datconnlimit <> -2"
 _SLOTS: Final = f"from pg_replication_slots where {_OURS('slot_name')}"
 _LAG: Final = f"""select count(*), coalesce(max(pg_current_wal_lsn() - confirmed_flush_lsn), 0)
   {_SLOTS} and wal_status <> 'lost'"""
@@ -208,7 +209,10 @@ class PostgresDeployment(Deployment):
         return response
 
     async def _blockers(self) -> list[str]:
-        reasons = await _complaints(await self._server.session(), limits.BLOCKERS)
+        session = await self._server.session()
+        reasons = await _complaints(session, limits.BLOCKERS)
+        if await _rows(session, _OPEN) != [(len(await catalog.open_databases(session)),)]:
+            reasons.append("rename the databases whose names are not UTF-8")
         if (await asyncio.to_thread(unlogged.find, self._pgdata)).has_content:
             reasons.append("unlogged tables are not replicated: truncate them, or SET LOGGED")
         return reasons

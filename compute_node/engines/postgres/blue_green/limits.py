@@ -13,13 +13,25 @@ from compute_node.engines.postgres.server.conversion_sql import FIRST_USER_OID
 
 TABLES: Final = f"({RELATIONS}) r where relkind = 'r' and relpersistence = 'p'"
 """What follows FROM."""
-HAS_IDENTITY: Final = f"""({HAS_KEY} or relreplident = 'f'
+_INCOMPARABLE: Final = """with recursive parts (type) as (
+    select t.oid from pg_type t where typrelid = r.oid
+    union select part from parts join pg_type t on t.oid = type, lateral (
+      select typbasetype where typtype = 'd' union all select typelem where typcategory = 'A'
+      union all select atttypid from pg_attribute where attrelid = typrelid and attnum > 0
+    ) p (part))
+  select from parts join pg_type t on t.oid = type where typtype = 'b' and typcategory <> 'A'
+  and not exists (select from pg_opclass join pg_am a on a.oid = opcmethod
+    where opcdefault and amname in ('btree', 'hash') and (opcintype = type or opcintype in (
+      select casttarget from pg_cast
+      where (castsource, castmethod, castcontext) = (type, 'b', 'i'))))"""
+"""The types in a row that have no equality, such as json. Green could not find such a row."""
+HAS_IDENTITY: Final = f"""({HAS_KEY} or relreplident = 'f' and not exists ({_INCOMPARABLE})
   and not exists (select from pg_attribute where attrelid = r.oid and attgenerated <> ''))"""
 """Without a replica identity, UPDATE and DELETE of a published table fail."""
 
 UNSUPPORTED: Final = {
     f"select name from {TABLES} and not {HAS_IDENTITY}": (
-        "give these tables a primary key, or REPLICA IDENTITY FULL"
+        "give these tables a primary key, or REPLICA IDENTITY FULL if their columns can be compared"
     ),
     f"select name from {TABLES} and relforcerowsecurity": (
         "logical replication cannot write to tables with FORCE ROW LEVEL SECURITY"
@@ -37,6 +49,10 @@ BLOCKERS: Final = {
         "drop the logical replication slots, which green would not have"
     ),
     "select subname::text from pg_subscription": "drop the subscriptions",
+    """select distinct backend_type from pg_stat_activity where datid is not null and backend_type
+      !~ '^(client backend|walsender|auto(vacuum|prewarm)|parallel|logical repl|boreal)'""": (
+        "stop the background workers, which could write after the clients have ended"
+    ),
     "select datname::text from pg_database where not datallowconn and datname <> 'template0'": (
         "allow connections to the databases"
     ),
