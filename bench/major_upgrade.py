@@ -101,6 +101,7 @@ def main(directory: Path, results: Path, **plan: Any) -> None:
     options = [f"--readers={plan['readers']}"]
     with command_errors(), fresh_cluster(directory, options) as (engine, boreal, metadata):
         load.fill(engine, boreal.target, plan["scale"], _LOAD_S)
+        query(boreal.target, "drop table pgbench_history")  # it has no key
         found = _measure(boreal, plan["to"], blue_green=plan["blue_green"])
         name = "blue-green" if plan["blue_green"] else "major-upgrade"
         path = write_result(results, name, {**metadata, "plan": plan, **found})
