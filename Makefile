@@ -50,7 +50,7 @@ ENGINE_OF = for _ in $$(seq 120); do $(REMOTE) clusters --json 2>/dev/null && br
 DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connection_string(*sys.argv[1:]))' \
       "$$($(call ENGINE_OF,$(1)))" 127.0.0.1 $(2) "$$(cat $(SECRETS)/master-password)"
 
-.PHONY: test test-all test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-zero-etl test-fleet test-packaging test-kubernetes
+.PHONY: test test-all test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-versions test-zero-etl test-fleet test-packaging test-kubernetes
 .PHONY: install setup constraints up down global-up global-down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
 .PHONY: compose-global-up compose-global-down
@@ -123,7 +123,7 @@ test-safety: setup ## durability and fencing, on both engines
 test-unit test-kubernetes test-packaging: setup  ## that suite
 	@$(PYTEST) tests/$(@:test-%=%) $(ARGS)
 
-test-backups test-fleet test-imports test-monitoring test-regions test-serverless test-zero-etl: setup
+test-backups test-fleet test-imports test-monitoring test-regions test-serverless test-versions test-zero-etl: setup
 	@$(PYTEST) tests/e2e/$(subst -,_,$(@:test-%=%)) $(ARGS)
 
 containers: setup  ## builds, runs, breaks and removes a cluster of containers
