@@ -18,6 +18,7 @@ import uvloop
 from aiohttp import web
 
 from aws_api import disk_encryption, services
+from aws_api.emulator import Emulator
 from aws_api.engines.interface import EngineParameters
 from aws_api.engines.mysql import MysqlParameters
 from aws_api.engines.postgres import PostgresParameters
@@ -81,6 +82,8 @@ class ServerConfig:
     """Whether `data_dir` is a local fleet's, which may have links to others."""
     strict: bool
     """AWS's defaults hold, whatever `boreal aws-env` chose."""
+    others: str = ""
+    """The emulator's URL, whatever `boreal aws-env` chose."""
     certificate: ssl.SSLContext | None = None
     """None: plain HTTP."""
 
@@ -97,6 +100,7 @@ async def run(config: ServerConfig, control: RemoteCluster, deployment: Deployme
                 clock=time.time,
                 peers=Peers(config.data_dir if config.is_local else None),
                 strict=lambda: config.strict or aws.is_strict(config.data_dir),
+                emulator=Emulator(lambda: config.others or aws.others(config.data_dir)),
             )
             if records.format < FORMAT:
                 await _migrate(context, config.data_dir)
@@ -221,6 +225,9 @@ _PORT = click.IntRange(1, 65535)
     help="Behave as AWS does: the Data API is off unless enabled, and does not coerce strings.",
 )
 @click.option(
+    "--others", default="", metavar="URL", help="An emulator of AWS's other services, such as moto."
+)
+@click.option(
     "--control",
     metavar="HOST:PORT",
     help="The control plane of a fleet in containers. The options below need it.",
@@ -259,6 +266,7 @@ def main(
     region: str,
     access_keys: Path | None,
     strict: bool,
+    others: str,
     control: str | None,
     writer: tuple[str, int] | None,
     readers: str | None,
@@ -284,6 +292,7 @@ def main(
         strict=strict,
     )
     try:
+        config = replace(config, others=others and aws.check_others(others))
         if control is None:
             uvloop.run(run(config, *_local(data_dir)))
             return

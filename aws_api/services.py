@@ -21,7 +21,7 @@ from aws_api.cloudwatch.collector import Collector as MetricCollector
 from aws_api.cloudwatch.service import CloudWatch
 from aws_api.cloudwatch.store import MetricStore
 from aws_api.data.api import DataApi
-from aws_api.iam import authorization, logins, principals
+from aws_api.iam import authorization, logins, principals, role_copies
 from aws_api.iam import service as iam
 from aws_api.iam.directory import Directory
 from aws_api.insights.collector import Collector
@@ -81,7 +81,9 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         stack.callback(log_store.close)
         notices = notifications.open_file(directory)
         stack.callback(notices.close)
-        outbox = Outbox(context.records, notices, context.clock, context.deployment.public_url)
+        outbox = Outbox(
+            context.records, notices, context.clock, context.deployment.public_url, context.emulator
+        )
         sns = Sns(context.records, outbox, context.region, context.clock)
         alarms = Monitor(context.records, notices, metrics, outbox, context.region)
         events = EventCollector(context, notices, outbox)
@@ -92,7 +94,9 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         stack.push_async_callback(statements.close)
         handlers: dict[str, Handler] = {
             "application-autoscaling": AutoScaling(context, scaler),
-            "iam": partial(_account_wide, context, iam.handle),
+            "iam": partial(
+                role_copies.copying, context, partial(_account_wide, context, iam.handle)
+            ),
             "logs": CloudWatchLogs(log_store, context.region),
             "monitoring": CloudWatch(
                 metrics, AlarmCalls(alarms, notices).operations, region=context.region

@@ -1,4 +1,4 @@
-"""The AWS-managed policies that Boreal has, reduced to the services that it serves."""
+"""The AWS-managed policies that Boreal has: of its own services, and of those beside it."""
 
 from __future__ import annotations
 
@@ -48,6 +48,9 @@ _READ_REDSHIFT: Final = (
     *("redshift-serverless:Get*", "redshift-serverless:List*"),
 )
 
+_WRITE_LOGS: Final = ("logs:CreateLogGroup", "logs:CreateLogStream", "logs:PutLogEvents")
+_SERVICE_ROLE: Final = "/service-role/"
+
 _POLICIES: Final = (
     _policy("AdministratorAccess", _allow("*")),
     _policy("PowerUserAccess", {"Effect": "Allow", "NotAction": "iam:*", "Resource": "*"}),
@@ -88,7 +91,7 @@ _POLICIES: Final = (
             *("logs:PutLogEvents", *_READ_LOG_STREAMS),
             on="arn:aws:logs:*:*:log-group:RDS*",
         ),
-        path="/service-role/",
+        path=_SERVICE_ROLE,
     ),
     _policy(
         "AmazonRedshiftFullAccess",
@@ -106,6 +109,26 @@ _POLICIES: Final = (
         "SecretsManagerReadWrite",
         _allow("secretsmanager:*", "rds:DescribeDBClusters", "rds:DescribeDBInstances"),
     ),
+    _policy("AWSLambdaBasicExecutionRole", _allow(*_WRITE_LOGS), path=_SERVICE_ROLE),
+    _policy(
+        "AWSLambdaVPCAccessExecutionRole",
+        _allow(*_WRITE_LOGS, "ec2:*NetworkInterface*"),
+        path=_SERVICE_ROLE,
+    ),
+    _policy(
+        "AWSLambdaSQSQueueExecutionRole",
+        _allow(*_WRITE_LOGS, "sqs:ReceiveMessage", "sqs:DeleteMessage", "sqs:Get*"),
+        path=_SERVICE_ROLE,
+    ),
+    _policy("AWSLambdaRole", _allow("lambda:InvokeFunction"), path=_SERVICE_ROLE),
+    _policy(
+        "AmazonECSTaskExecutionRolePolicy",
+        _allow(*_WRITE_LOGS[1:], "ecr:Get*", "ecr:BatchGet*", "ecr:BatchCheck*"),
+        path=_SERVICE_ROLE,
+    ),
+    _policy("AmazonS3FullAccess", _allow("s3:*")),
+    _policy("AmazonS3ReadOnlyAccess", _allow("s3:Get*", "s3:List*", "s3:Describe*")),
+    _policy("AmazonSQSFullAccess", _allow("sqs:*")),
     _policy("IAMFullAccess", _allow("iam:*")),
     _policy("IAMReadOnlyAccess", _allow(*_READ_IAM)),
 )

@@ -1,7 +1,8 @@
 """The policy language: parsing and evaluation. Pure.
 
 A document with an element that is not evaluated here is refused: ignoring a `Condition` would
-grant more than its author meant.
+grant more than its author meant. A statement about only the services of an emulator may have one,
+and then allows nothing here.
 """
 
 from __future__ import annotations
@@ -20,6 +21,11 @@ from aws_api.wire.errors import AwsError
 
 ROOT_ARN: Final = f"arn:aws:iam::{ACCOUNT}:root"
 ANYONE: Final = "*"
+SERVED: Final = frozenset(
+    {"application-autoscaling", "cloudwatch", "iam", "logs", "pi", "rds", "rds-data", "rds-db"}
+    | {"redshift", "redshift-data", "redshift-serverless", "secretsmanager", "sns", "sts"}
+)
+"""The prefixes of the actions that Boreal authorizes."""
 
 _VERSIONS: Final = ("2012-10-17", "2008-10-17")
 _COMMON: Final = ("Sid", "Effect", "Action", "NotAction", "Condition")
@@ -92,10 +98,9 @@ def size_of(document: str) -> int:
 @lru_cache(maxsize=_CACHED)
 def parse(document: str) -> Policy:
     """Parse the policy of a user, group, role or session. Raises AwsError."""
-    return tuple(
-        _statement(each, _resources(each))
-        for each in _statements(document, ("Resource", "NotResource"))
-    )
+    given = _statements(document, ("Resource", "NotResource"))
+    parsed = ((_statement(each, _resources(each)), each.get("Condition")) for each in given)
+    return tuple(each for each, condition in parsed if not (condition and each.allows))
 
 
 @lru_cache(maxsize=_CACHED)
@@ -132,12 +137,20 @@ def _statements(document: str, further_elements: Collection[str]) -> list[Mappin
     statements = given if isinstance(given, list) else [given]
     for each in statements:
         _check_elements(each, (*_COMMON, *further_elements), "A statement of this policy")
-        if each.get("Condition", {}) != {}:
+        if each.get("Condition", {}) != {} and not _is_for_emulator(each):
             raise malformed(
                 "Boreal does not evaluate Condition, and refuses it rather than ignore it. "
                 "Narrow the statement by its Action and Resource."
             )
     return statements
+
+
+def _is_for_emulator(statement: Mapping[str, Any]) -> bool:
+    if "Principal" in statement or not isinstance(statement["Condition"], dict):
+        return False
+    actions, negated = _either(statement, "Action")
+    services = {each.partition(":")[0].lower() for each in actions}
+    return not negated and services.isdisjoint({*SERVED, "*"})
 
 
 def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from aws_api import names
+from aws_api.emulator import Emulator
 from aws_api.engines.interface import EngineParameters, Login
 from aws_api.iam.directory import Directory
 from aws_api.rds import auto_upgrade, sizes
@@ -104,6 +105,7 @@ class RdsContext:
     warehouse: Warehouse = field(init=False)
     strict: Callable[[], bool] = lambda: False
     """Whether AWS's defaults hold. It can change between two calls."""
+    emulator: Emulator = field(default_factory=Emulator)
     watched: Inventory | None = None
     """The last listing of the catalog's watch. It outlasts an outage of the control plane."""
     retired_snapshots: set[str] = field(default_factory=set)

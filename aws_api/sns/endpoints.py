@@ -25,7 +25,9 @@ _REFUSED: Final = "link-local, multicast and instance metadata addresses are ref
 def check(protocol: str, endpoint: str) -> None:
     """Raise AwsError unless Subscribe may take these."""
     if protocol not in _PROTOCOLS:
-        raise invalid(f"Protocol: Boreal delivers by http and https only, not by {protocol[:40]}")
+        raise invalid(
+            f"Protocol: Boreal delivers by http, https and sqs only, not by {protocol[:40]}"
+        )
     if not endpoint.startswith(f"{protocol}://"):
         raise invalid("Endpoint must match the specified protocol")
     host = None

@@ -12,6 +12,7 @@ from aws_api.records import Records
 from aws_api.wire.errors import AwsError
 
 TOKEN_LIFETIME_S: Final = 2 * 86_400
+SQS: Final = "sqs"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,12 +37,12 @@ class Status(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subscription:
-    """An HTTP or HTTPS subscription."""
+    """A subscription by HTTP, HTTPS or SQS."""
 
     name: str
     """Its ARN: the topic's, and a random UUID."""
     endpoint: str
-    """It may contain a password."""
+    """A URL, which may contain a password, or a queue's ARN."""
     origin: str
     """The URL at which the Subscribe call reached the service."""
     status: str
@@ -58,8 +59,8 @@ class Subscription:
 
     @property
     def protocol(self) -> str:
-        """`http` or `https`."""
-        return self.endpoint.partition(":")[0]
+        """`http`, `https` or `sqs`."""
+        return self.endpoint.removeprefix("arn:aws:").partition(":")[0]
 
     @property
     def is_raw(self) -> bool:

@@ -13,12 +13,13 @@ from typing import Final, NoReturn
 
 import aiohttp
 
+from aws_api.emulator import Emulator, EmulatorRefusal
 from aws_api.records import Records
-from aws_api.sns import delivery_policy, endpoints, messages, queues, signing
+from aws_api.sns import delivery_policy, endpoints, messages, queues, signing, sqs
 from aws_api.sns.messages import Message
-from aws_api.sns.model import Status, Subscription, Topic
+from aws_api.sns.model import SQS, Status, Subscription, Topic
 from aws_api.sqlite_file import SqliteFile
-from boreal.errors import NotNow
+from boreal.errors import NotNow, Unreachable
 from boreal.observability import logs
 
 _TIMEOUT_S: Final = 15.0
@@ -42,9 +43,15 @@ class Outbox:
     """
 
     def __init__(
-        self, records: Records, file: SqliteFile, clock: Callable[[], float], url: str = ""
+        self,
+        records: Records,
+        file: SqliteFile,
+        clock: Callable[[], float],
+        url: str = "",
+        emulator: Emulator | None = None,
     ) -> None:
         """`url` is the service's in messages; by default that of each Subscribe call."""
+        self.emulator = emulator or Emulator()
         self._records = records
         self._file = file
         self._clock = clock
@@ -150,11 +157,23 @@ class Outbox:
                 signer=signer,
                 version=topic.attributes.get("SignatureVersion", "1"),
             )
-            headers = messages.headers(delivery.message, subscription)
-            headers["Content-Type"] = policy.content_type
-            failure = await _post(session, subscription.endpoint, headers, body)
+            if subscription.protocol == SQS:
+                failure = await self._enqueue(subscription, delivery.message, body)
+            else:
+                headers = messages.headers(delivery.message, subscription)
+                headers["Content-Type"] = policy.content_type
+                failure = await _post(session, subscription.endpoint, headers, body)
             await self._store(self._outcome(name, delivery, policy, failure))
             await asyncio.sleep(policy.interval_s)
+
+    async def _enqueue(
+        self, subscription: Subscription, message: Message, body: bytes
+    ) -> _Failure | None:
+        try:
+            await sqs.send(self.emulator, subscription, message, body.decode())
+        except (EmulatorRefusal, Unreachable) as error:
+            return _Failure(why=error.message, retryable=isinstance(error, Unreachable))
+        return None
 
     def _outcome(
         self,

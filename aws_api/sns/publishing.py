@@ -64,7 +64,7 @@ def _by_protocol(structure: str, text: str) -> dict[str, str]:
         raise invalid("MessageStructure must be json")
     try:
         given = json.loads(text)
-        texts = {key: given[key] for key in ("default", "http", "https") if key in given}
+        texts = {key: given[key] for key in ("default", "http", "https", "sqs") if key in given}
         "".join(texts.values()).encode()  # only strings, and no lone surrogates
     except (ValueError, TypeError, RecursionError):
         raise invalid("Message Structure - the message is not a JSON object of strings") from None

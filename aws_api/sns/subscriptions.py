@@ -12,8 +12,8 @@ from uuid import uuid4
 from aws_api.names import ACCOUNT
 from aws_api.paging import page
 from aws_api.records import Records
-from aws_api.sns import attributes, delivery_policy, endpoints, messages
-from aws_api.sns.model import TOKEN_LIFETIME_S, Status, Subscription, find_topic, invalid
+from aws_api.sns import attributes, delivery_policy, endpoints, messages, sqs
+from aws_api.sns.model import SQS, TOKEN_LIFETIME_S, Status, Subscription, find_topic, invalid
 from aws_api.sns.outbox import Outbox
 from aws_api.wire.errors import AwsError
 
@@ -54,7 +54,10 @@ class Subscriptions:
         """Subscribe. Repeating it before the confirmation sends the request again."""
         topic = find_topic(self._records, parameters["TopicArn"]).name
         endpoint = parameters.get("Endpoint", "")
-        endpoints.check(parameters["Protocol"], endpoint)
+        if parameters["Protocol"] == SQS:
+            sqs.check(self._outbox.emulator, endpoint)
+        else:
+            endpoints.check(parameters["Protocol"], endpoint)
         if not origin.isascii():  # it goes into every message, and may not even be UTF-8
             raise invalid("The Host header must be ASCII")
         given = attributes.changed(attributes.SUBSCRIPTION, {}, parameters.get("Attributes", {}))
@@ -75,6 +78,9 @@ class Subscriptions:
             token_expires_at=self._clock() + TOKEN_LIFETIME_S,
             attributes=given,
         )
+        if new.protocol == SQS:  # as on AWS, a queue needs no confirmation
+            self._records.put(replace(new, status=Status.CONFIRMED, authenticated=True))
+            return {"SubscriptionArn": new.name}
         await self._send_token(messages.SUBSCRIBED, new)
         shown = new.name if parameters.get("ReturnSubscriptionArn") else "pending confirmation"
         return {"SubscriptionArn": shown}

@@ -165,7 +165,8 @@ class _Dispatcher:
             raise AwsError(
                 "UnsupportedOperation",
                 f"Boreal does not serve {name[:40]}. Send its calls to AWS or to an emulator, with "
-                f"--endpoint-url or {variable}. This endpoint serves {', '.join(self._services)}.",
+                f"--endpoint-url or {variable}; `boreal aws-env --others URL` does that for all. "
+                f"This endpoint serves {', '.join(self._services)}.",
             )
 
 

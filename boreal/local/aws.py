@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import secrets
 import shlex
 import string
@@ -35,6 +36,13 @@ PORTS_SOCKET: Final = "ports.sock"
 """Where they get its listening sockets."""
 _SERVICE: Final = "service.json"
 _STRICT: Final = "strict"
+_OTHERS: Final = "others"
+_EMULATOR_URL: Final = re.compile(r"https?://([\w.-]+|\[[0-9a-f:]+\])(:[0-9]{1,5})?", re.ASCII)
+SERVICE_IDS: Final = (
+    *("APPLICATION_AUTO_SCALING", "CLOUDWATCH", "CLOUDWATCH_LOGS", "IAM", "PI", "RDS", "RDS_DATA"),
+    *("REDSHIFT", "REDSHIFT_DATA", "REDSHIFT_SERVERLESS", "SECRETS_MANAGER", "SNS", "STS"),
+)
+"""Boreal's services, as the SDKs name them in AWS_ENDPOINT_URL_*."""
 KEYS: Final = "access-keys.json"
 """The file of key pairs: `{"ACCESSKEYID": "secret"}`."""
 _LETTERS: Final = string.ascii_uppercase + "234567"
@@ -64,6 +72,12 @@ def environment(
         "AWS_REGION": region,
         "AWS_DEFAULT_REGION": region,
     }
+
+
+def beside(variables: Mapping[str, str], emulator: str) -> dict[str, str]:
+    """These variables, changed so that only Boreal's own services go to Boreal."""
+    own = {f"AWS_ENDPOINT_URL_{each}": variables["AWS_ENDPOINT_URL"] for each in SERVICE_IDS}
+    return {**variables, "AWS_ENDPOINT_URL": emulator, **own}
 
 
 def exports(variables: Mapping[str, str]) -> str:
@@ -105,6 +119,26 @@ def set_strict(fleet: Path, *, strict: bool) -> None:
     elif marker.exists():
         marker.unlink(missing_ok=True)
         sync_directory(marker.parent)
+
+
+def check_others(url: str) -> str:
+    """An emulator's URL in its stored form. BadUsage."""
+    if not _EMULATOR_URL.fullmatch(url := url.removesuffix("/")):
+        raise BadUsage("--others takes a URL with only a host and a port: http://127.0.0.1:5000")
+    return url
+
+
+def others(fleet: Path) -> str:
+    """The URL of the emulator that has AWS's other services; empty if there is none."""
+    try:
+        return (fleet / NAME / _OTHERS).read_text().strip()
+    except FileNotFoundError:
+        return ""
+
+
+def set_others(fleet: Path, url: str) -> None:
+    """Choose the emulator, or none. A running service uses it from its next call on."""
+    write_atomic(fleet / NAME / _OTHERS, url)
 
 
 def find(fleet: Path) -> AwsService | None:
@@ -170,6 +204,10 @@ def configure(config: ClusterConfig, *, runs: bool) -> AwsService:
     if found is None and any(is_strict(each.fleet.directory) for each in linked(fleet).values()):
         make_directory(fleet / NAME, 0o700)
         set_strict(fleet, strict=True)
+    emulators = (others(each.fleet.directory) for each in linked(fleet).values())
+    if found is None and (url := next(filter(None, emulators), "")):
+        make_directory(fleet / NAME, 0o700)
+        set_others(fleet, url)
     configure_as(fleet, free_ports(1)[0], None)
     made = find(config.fleet.directory)
     if made is None:

@@ -33,7 +33,13 @@ _FIXED_ENDPOINT = (
     help="Behave as AWS does: the Data API is off unless enabled, and does not coerce strings. "
     "Holds for all clients until --no-strict.",
 )
-def aws_env(data_dir: Path, strict: bool | None) -> None:
+@click.option(
+    "--others",
+    metavar="URL",
+    help="Send the services that Boreal lacks to this emulator, such as moto or LocalStack. It "
+    "also gets IAM's roles, and SNS's messages for SQS. Holds until --others ''.",
+)
+def aws_env(data_dir: Path, strict: bool | None, others: str | None) -> None:
     """Print what has AWS's command line and SDKs talk to this cluster: eval "$(boreal aws-env)".
 
     The first call starts the service; from then on `boreal up` does. The same variables serve the
@@ -42,21 +48,27 @@ def aws_env(data_dir: Path, strict: bool | None) -> None:
     from boreal.local.command_lines import control_plane_runs
     from boreal_cli.aws import serve
 
+    others = others and aws.check_others(others)
     config = cluster.load(data_dir)
     if not control_plane_runs(config):
         raise BadUsage(f"the cluster in {data_dir} is down; `boreal up` starts it")
     service = serve(config)
-    if strict is not None:
-        for each in (config, *aws.linked(config.fleet.directory).values()):
-            if aws.port_of(each.fleet.directory):
-                aws.set_strict(each.fleet.directory, strict=strict)
+    linked = (each.fleet.directory for each in aws.linked(config.fleet.directory).values())
+    for fleet in filter(aws.port_of, (config.fleet.directory, *linked)):
+        if strict is not None:
+            aws.set_strict(fleet, strict=strict)
+        if others is not None:
+            aws.set_others(fleet, others)
     is_strict = aws.is_strict(config.fleet.directory)
     # Only for people: scripts often evaluate both streams.
     if (is_strict or strict is not None) and sys.stderr.isatty():
         click.echo(_STRICT if is_strict else _LENIENT, err=True)
     if sys.stderr.isatty() and _FIXED_ENDPOINT_REGION in {config.fleet.region, *config.fleet.links}:
         click.echo(_FIXED_ENDPOINT, err=True)
-    click.echo(aws.exports(service.environment(config.fleet.region)), nl=False)
+    variables = service.environment(config.fleet.region)
+    if emulator := aws.others(config.fleet.directory):
+        variables = aws.beside(variables, emulator)
+    click.echo(aws.exports(variables), nl=False)
 
 
 @click.command("aws-keys")
