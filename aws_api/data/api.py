@@ -4,22 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, TypeVar
 
-import psycopg
-
-from aws_api.data.binding import Query, bind
 from aws_api.data.deadline import Deadline
-from aws_api.data.errors import database_error
-from aws_api.data.execution import Response, run_batch, run_statement
+from aws_api.data.interface import Call, Response, Session, SqlParameters, Target
 from aws_api.data.limits import Limits
-from aws_api.data.parameters import parse
-from aws_api.data.pool import Pool, Target
-from aws_api.data.session import Session
+from aws_api.data.pool import Pool
 from aws_api.data.transactions import EndReason, Transaction, Transactions
-from aws_api.data.values import values_by_name
 from aws_api.wire.errors import AwsError
 
 _T = TypeVar("_T")
@@ -71,9 +64,9 @@ class DataApi:
             case "BeginTransaction":
                 return await self._begin(parameters)
             case "CommitTransaction":
-                return await self._end(parameters, b"COMMIT")
+                return await self._end(parameters, commit=True)
             case "RollbackTransaction":
-                return await self._end(parameters, b"ROLLBACK")
+                return await self._end(parameters, commit=False)
         message = f"The {operation} operation isn't supported."
         raise AwsError("BadRequestException", message)
 
@@ -97,38 +90,34 @@ class DataApi:
             await pool.close_idle()
 
     async def _execute(self, parameters: Mapping[str, Any]) -> Response:
-        (query,) = self._queries(parameters, [parameters.get("parameters") or ()])
-        return await self._in_session(
-            parameters, lambda session: run_statement(session, query, parameters, self._limits)
-        )
+        call = self._call(parameters, [parameters.get("parameters") or ()])
+        return await self._in_session(parameters, lambda session: session.execute(call))
 
     async def _execute_batch(self, parameters: Mapping[str, Any]) -> Response:
-        queries = self._queries(parameters, parameters.get("parameterSets") or ())
-        return await self._in_session(parameters, lambda session: run_batch(session, queries))
+        call = self._call(parameters, parameters.get("parameterSets") or ())
+        return await self._in_session(parameters, lambda session: session.execute_batch(call))
 
     async def _begin(self, parameters: Mapping[str, Any]) -> Response:
         pool = await self._pool(parameters)
         session = await pool.acquire()
         try:
-            await self._deadline.run(session, session.command(b"BEGIN"))
-        except BaseException as error:
+            await self._deadline.run(session, session.begin())
+        except BaseException:
             await pool.release(session)
-            if isinstance(error, psycopg.Error):
-                raise database_error(error) from error
             raise
         resource_arn, secret_arn = parameters["resourceArn"], parameters["secretArn"]
         return {"transactionId": self._transactions.add(resource_arn, secret_arn, session, pool)}
 
-    async def _end(self, parameters: Mapping[str, Any], command: bytes) -> Response:
+    async def _end(self, parameters: Mapping[str, Any], *, commit: bool) -> Response:
         transaction = await self._acquired(parameters)
         session = transaction.session
         # COMMIT of an aborted transaction rolls back. AWS still answers "Transaction Committed";
         # Boreal does not report success for data that is not there.
-        commits = command == b"COMMIT" and not session.is_aborted
+        commits = commit and not session.is_aborted
         await self._deadline.run(
             session,
             _job(
-                session.command(command),
+                session.end(commit=commit),
                 lambda: self._transactions.end(transaction, EndReason.ENDED),
             ),
         )
@@ -172,10 +161,7 @@ class DataApi:
             parameters["resourceArn"], parameters["secretArn"], parameters.get("database") or ""
         )
 
-    def _queries(
-        self, parameters: Mapping[str, Any], sets: Iterable[Iterable[Mapping[str, Any]]]
-    ) -> list[Query]:
-        """Bind the request's statement to each set of parameters."""
+    def _call(self, parameters: Mapping[str, Any], sets: Sequence[SqlParameters]) -> Call:
         sql: str = parameters["sql"]
         limit = self._limits.sql_characters
         if len(sql) > limit:
@@ -183,10 +169,9 @@ class DataApi:
             raise AwsError("ValidationException", message, status=400)
         if not sql.strip():
             raise AwsError("ValidationException", "SQL is empty", status=400)
-        strict = self._strict()
-        values = [values_by_name(each, strict=strict) for each in sets]
-        statement = parse(sql, given={name for each in values for name in each})
-        return [bind(statement, each) for each in values]
+        return Call(
+            sql=sql, sets=sets, request=parameters, limits=self._limits, strict=self._strict()
+        )
 
     async def _sweep_forever(self) -> None:
         while True:
@@ -198,7 +183,5 @@ async def _job(work: Awaitable[_T], release: Callable[[], Awaitable[None]]) -> _
     """Run `work`, and always release its session."""
     try:
         return await work
-    except psycopg.Error as error:
-        raise database_error(error) from error
     finally:
         await release()

@@ -6,14 +6,14 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
-from aws_api.data.session import Session
+from aws_api.data.interface import Session
 from aws_api.wire.errors import AwsError
 
 _T = TypeVar("_T")
 _CANCEL_S = 5
-"""Time that PostgreSQL gets to cancel a statement before its session is abandoned."""
+"""Time that the server gets to cancel a statement before its session is abandoned."""
 _REPEAT_S = 1
-"""Between cancel requests. PostgreSQL ignores one that arrives before the statement has begun."""
+"""Between cancel requests. A server ignores one that arrives before the statement has begun."""
 
 
 class Deadline:

@@ -4,22 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass, field
 
-import psycopg
-
-from aws_api.data.errors import unreachable
+from aws_api.data.interface import Session, Target
 from aws_api.data.limits import Limits
-from aws_api.data.session import Session
 from aws_api.wire.errors import AwsError
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Target:
-    """A database and user. `dsn` includes the password; `name` is for messages."""
-
-    dsn: str = field(repr=False)
-    name: str
 
 
 class Pool:
@@ -52,11 +40,9 @@ class Pool:
             self._acquired -= 1
             raise
         try:
-            return await self._reuse_idle() or await Session.connect(self._target.dsn)
-        except BaseException as error:
+            return await self._reuse_idle() or await self._target.connect()
+        except BaseException:
             self._free_slot()
-            if isinstance(error, psycopg.Error):
-                raise unreachable(error) from error
             raise
 
     async def release(self, session: Session) -> None:

@@ -11,7 +11,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from aws_api.data.arrays import parse_array
-from aws_api.data.columns import NUMERIC, ColumnType, Member
+from aws_api.data.column_type import JDBC_DECIMAL, JDBC_NUMERIC, ColumnType, Member
+from aws_api.data.interface import Call, Response
 from aws_api.wire.errors import AwsError
 
 Field = dict[str, Any]
@@ -36,6 +37,23 @@ class ResultFormat:
             decimals_as_numbers=options.get("decimalReturnType") == "DOUBLE_OR_LONG",
             as_json=parameters.get("formatRecordsAs") == "JSON",
         )
+
+
+def with_rows(
+    rows: Sequence[Row], labels: Sequence[str], types: Sequence[ColumnType], call: Call
+) -> Response:
+    """The response of ExecuteStatement, without metadata. Raises AwsError."""
+    result_format = ResultFormat.of(call.request)
+    if result_format.as_json:
+        text = formatted_records(rows, labels, types, result_format, call.limits.formatted_bytes)
+        return {"numberOfRecordsUpdated": 0, "formattedRecords": text}
+    return {"numberOfRecordsUpdated": 0, "records": records(rows, types, result_format)}
+
+
+def wants_metadata(call: Call) -> bool:
+    """Whether the response has `columnMetadata`."""
+    as_json = ResultFormat.of(call.request).as_json
+    return bool(call.request.get("includeResultMetadata")) and not as_json
 
 
 def records(
@@ -80,7 +98,7 @@ def _reader(column_type: ColumnType, result_format: ResultFormat) -> Callable[[s
         return lambda text: {
             "arrayValue": _array_value(parse_array(text, element.read), element.member)
         }
-    if column_type is NUMERIC and result_format.decimals_as_numbers:
+    if column_type.jdbc in {JDBC_NUMERIC, JDBC_DECIMAL} and result_format.decimals_as_numbers:
         return lambda text: _number(text, result_format)
     wanted = _converted(column_type, result_format)
     return lambda text: {wanted.member.single: wanted.read(text)}

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum
 
+from aws_api.data.interface import Session
 from aws_api.data.limits import Limits
 from aws_api.data.pool import Pool
-from aws_api.data.session import Session
 from aws_api.wire.errors import AwsError
 
 _REMEMBERED = 1000

@@ -83,7 +83,6 @@ class Engine:
     log_types: tuple[str, ...]
     """Those that can be exported to CloudWatch Logs."""
     dump_tool: str
-    has_data_api: bool
     usernames: re.Pattern[str]
     reserved_usernames: re.Pattern[str]
     check_database: Callable[[str], None]

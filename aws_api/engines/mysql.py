@@ -146,7 +146,6 @@ ENGINE: Final = Engine(
     log_file="error/mysql-error-running.log",
     log_types=("error", "general", "slowquery"),
     dump_tool="mysqldump",
-    has_data_api=False,
     usernames=re.compile(r"[A-Za-z]\w{0,31}", re.ASCII),
     reserved_usernames=re.compile(r"(?i)(rds|boreal_).*"),
     check_database=_check_database,

@@ -220,7 +220,6 @@ ENGINE: Final = Engine(
     log_file="error/postgresql.log",
     log_types=("postgresql",),
     dump_tool="pg_dump",
-    has_data_api=True,
     usernames=re.compile(r"[^\W\d_]\w{0,62}"),
     reserved_usernames=re.compile(r"(?i:rdsadmin|boreal_admin|admin|public|user|none)|(pg_|rds).*"),
     check_database=lambda _: None,  # a quoted identifier can be any text

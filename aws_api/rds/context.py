@@ -326,7 +326,7 @@ class RdsContext:
     def has_data_api(self, cluster: Cluster) -> bool:
         """Whether the Data API is enabled: as the user chose, else unless in strict mode."""
         enabled = bool(cluster.options.get("HttpEndpointEnabled", not self.strict()))
-        return enabled and cluster.engine.has_data_api and not cluster.is_internal
+        return enabled and not cluster.is_internal
 
     def login(self, cluster: Cluster) -> Login:
         """The service's connection to the writer, as the user `boreal`."""

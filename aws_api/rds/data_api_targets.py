@@ -6,14 +6,17 @@ from contextlib import suppress
 from dataclasses import replace
 
 from aws_api import names
-from aws_api.data.pool import Target
+from aws_api.data.interface import Target
+from aws_api.data.mysql.target import MysqlTarget
+from aws_api.data.postgres.target import PostgresTarget
 from aws_api.engines import postgres
 from aws_api.rds import master_user
 from aws_api.rds.context import RdsContext
-from aws_api.rds.refusals import require_data_api, require_own_region, require_primary
+from aws_api.rds.refusals import require_own_region, require_primary
 from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Inventory
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
+from boreal.engines import MYSQL
 from boreal.errors import BorealError
 from boreal.names import DATABASE
 
@@ -31,9 +34,11 @@ async def target(context: RdsContext, resource_arn: str, secret_arn: str, databa
         stored = store.credentials(context.records, secret_arn)
     except AwsError as error:
         raise AwsError("SecretsErrorException", error.message) from error
-    name = database or cluster.database or DATABASE
     login = replace(login, user=stored["username"], password=stored["password"])
-    return Target(dsn=postgres.dsn(login, name), name=name)
+    name = database or cluster.database
+    if cluster.engine.catalog_name == MYSQL:
+        return MysqlTarget(login=login, name=name)
+    return PostgresTarget(dsn=postgres.dsn(login, name or DATABASE), name=name or DATABASE)
 
 
 async def _cluster(context: RdsContext, arn: str) -> Cluster:
@@ -48,7 +53,6 @@ def _checked(context: RdsContext, inventory: Inventory, arn: str) -> Cluster:
     cluster = inventory.clusters.get(names.plain(arn))
     if cluster is None or not arn.startswith("arn:"):
         raise AwsError("BadRequestException", f"HttpEndpoint is not found for {arn}")
-    require_data_api(cluster.engine, "HttpEndpointNotEnabledException")
     if not context.has_data_api(cluster):
         raise AwsError(
             "HttpEndpointNotEnabledException",

@@ -10,7 +10,7 @@ from aws_api.rds import describe, master_user, options, restore_windows
 from aws_api.rds.attributes import Transition, set_fields, set_options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
-from aws_api.rds.refusals import require_data_api, require_primary, require_runtime
+from aws_api.rds.refusals import require_primary, require_runtime
 from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster
 from aws_api.records import Backtrack
 from aws_api.wire.errors import AwsError
@@ -98,8 +98,6 @@ def _check_no_member(cluster: Cluster, done: str) -> None:
 async def set_http_endpoint(context: RdsContext, parameters: Parameters, *, on: bool) -> Result:
     """EnableHttpEndpoint and DisableHttpEndpoint."""
     cluster = await context.cluster(parameters["ResourceArn"])
-    if on:
-        require_data_api(cluster.engine, "InvalidResourceStateFault")
     await context.update(cluster, lambda spec: set_options(spec, {"HttpEndpointEnabled": on}))
     return {"ResourceArn": parameters["ResourceArn"], "HttpEndpointEnabled": on}
 

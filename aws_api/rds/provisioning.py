@@ -22,7 +22,7 @@ from aws_api.rds.attributes import (
 )
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.parameter_groups import CLUSTER, apply_first_group, check_group, family_of_group
-from aws_api.rds.refusals import require_data_api, require_monitoring_role, require_runtime
+from aws_api.rds.refusals import require_monitoring_role, require_runtime
 from aws_api.rds.resources import Cluster, Database, Inventory, key_of, taken_of
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
@@ -50,8 +50,6 @@ def check_options(context: RdsContext, engine: Engine, given: Mapping[str, Any])
     family = engine.family_of(given["EngineVersion"])
     if given.get("KmsKeyId") and not given.get("StorageEncrypted"):
         raise AwsError("InvalidParameterCombination", "KmsKeyId requires StorageEncrypted.")
-    if given.get("HttpEndpointEnabled"):
-        require_data_api(engine, "InvalidParameterCombination")
     if options.CLUSTER_GROUP in given:
         check_group(context, CLUSTER, given[options.CLUSTER_GROUP], family)
 

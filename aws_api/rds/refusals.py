@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final
 
-from aws_api.engines.interface import Engine
 from aws_api.iam.identities import is_trusted_service
 from aws_api.rds import monitoring
 from aws_api.rds.context import RdsContext
@@ -93,13 +92,3 @@ def require_own_region(context: RdsContext, arn: str, code: str) -> None:
     if region := context.linked_region_of(arn):
         message = f"{arn[:300]} is not in {context.region}. Call with --region {region}."
         raise AwsError(code, message)
-
-
-def require_data_api(engine: Engine, code: str) -> None:
-    """Raise AwsError of that code if the Data API does not serve the engine."""
-    if not engine.has_data_api:
-        raise AwsError(
-            code,
-            f"Boreal's Data API does not support {engine.name}. Connect to the cluster's endpoint "
-            f"with a {engine.product} driver.",
-        )

@@ -14,9 +14,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from aws_api.data.binding import bind
-from aws_api.data.parameters import parse
-from aws_api.data.values import values_by_name
+from aws_api.data.postgres.binding import bind
+from aws_api.data.postgres.parameters import parse
+from aws_api.data.postgres.values import values_by_name
 from aws_api.wire.errors import AwsError
 from tests.support.stock_postgres import stock_postgres
 

@@ -1,4 +1,4 @@
-"""A client of the Data API in front of a real PostgreSQL, shared by its tests."""
+"""A client of the Data API in front of a real server, shared by its tests."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from aws_api.data.api import DataApi
 from aws_api.data.limits import Limits
-from aws_api.data.pool import Target
+from aws_api.data.postgres.target import PostgresTarget
 from aws_api.wire import responses
 from aws_api.wire.errors import AwsError
 from aws_api.wire.model import service
@@ -79,12 +79,12 @@ async def data_client(
 ) -> AsyncIterator[DataClient]:
     """An API of its own, closed at the end. A database `nowhere` leads to no server."""
 
-    async def databases(resource_arn: str, secret_arn: str, database: str) -> Target:
+    async def databases(resource_arn: str, secret_arn: str, database: str) -> PostgresTarget:
         if resource_arn == "arn:unknown":
             raise AwsError("HttpEndpointNotEnabledException", f"not enabled for {resource_arn}")
         host = "/nowhere" if database == "nowhere" else server.socket_directory
         dsn = f"host={host} port=5432 user=postgres dbname={database or 'postgres'}"
-        return Target(dsn=dsn, name=secret_arn)
+        return PostgresTarget(dsn=dsn, name=secret_arn)
 
     clock = Clock()
     api = DataApi(databases, limits=Limits(**limits), clock=clock, strict=lambda: strict)

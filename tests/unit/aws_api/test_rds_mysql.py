@@ -5,11 +5,8 @@ Method: its handlers on an in-memory catalog.
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 
-from aws_api.rds.data_api_targets import target
 from aws_api.wire.errors import AwsError
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 
@@ -60,7 +57,6 @@ def test_a_version_is_reported_as_given(rds, asked, family):
         ({"MasterUsername": "o'neil"}, "not valid"),
         ({"DatabaseName": "MySQL"}, "reserved word"),
         ({"DatabaseName": "a`b"}, "must begin with a letter"),
-        ({"EnableHttpEndpoint": True}, "Data API does not support aurora-mysql"),
         ({"DBClusterParameterGroupName": "default.aurora-postgresql16"}, "Family aurora-mysql8.4"),
     ],
 )
@@ -153,15 +149,6 @@ def test_another_front_ends_cluster_shows_its_engine(rds):
         (found,) = rds("DescribeDBClusters", Filters=filters)["DBClusters"]
         assert (found["DBClusterIdentifier"], found["EngineVersion"]) == (name, version)
     assert rds.instances()["shop-db-1"]["Engine"] == "aurora-mysql"
-
-
-def test_the_data_api_is_refused(rds):
-    arn = rds.create("app", **MYSQL)["DBClusterArn"]
-    assert not rds.cluster("app")["HttpEndpointEnabled"]
-    reason = "Data API does not support aurora-mysql"
-    assert reason in rds.refusal("EnableHttpEndpoint", ResourceArn=arn).message
-    with pytest.raises(AwsError, match=reason):
-        asyncio.run(target(rds.context, arn, "any secret", ""))
 
 
 def test_versions_and_classes_are_offered(rds):

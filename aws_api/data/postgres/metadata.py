@@ -6,16 +6,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from aws_api.data.columns import (
+from aws_api.data.column_type import ColumnType, Member, unsupported
+from aws_api.data.postgres.columns import (
     BUILT_IN,
     NUMERIC,
-    ColumnType,
-    Member,
     array_of,
     from_catalog,
-    unsupported,
 )
-from aws_api.data.session import Column, Session
+from aws_api.data.postgres.connection import Column, Connection
 
 _TYPES = b"""
 SELECT t.oid, t.typname, t.typtype, e.oid, e.typname, e.typtype
@@ -49,7 +47,7 @@ class Origin:
     is_auto_increment: bool = False
 
 
-async def types_of(session: Session, columns: Sequence[Column]) -> list[ColumnType]:
+async def types_of(session: Connection, columns: Sequence[Column]) -> list[ColumnType]:
     """Return each column's type. Raises UnsupportedResultException for an unsupported one."""
     others = {column.type_oid for column in columns} - BUILT_IN.keys()
     known = dict(BUILT_IN)
@@ -73,7 +71,7 @@ def _looked_up(
 
 
 async def describe(
-    session: Session, columns: Sequence[Column], types: Sequence[ColumnType]
+    session: Connection, columns: Sequence[Column], types: Sequence[ColumnType]
 ) -> list[dict[str, Any]]:
     """Build the response member `columnMetadata`."""
     origins = await _origins(session, {column.table_oid for column in columns} - {0})
@@ -85,7 +83,7 @@ async def describe(
     ]
 
 
-async def _origins(session: Session, tables: set[int]) -> dict[tuple[int, int], Origin]:
+async def _origins(session: Connection, tables: set[int]) -> dict[tuple[int, int], Origin]:
     if not tables:
         return {}
     found = {}

@@ -12,9 +12,9 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from aws_api.data.parameters import Statement
-from aws_api.data.values import TEXT, UNKNOWN, Value, encoded
-from aws_api.wire.errors import AwsError
+from aws_api.data import arguments
+from aws_api.data.postgres.parameters import Statement
+from aws_api.data.postgres.values import TEXT, UNKNOWN, Value, encoded
 
 _UNDETERMINED = "42P18"  # could not determine data type of parameter $2
 _INCONSISTENT = "42P08"  # inconsistent types deduced for parameter $1
@@ -94,7 +94,7 @@ def bind(statement: Statement, values: Mapping[str, Value]) -> Query:
     """
     order = dict.fromkeys(statement.names)
     if missing := next((name for name in order if name not in values), None):
-        raise AwsError("BadRequestException", f"Cannot find parameter: {missing}")
+        raise arguments.missing(missing)
     numbers = {name: number for number, name in enumerate(order, 1)}
     return Query(
         statement=statement,

@@ -10,47 +10,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
 from datetime import UTC, datetime
-from enum import Enum
-from typing import Any
 
 from psycopg.pq import Escaping
 
-from aws_api.wire.errors import AwsError
-
-
-class Member(Enum):
-    """The members of the API's `Field` and `ArrayValue` that hold a type's values."""
-
-    BOOLEAN = ("booleanValue", "booleanValues")
-    LONG = ("longValue", "longValues")
-    DOUBLE = ("doubleValue", "doubleValues")
-    STRING = ("stringValue", "stringValues")
-    BLOB = ("blobValue", "")
-
-    def __init__(self, single: str, several: str) -> None:
-        self.single = single
-        self.several = several
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ColumnType:
-    """A result type as PostgreSQL's JDBC driver describes it, which is what AWS reports.
-
-    `jdbc` is a constant of java.sql.Types. Only arrays have an `element`.
-    """
-
-    name: str
-    jdbc: int
-    member: Member = Member.STRING
-    read: Callable[[str], Any] = str
-    element: ColumnType | None = None
-    precision: int = 2**31 - 1
-    scale: int = 0
-    is_signed: bool = False
-    is_case_sensitive: bool = True
-
+from aws_api.data.column_type import JDBC_NUMERIC, ColumnType, Member, unsupported
 
 JDBC_VARCHAR, JDBC_OTHER, JDBC_ARRAY = 12, 1111, 2003
 
@@ -81,12 +45,6 @@ def _compact(text: str) -> str:
 
 _OFFSET = re.compile(r"(.*?)([+-]\d\d(?::\d\d)*)?( BC|)")
 _JSON_SPACE = re.compile(r'("(?:[^"\\]|\\.)*")|\s+')
-
-
-def unsupported(name: str) -> AwsError:
-    """The error for an unsupported column type, in AWS's wording."""
-    message = f"The result contains the unsupported data type {name}."
-    return AwsError("UnsupportedResultException", message)
 
 
 def _integer(name: str, jdbc: int, precision: int) -> ColumnType:
@@ -130,7 +88,9 @@ BOOLEAN = ColumnType(
     precision=1,
     is_case_sensitive=False,
 )
-NUMERIC = ColumnType(name="numeric", jdbc=2, precision=0, is_signed=True, is_case_sensitive=False)
+NUMERIC = ColumnType(
+    name="numeric", jdbc=JDBC_NUMERIC, precision=0, is_signed=True, is_case_sensitive=False
+)
 _BIT = ColumnType(name="bit", jdbc=-7, member=Member.BOOLEAN, read=_bit)
 
 _SCALARS = {

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import psycopg
 
+from aws_api.data.interface import connection_lost, unavailable
 from aws_api.wire.errors import AwsError
 
 _REFUSALS = {
@@ -22,11 +23,7 @@ _REFUSALS = {
 def database_error(error: psycopg.Error) -> AwsError:
     """Format a statement's error as AWS does: `ERROR: …; Position: 15; SQLState: 42P01`."""
     if error.sqlstate is None:
-        message = (
-            "The connection to the database was lost. The statement may have been run, or not; "
-            "SQLState: 08006"
-        )
-        return AwsError("DatabaseErrorException", message)
+        return connection_lost()
     if error.diag.source_function == "exec_parse_message" and error.sqlstate == "42601":
         message = "Multistatements aren't supported."
         return AwsError("ValidationException", message, status=400)
@@ -55,4 +52,4 @@ def unreachable(error: psycopg.Error) -> AwsError:
     for words, sqlstate in _REFUSALS.items():
         if lines and words in lines[0]:
             return AwsError("DatabaseErrorException", f"FATAL: {lines[0]}; SQLState: {sqlstate}")
-    return AwsError("DatabaseUnavailableException", "The writer instance isn't available.")
+    return unavailable()

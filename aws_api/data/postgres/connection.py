@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from typing import Self
 
 import psycopg
 from psycopg import generators, waiting
@@ -17,8 +18,8 @@ from psycopg.conninfo import conninfo_to_dict
 from psycopg.pq import ConnStatus, ExecStatus, TransactionStatus
 from psycopg.pq.abc import PGresult
 
-from aws_api.data.binding import Query
-from aws_api.data.errors import rolled_back
+from aws_api.data.postgres.binding import Query
+from aws_api.data.postgres.errors import rolled_back
 from aws_api.wire.errors import AwsError
 
 _SETTINGS = {
@@ -62,7 +63,7 @@ class Result:
     """The rows exceeded the size limit and were discarded."""
 
 
-class Session:
+class Connection:
     """A session in autocommit mode, used by one call at a time."""
 
     def __init__(self, connection: psycopg.AsyncConnection[object]) -> None:
@@ -71,7 +72,7 @@ class Session:
         self._is_broken = False
 
     @classmethod
-    async def connect(cls, dsn: str) -> Session:
+    async def connect(cls, dsn: str) -> Self:
         """Open a session. Raises psycopg.OperationalError."""
         given = str(conninfo_to_dict(dsn).get("options") or "")
         settings = " ".join(f"-c {name}={value}" for name, value in _SETTINGS.items())

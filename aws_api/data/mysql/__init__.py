@@ -1,0 +1,1 @@
+"""The Data API on MySQL. `target` is the entry."""

@@ -1,0 +1,68 @@
+"""Puts the values of named parameters into a statement, as MySQL's drivers do. Pure.
+
+A colon in a string, a quoted name or a comment is left alone. So is one that directly follows a
+word, as in the label `again:LOOP`, unless the request has a value of that name.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping
+from functools import cache
+from typing import Final
+
+from aws_api.data import arguments
+from aws_api.data.arguments import Argument
+from aws_api.wire.errors import AwsError
+
+_DECIMAL: Final = re.compile(r"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)")
+_TYPED_LITERALS: Final = ("DATE", "TIME", "TIMESTAMP")
+"""The server refuses a bad one, whereas CAST would make it NULL."""
+
+
+@cache
+def _tokens(*, backslashes: bool) -> re.Pattern[str]:
+    """No alternative fails once it has begun, so the time is linear."""
+    strings = (
+        rf"{q}(?:[^{q}\\]|\\.)*(?:{q}|\\?\Z)" if backslashes else rf"{q}[^{q}]*(?:{q}|\Z)"
+        for q in "'\""
+    )
+    others = r"`[^`]*(?:`|\Z)|/\*.*?(?:\*/|\Z)|(?:\#|--(?![^\0- \x7f]))[^\n]*"
+    return re.compile(rf"{'|'.join(strings)}|{others}|(?P<label>\b)?:(?P<name>\w+)", re.DOTALL)
+
+
+def bind(sql: str, values: Mapping[str, Argument], *, backslashes: bool) -> bytes:
+    """The text to send. `backslashes` is False under NO_BACKSLASH_ESCAPES. Raises AwsError."""
+
+    def replaced(token: re.Match[str]) -> str:
+        name = token["name"]
+        if name in values:
+            return f" {_literal(name, values[name], backslashes=backslashes)} "
+        if name and token["label"] is None:
+            raise arguments.missing(name)
+        return token[0]
+
+    try:
+        return _tokens(backslashes=backslashes).sub(replaced, sql).encode()
+    except UnicodeEncodeError:  # a lone surrogate, which JSON allows
+        raise AwsError("BadRequestException", "The SQL or a string is not valid Unicode") from None
+
+
+def _literal(name: str, argument: Argument, *, backslashes: bool) -> str:
+    match argument:
+        case (str(text), "DECIMAL"):
+            if not _DECIMAL.fullmatch(text):
+                raise AwsError("BadRequestException", f"Parameter {name} is not a DECIMAL")
+            return text
+        case (str(text), hint):
+            quoted = (text.replace("\\", "\\\\") if backslashes else text).replace("'", "''")
+            return f"{hint} '{quoted}'" if hint in _TYPED_LITERALS else f"'{quoted}'"
+        case (bytes(data), _):
+            return f"_binary X'{data.hex()}'"
+        case (float(real), _):
+            if not math.isfinite(real):
+                raise AwsError("BadRequestException", f"MySQL has no {real}, as {name} is")
+            return f"{real:.17e}"  # without an exponent it would be a DECIMAL
+        case (value, _):
+            return "NULL" if value is None else str(value)

@@ -1,0 +1,221 @@
+"""The Data API's calls in a session of MySQL. Each session has a thread for its connection."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final, TypeVar
+
+import pymysql
+from pymysql.constants import ER
+
+from aws_api.data.arguments import by_name
+from aws_api.data.column_type import unsupported
+from aws_api.data.interface import Call, Response, connection_lost, oversize, unavailable
+from aws_api.data.mysql import columns
+from aws_api.data.mysql.binding import bind
+from aws_api.data.mysql.connection import Connection, Result
+from aws_api.data.results import wants_metadata, with_rows
+from aws_api.engines.interface import Login
+from aws_api.wire.errors import AwsError
+
+_T = TypeVar("_T")
+_PING_TIMEOUT_S: Final = 3.0
+_SELECT: Final = re.compile(r"[\s(]*select\b", re.IGNORECASE)
+_REFUSALS: Final = (ER.ACCESS_DENIED_ERROR, ER.DBACCESS_DENIED_ERROR, ER.BAD_DB_ERROR, 1862, 3118)
+"""The last two: an expired password, a locked account."""
+_UNKNOWN_OUTCOMES: Final = (ER.SERVER_SHUTDOWN, ER.ERROR_DURING_COMMIT)
+_SAVEPOINT: Final = b"SAVEPOINT data_api_batch"
+_ROLLED_BACK: Final = (
+    "The transaction has ended, because an earlier statement failed. Roll it back; SQLState: 40000"
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MysqlTarget:
+    """A `Target`. With an empty `name`, sessions have no default database."""
+
+    login: Login
+    name: str
+
+    async def connect(self) -> MysqlSession:
+        """Raises AwsError."""
+        session = MysqlSession(self)
+        try:
+            await session.log_in()
+        except BaseException as error:
+            await session.close()
+            if isinstance(error, pymysql.Error) and _code(error) in _REFUSALS:
+                raise _database_error(error) from error
+            if isinstance(error, pymysql.Error | OSError):
+                raise unavailable() from error
+            raise
+        return session
+
+
+class MysqlSession:
+    """A `Session`. As with JDBC, a transaction has autocommit off, and so goes on after DDL."""
+
+    def __init__(self, target: MysqlTarget) -> None:
+        self._target = target
+        self._connection = Connection(target.login, target.name)
+        self._thread = ThreadPoolExecutor(1, "rds-data-api")
+        self._is_broken = self._was_cancelled = False
+        self.process_id, self.database = 0, target.name
+        self.is_in_transaction = self.is_aborted = False
+
+    @property
+    def is_lost(self) -> bool:
+        """See `Session`."""
+        return self._is_broken or not self._connection.open
+
+    async def log_in(self) -> None:
+        """Raises pymysql.Error and OSError."""
+        await self._in_thread(self._connection.log_in)
+        (self.process_id,) = self._connection.server_thread_id
+
+    async def execute(self, call: Call) -> Response:
+        """An oversize SELECT is stopped, unless that would end a transaction."""
+        (sql,) = self._bound(call)
+        stops = bool(_SELECT.match(call.sql)) and not self.is_in_transaction
+        run = partial(self._connection.run, sql, call.limits.response_bytes, stops=stops)
+        outcome = await self._statement(run)
+        if outcome.columns is None:
+            return {"numberOfRecordsUpdated": outcome.changed, **_generated(outcome)}
+        if outcome.is_oversize:
+            raise oversize()
+        types = [columns.type_of(each) for each in outcome.columns]
+        try:
+            answer = with_rows(outcome.rows, [each.label for each in outcome.columns], types, call)
+        except UnicodeDecodeError:
+            raise unsupported("of text that is not UTF-8") from None
+        if wants_metadata(call):
+            answer["columnMetadata"] = list(map(columns.described, outcome.columns, types))
+        return answer
+
+    async def execute_batch(self, call: Call) -> Response:
+        """See `Session`."""
+        results = await self._statement(partial(self._run_batch, self._bound(call)))
+        return {"updateResults": results}
+
+    def _run_batch(self, statements: Sequence[bytes]) -> list[dict[str, Any]]:
+        """Outside a transaction, the reset of the session rolls back a batch that failed."""
+        run, results = self._connection.run, []
+        run(_SAVEPOINT if self.is_in_transaction else b"START TRANSACTION")
+        try:
+            for sql in statements:
+                if self._was_cancelled:  # KILL QUERY misses the time between two statements
+                    raise pymysql.OperationalError(ER.QUERY_INTERRUPTED, "interrupted")
+                results.append(_generated(run(sql)))
+        except pymysql.Error:
+            if self.is_in_transaction:
+                try:
+                    run(b"ROLLBACK TO " + _SAVEPOINT)
+                except pymysql.Error:
+                    self.is_aborted = True
+            raise
+        if not self.is_in_transaction:
+            run(b"COMMIT")
+        return results
+
+    async def begin(self) -> None:
+        """See `Session`."""
+        await self._statement(partial(self._connection.run, b"SET autocommit = 0"))
+        self.is_in_transaction = True
+
+    async def end(self, *, commit: bool) -> None:
+        """See `Session`."""
+        sql = b"COMMIT" if commit and not self.is_aborted else b"ROLLBACK"
+        self.is_in_transaction = self.is_aborted = False
+        await self._statement(partial(self._connection.run, sql))
+
+    async def ping(self) -> bool:
+        """See `Session`."""
+        with suppress(pymysql.Error, TimeoutError):
+            async with asyncio.timeout(_PING_TIMEOUT_S):
+                await self._in_thread(partial(self._connection.ping, reconnect=False))
+                return True
+        self._is_broken = True
+        return False
+
+    async def cancel(self) -> None:
+        """By KILL QUERY in another session. This one is not reused: the kill may come late."""
+        self._was_cancelled = True
+        try:
+            async with asyncio.timeout(_PING_TIMEOUT_S):
+                other = await self._target.connect()
+                try:
+                    await other.kill_query(self.process_id)
+                finally:
+                    await other.close()
+        except (AwsError, TimeoutError):
+            self._is_broken = True
+
+    async def kill_query(self, process_id: int) -> None:
+        """Cancel another session's statement. Raises AwsError."""
+        await self._statement(partial(self._connection.run, b"KILL QUERY %d" % process_id))
+
+    async def reset(self) -> bool:
+        """See `Session`."""
+        self.is_in_transaction = self.is_aborted = False
+        if not (self.is_lost or self._was_cancelled):
+            with suppress(pymysql.Error, TimeoutError):
+                async with asyncio.timeout(_PING_TIMEOUT_S):
+                    return await self._in_thread(self._connection.reset) and not self._was_cancelled
+        return False
+
+    async def close(self) -> None:
+        """MySQL rolls back an open transaction."""
+        self._is_broken = True
+        with suppress(RuntimeError):  # it was closed before
+            self._thread.submit(self._connection.discard)
+        self._thread.shutdown(wait=False)
+
+    def _bound(self, call: Call) -> list[bytes]:
+        backslashes = self._connection.has_backslash_escapes
+        return [bind(call.sql, by_name(each), backslashes=backslashes) for each in call.sets]
+
+    async def _statement(self, work: Callable[[], _T]) -> _T:
+        if self.is_aborted:
+            raise AwsError("DatabaseErrorException", _ROLLED_BACK)
+        had_transaction = self.is_in_transaction and self._connection.has_transaction
+        try:
+            return await self._in_thread(work)
+        except pymysql.Error as error:
+            # After a deadlock the server has rolled back all, and would begin anew without a word.
+            if had_transaction and await self.ping() and not self._connection.has_transaction:
+                self.is_aborted = True
+            raise _database_error(error) from error
+
+    async def _in_thread(self, work: Callable[[], _T]) -> _T:
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._thread, work)
+        except asyncio.CancelledError:
+            self._is_broken = True
+            self._connection.abort()
+            raise
+
+
+def _generated(outcome: Result) -> dict[str, Any]:
+    """An id above 2^63 comes as a string."""
+    number = outcome.insert_id
+    field = {"longValue": number} if number < 2**63 else {"stringValue": str(number)}
+    return {"generatedFields": [field] if number else []}
+
+
+def _code(error: pymysql.Error) -> int:
+    return error.args[0] if error.args and isinstance(error.args[0], int) else 0
+
+
+def _database_error(error: pymysql.Error) -> AwsError:
+    """Only the server's errors have an SQLSTATE."""
+    state, code = getattr(error, "sqlstate", None), _code(error)
+    if not state or code in _UNKNOWN_OUTCOMES:
+        return connection_lost()
+    message = f"{error.args[1]}; Error code: {code}; SQLState: {state}"
+    return AwsError("DatabaseErrorException", message)

@@ -1,0 +1,92 @@
+"""The Data API's calls in a session of PostgreSQL."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+import psycopg
+
+from aws_api.data.interface import Call, Response, oversize
+from aws_api.data.postgres.binding import Query, bind
+from aws_api.data.postgres.connection import Connection
+from aws_api.data.postgres.errors import database_error, unreachable
+from aws_api.data.postgres.metadata import describe, types_of
+from aws_api.data.postgres.parameters import parse
+from aws_api.data.postgres.values import values_by_name
+from aws_api.data.results import wants_metadata, with_rows
+
+
+class PostgresSession(Connection):
+    """A `Session`."""
+
+    async def execute(self, call: Call) -> Response:
+        """See `Session`."""
+        (query,) = _queries(call)
+        with _explained():
+            outcome = await self.run(await self.prepare(query), call.limits.response_bytes)
+            if (columns := outcome.columns) is None:
+                return {"numberOfRecordsUpdated": outcome.changed, "generatedFields": []}
+            if outcome.is_oversize:
+                raise oversize()
+            types = await types_of(self, columns)
+            answer = with_rows(outcome.rows, [each.label for each in columns], types, call)
+            if wants_metadata(call):
+                answer["columnMetadata"] = await describe(self, columns, types)
+            return answer
+
+    async def execute_batch(self, call: Call) -> Response:
+        """Queries with the same kinds of values share a prepared statement."""
+        queries, begins = _queries(call), not self.is_in_transaction
+        prepared: Query | None = None
+        kinds: tuple[int, ...] | None = None
+        with _explained():
+            if begins:
+                await self.command(b"BEGIN")
+            for query in queries:
+                if prepared is None or query.kinds != kinds:
+                    prepared, kinds = await self.prepare(query), query.kinds
+                await self.run(query.typed_like(prepared), 0)
+            if begins:
+                await self.commit()
+        return {"updateResults": [{"generatedFields": []} for _ in queries]}
+
+    async def begin(self) -> None:
+        """See `Session`."""
+        with _explained():
+            await self.command(b"BEGIN")
+
+    async def end(self, *, commit: bool) -> None:
+        """See `Session`."""
+        with _explained():
+            await self.command(b"COMMIT" if commit else b"ROLLBACK")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PostgresTarget:
+    """A `Target`. `dsn` includes the password."""
+
+    dsn: str = field(repr=False)
+    name: str
+
+    async def connect(self) -> PostgresSession:
+        """Raises AwsError."""
+        try:
+            return await PostgresSession.connect(self.dsn)
+        except psycopg.Error as error:
+            raise unreachable(error) from error
+
+
+def _queries(call: Call) -> list[Query]:
+    values = [values_by_name(each, strict=call.strict) for each in call.sets]
+    statement = parse(call.sql, given={name for each in values for name in each})
+    return [bind(statement, each) for each in values]
+
+
+@contextmanager
+def _explained() -> Iterator[None]:
+    try:
+        yield
+    except psycopg.Error as error:
+        raise database_error(error) from error
