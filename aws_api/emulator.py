@@ -79,5 +79,5 @@ def _error_code(protocol: str, status: int, body: bytes) -> str:
     response = {"status_code": status, "headers": {}, "body": body}
     try:
         return str(create_parser(protocol).parse(response, None)["Error"]["Code"])[:100]
-    except (ResponseParserError, LookupError, TypeError, AttributeError):  # no emulator's answer
+    except (ResponseParserError, LookupError, TypeError, AttributeError, ValueError):
         return f"status {status}"

@@ -22,6 +22,7 @@ from boreal import access_keys
 from boreal.errors import BadUsage
 from boreal.files import make_directory, sync_directory, write_atomic
 from boreal.local.cluster import ClusterConfig
+from boreal.local.environment import SERVICE_ENDPOINTS
 from boreal.local.ports import free_ports, is_free
 from boreal.local.process_record import ProcessState, look
 from boreal.local.regions import linked_fleets
@@ -37,12 +38,7 @@ PORTS_SOCKET: Final = "ports.sock"
 _SERVICE: Final = "service.json"
 _STRICT: Final = "strict"
 _OTHERS: Final = "others"
-_EMULATOR_URL: Final = re.compile(r"https?://([\w.-]+|\[[0-9a-f:]+\])(:[0-9]{1,5})?", re.ASCII)
-SERVICE_IDS: Final = (
-    *("APPLICATION_AUTO_SCALING", "CLOUDWATCH", "CLOUDWATCH_LOGS", "IAM", "PI", "RDS", "RDS_DATA"),
-    *("REDSHIFT", "REDSHIFT_DATA", "REDSHIFT_SERVERLESS", "SECRETS_MANAGER", "SNS", "STS"),
-)
-"""Boreal's services, as the SDKs name them in AWS_ENDPOINT_URL_*."""
+_EMULATOR_URL: Final = re.compile(r"https?://([\w.-]+|\[[0-9a-f:]+\])(?::([0-9]{1,5}))?", re.ASCII)
 KEYS: Final = "access-keys.json"
 """The file of key pairs: `{"ACCESSKEYID": "secret"}`."""
 _LETTERS: Final = string.ascii_uppercase + "234567"
@@ -76,7 +72,7 @@ def environment(
 
 def beside(variables: Mapping[str, str], emulator: str) -> dict[str, str]:
     """These variables, changed so that only Boreal's own services go to Boreal."""
-    own = {f"AWS_ENDPOINT_URL_{each}": variables["AWS_ENDPOINT_URL"] for each in SERVICE_IDS}
+    own = dict.fromkeys(SERVICE_ENDPOINTS, variables["AWS_ENDPOINT_URL"])
     return {**variables, "AWS_ENDPOINT_URL": emulator, **own}
 
 
@@ -123,7 +119,8 @@ def set_strict(fleet: Path, *, strict: bool) -> None:
 
 def check_others(url: str) -> str:
     """An emulator's URL in its stored form. BadUsage."""
-    if not _EMULATOR_URL.fullmatch(url := url.removesuffix("/")):
+    found = _EMULATOR_URL.fullmatch(url := url.removesuffix("/"))
+    if not found or int(found[2] or 0) >= 2**16:
         raise BadUsage("--others takes a URL with only a host and a port: http://127.0.0.1:5000")
     return url
 

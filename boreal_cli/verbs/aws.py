@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 
@@ -10,6 +11,7 @@ import click
 from boreal.errors import BadUsage
 from boreal.files import write_atomic
 from boreal.local import aws, cluster
+from boreal.local.environment import SERVICE_ENDPOINTS
 from boreal.regions import DEFAULT_REGION, check_region
 from boreal_cli.common import data_dir_option
 
@@ -21,7 +23,8 @@ _LENIENT = "Strict mode is off: the Data API is on unless disabled, and coerces 
 _FIXED_ENDPOINT_REGION = "us-east-1"
 _FIXED_ENDPOINT = (
     "In us-east-1, version 1 of AWS's CLI ignores AWS_ENDPOINT_URL and sends `aws rds` calls to "
-    'AWS itself. Use version 2, or add --endpoint-url "$AWS_ENDPOINT_URL".'
+    'AWS itself. Use version 2, or add --endpoint-url "$AWS_ENDPOINT_URL", or after '
+    '--others "$AWS_ENDPOINT_URL_RDS".'
 )
 
 
@@ -66,6 +69,8 @@ def aws_env(data_dir: Path, strict: bool | None, others: str | None) -> None:
     if sys.stderr.isatty() and _FIXED_ENDPOINT_REGION in {config.fleet.region, *config.fleet.links}:
         click.echo(_FIXED_ENDPOINT, err=True)
     variables = service.environment(config.fleet.region)
+    # An earlier `eval` may have set these, and they would outrank AWS_ENDPOINT_URL.
+    variables |= {x: variables["AWS_ENDPOINT_URL"] for x in SERVICE_ENDPOINTS if x in os.environ}
     if emulator := aws.others(config.fleet.directory):
         variables = aws.beside(variables, emulator)
     click.echo(aws.exports(variables), nl=False)

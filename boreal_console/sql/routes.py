@@ -2,7 +2,7 @@
 
 It logs in as the cluster's master user, with the password in the cluster's secret. Only for
 `boreal` in a local fleet does it know the password itself. With --control, PostgreSQL is reached
-through the Data API, unless an address or a user is given; MySQL has no Data API.
+through the Data API, unless an address or a user is given.
 """
 
 from __future__ import annotations

@@ -55,6 +55,8 @@ def _literal(name: str, argument: Argument, *, backslashes: bool) -> str:
             if not _DECIMAL.fullmatch(text):
                 raise AwsError("BadRequestException", f"Parameter {name} is not a DECIMAL")
             return text
+        case (str(text), _) if "\\" in text and not text.isascii():
+            return f"_utf8mb4 X'{text.encode().hex()}'"  # in GBK a backslash can end a character
         case (str(text), hint):
             quoted = (text.replace("\\", "\\\\") if backslashes else text).replace("'", "''")
             return f"{hint} '{quoted}'" if hint in _TYPED_LITERALS else f"'{quoted}'"

@@ -30,6 +30,7 @@ _SELECT: Final = re.compile(r"[\s(]*select\b", re.IGNORECASE)
 _REFUSALS: Final = (ER.ACCESS_DENIED_ERROR, ER.DBACCESS_DENIED_ERROR, ER.BAD_DB_ERROR, 1862, 3118)
 """The last two: an expired password, a locked account."""
 _UNKNOWN_OUTCOMES: Final = (ER.SERVER_SHUTDOWN, ER.ERROR_DURING_COMMIT)
+_MAY_ROLL_BACK: Final = (ER.LOCK_DEADLOCK, ER.LOCK_TABLE_FULL, ER.LOCK_WAIT_TIMEOUT)
 _SAVEPOINT: Final = b"SAVEPOINT data_api_batch"
 _ROLLED_BACK: Final = (
     "The transaction has ended, because an earlier statement failed. Roll it back; SQLState: 40000"
@@ -45,7 +46,8 @@ class MysqlTarget:
 
     async def connect(self) -> MysqlSession:
         """Raises AwsError."""
-        session = MysqlSession(self)
+        # Its TLS context takes long to make.
+        session = MysqlSession(self, await asyncio.to_thread(Connection, self.login, self.name))
         try:
             await session.log_in()
         except BaseException as error:
@@ -61,11 +63,11 @@ class MysqlTarget:
 class MysqlSession:
     """A `Session`. As with JDBC, a transaction has autocommit off, and so goes on after DDL."""
 
-    def __init__(self, target: MysqlTarget) -> None:
+    def __init__(self, target: MysqlTarget, connection: Connection) -> None:
         self._target = target
-        self._connection = Connection(target.login, target.name)
+        self._connection = connection
         self._thread = ThreadPoolExecutor(1, "rds-data-api")
-        self._is_broken = self._was_cancelled = False
+        self._is_broken = self._was_cancelled = self._stops_batch = False
         self.process_id, self.database = 0, target.name
         self.is_in_transaction = self.is_aborted = False
 
@@ -100,6 +102,7 @@ class MysqlSession:
 
     async def execute_batch(self, call: Call) -> Response:
         """See `Session`."""
+        self._stops_batch = False
         results = await self._statement(partial(self._run_batch, self._bound(call)))
         return {"updateResults": results}
 
@@ -109,15 +112,15 @@ class MysqlSession:
         run(_SAVEPOINT if self.is_in_transaction else b"START TRANSACTION")
         try:
             for sql in statements:
-                if self._was_cancelled:  # KILL QUERY misses the time between two statements
+                if self._stops_batch:  # KILL QUERY misses the time between two statements
                     raise pymysql.OperationalError(ER.QUERY_INTERRUPTED, "interrupted")
                 results.append(_generated(run(sql)))
         except pymysql.Error:
             if self.is_in_transaction:
                 try:
                     run(b"ROLLBACK TO " + _SAVEPOINT)
-                except pymysql.Error:
-                    self.is_aborted = True
+                except pymysql.Error as error:  # DDL and a deadlock remove the savepoint
+                    self.is_aborted = _code(error) != ER.SP_DOES_NOT_EXIST
             raise
         if not self.is_in_transaction:
             run(b"COMMIT")
@@ -145,7 +148,7 @@ class MysqlSession:
 
     async def cancel(self) -> None:
         """By KILL QUERY in another session. This one is not reused: the kill may come late."""
-        self._was_cancelled = True
+        self._was_cancelled = self._stops_batch = True
         try:
             async with asyncio.timeout(_PING_TIMEOUT_S):
                 other = await self._target.connect()
@@ -183,13 +186,12 @@ class MysqlSession:
     async def _statement(self, work: Callable[[], _T]) -> _T:
         if self.is_aborted:
             raise AwsError("DatabaseErrorException", _ROLLED_BACK)
-        had_transaction = self.is_in_transaction and self._connection.has_transaction
         try:
             return await self._in_thread(work)
         except pymysql.Error as error:
-            # After a deadlock the server has rolled back all, and would begin anew without a word.
-            if had_transaction and await self.ping() and not self._connection.has_transaction:
-                self.is_aborted = True
+            # The server would begin another transaction without a word.
+            if self.is_in_transaction and _code(error) in _MAY_ROLL_BACK and await self.ping():
+                self.is_aborted |= not self._connection.has_transaction
             raise _database_error(error) from error
 
     async def _in_thread(self, work: Callable[[], _T]) -> _T:

@@ -64,7 +64,7 @@ def client(cluster, port, monkeypatch):
         return made
 
     yield make
-    assert "AWS_ENDPOINT_URL_RDS" not in cluster.boreal("aws-env", "--others=")
+    assert f":{port}" not in cluster.boreal("aws-env", "--others=")
 
 
 def allowing(statement):

@@ -88,7 +88,7 @@ def test_boto3_gets_the_generated_key(cluster, account):
 async def test_values_come_back_as_they_went(data, mode):
     inside = {"transactionId": await data.begin()}
     await data.execute(f"set sql_mode = '{mode}'", **inside)
-    for value in (TEXT, "", b"\xff\0", b"", -(2**63), 0.1, 5e-324, None):
+    for value in (TEXT, TEXT[:-1], "", b"\xff\0", b"", -(2**63), 0.1, 5e-324, None):
         assert await data.row("select :a", parameter("a", value), **inside) == [value]
     for hint, text in {"DECIMAL": "-1.50", "DATE": "2026-04-01", "TIME": "12:00:01.5"}.items():
         assert await data.row("select :a", parameter("a", text, hint), **inside) == [text]
@@ -156,22 +156,24 @@ async def test_a_batch_is_atomic_and_a_transaction_outlasts_ddl(data, cluster):
     with pytest.raises(AwsError, match="1062"):
         await data.call("BatchExecuteStatement", **insert, parameterSets=sets(5, 1), **inside)
     assert numbers(cluster) == [1, 2]
+    assert "1050" in (await data.refusal("create table t (n int)", **inside))[1]
     answer = await data.call("CommitTransaction", **inside)
     assert (answer["transactionStatus"], numbers(cluster)) == ("Transaction Committed", [1, 2, 4])
 
 
 async def test_the_victim_of_a_deadlock_commits_nothing_more(data, cluster):
     heavy, light = [{"transactionId": await data.begin()} for _ in range(2)]
+    cluster.query("insert into t (n) values (2)")
     await data.execute("insert into t (n) values (1), (10), (11), (12)", **heavy)
-    await data.execute("insert into t (n) values (2)", **light)
-    blocked = asyncio.create_task(data.execute("insert into t (n) values (2)", **heavy))
-    await running(cluster, "insert into t")
+    await data.execute("select n from t where n = 2 for update", **light)
+    blocked = asyncio.create_task(data.execute("delete from t where n = 2", **heavy))
+    await running(cluster, "delete from t")
     assert "1213" in (await data.refusal("insert into t (n) values (1)", **light))[1]
     await blocked
 
     assert "has ended" in (await data.refusal("insert into t (n) values (3)", **light))[1]
     answer = await data.call("CommitTransaction", **light)
-    assert (answer["transactionStatus"], numbers(cluster)) == ("Rollback Complete", [])
+    assert (answer["transactionStatus"], numbers(cluster)) == ("Rollback Complete", [2])
 
 
 async def test_a_lost_connection_and_a_timeout_get_a_status_that_no_sdk_retries(data, cluster):
