@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import random
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
 from typing import NamedTuple
@@ -20,6 +19,7 @@ from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
 from boreal.waiting import until_beat_s
+from compute_node.engines.injected_faults import BlockedReader
 from compute_node.engines.live_wal.pacing import Pacing
 from compute_node.engines.live_wal.remote_apply import RemoteApply
 from compute_node.shipping.durable_wal import Cursor, DurableWal
@@ -48,20 +48,6 @@ class _Xmin(NamedTuple):
 
     xmin: int
     at: float
-
-
-class _Blocked(NamedTuple):
-    """An injected replica failure: WAL is withheld from `reader` ("": from all)."""
-
-    reader: str = ""
-    share: float = 0.0
-    until: float = 0.0
-
-    def concerns(self, reader: str, now: float) -> bool:
-        """Whether WAL is withheld from `reader` during this second."""
-        if now >= self.until or self.reader not in {"", reader}:
-            return False
-        return random.Random(f"{reader} {now:.0f}").random() < self.share  # noqa: S311 - a test's
 
 
 class _Stream(Cursor):
@@ -128,12 +114,12 @@ class Publisher:
         """The xmin assumed for them."""
         self._applied = RemoteApply()
         self._streams: dict[InstanceName, _Stream] = {}
-        self._blocked = _Blocked()
+        self._blocked = BlockedReader()
         self._closed = False
 
     def block(self, reader: str, share: float, seconds: float) -> None:
         """Withhold WAL from `reader` ("": all) for `share` of the time. The last call wins."""
-        self._blocked = _Blocked(reader, share, self._clock() + seconds)
+        self._blocked = BlockedReader(reader, share, self._clock() + seconds)
 
     # --- the writer's side ---------------------------------------------------------------------
 

@@ -18,6 +18,7 @@ from boreal.threads import in_thread
 from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
+from compute_node.engines.injected_faults import Fault
 from compute_node.engines.mysql import plugin, shim
 from compute_node.engines.mysql.bundles import DurableState, Restore
 from compute_node.engines.mysql.data_directory import (
@@ -28,6 +29,7 @@ from compute_node.engines.mysql.data_directory import (
     writer_uuid,
 )
 from compute_node.engines.mysql.pages import PageService
+from compute_node.engines.mysql.server import fault_queries
 from compute_node.engines.mysql.server.configuration import data_directory, handover_socket
 from compute_node.engines.mysql.server.resources import MysqlResources
 from compute_node.engines.mysql.server.server import Mysqld
@@ -39,6 +41,7 @@ from compute_node.iam_auth import Check, TokenServer
 from compute_node.incarnation import Incarnation
 from compute_node.lease import Lease
 from compute_node.replica_status import replica_status, write_rows
+from compute_node.sockets import listen_for
 from compute_node.storage.volume_client import VolumeClient
 from compute_node.tasks import task_group
 
@@ -76,6 +79,8 @@ class InstanceContext:
     report_now: Callable[[], None]
     check_token: Check
     trim_wal_buffer: Callable[[], None]
+    inject: Callable[[Fault], None]
+    """Raises BorealError for a fault that makes no sense here."""
     view: ClusterView
     """The latest. The instance updates it."""
     server: Server | None = None
@@ -139,6 +144,7 @@ class InstanceContext:
             tasks = await stack.enter_async_context(task_group())
             stack.push_async_callback(tasks.end)
             tasks.spawn(pages.watch(), "pages")
+            tasks.spawn(self._take_faults(), "faults")
             tasks.spawn(mysqld.watch(), "mysqld")
             tasks.spawn(mysqld.keep_logs(), "logs")
             await mysqld.wait_ready()
@@ -192,6 +198,11 @@ class InstanceContext:
             )
         except OSError as error:
             _log.debug("replica status not written", reason=str(error))
+
+    async def _take_faults(self) -> NoReturn:
+        with listen_for(self.binaries.account, plugin.fault_socket(self.config)) as listener:
+            listener.listen()
+            await fault_queries.serve(listener, self.inject)
 
     async def _refresh(self) -> NoReturn:
         while True:

@@ -16,7 +16,7 @@ import pymysql
 from prometheus_client import Metric
 
 from boreal.engines.mysql.binaries import MysqlBinaries
-from boreal.errors import BorealError, NotNow, NotWriter, StaleEpoch
+from boreal.errors import BadUsage, BorealError, NotNow, NotWriter, StaleEpoch
 from boreal.observability import logs
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import compute_pb2
@@ -24,6 +24,7 @@ from boreal.types import Epoch, Lsn, NodeName, format_lsn
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines import Instance, InstanceSpec
+from compute_node.engines.injected_faults import Crash, Fault, ReplicaFailure
 from compute_node.engines.mysql.bundles import Restore
 from compute_node.engines.mysql.context import InstanceContext, Server
 from compute_node.engines.mysql.metrics import flush_metrics, page_metrics, statistics_metrics
@@ -94,6 +95,7 @@ class MysqlInstance(Instance):
             report_now=spec.report_now,
             check_token=spec.check_token,
             trim_wal_buffer=self._trim_wal_buffer,
+            inject=self._inject,
             view=spec.view,
         )
         self._stop_requested = asyncio.Event()
@@ -276,6 +278,21 @@ class MysqlInstance(Instance):
     ) -> compute_pb2.BlueGreenResponse:
         """By binlog replication."""
         return await self._deployment.control(request)
+
+    def _inject(self, fault: Fault) -> None:
+        _log.warning("a client injects a fault", fault=str(fault))
+        if isinstance(fault, Crash):
+            fault.happen(self._require_server().mysqld.pid)
+        elif self._writer is None:
+            raise NotWriter("replicas and disks get the log from the writer: ask there")
+        elif isinstance(fault, ReplicaFailure):
+            replica = self.context.view.instance(fault.replica)
+            if fault.replica and not replica:
+                raise BadUsage(f"there is no instance {fault.replica}")
+            name = replica.status.instance if replica else ""
+            self._writer.publisher.block(name, fault.share, fault.seconds)
+        else:
+            self._writer.shipper.inject(fault)
 
     def _trim_wal_buffer(self) -> None:
         if self._writer:

@@ -6,7 +6,6 @@ Every instance starts as a reader. The writer is a reader that the control plane
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
 from collections.abc import (
     AsyncGenerator,
@@ -38,6 +37,7 @@ from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
 from compute_node.config import INTEGRATION, ComputeConfig
 from compute_node.engines import Instance, InstanceSpec
+from compute_node.engines.injected_faults import Crash, Fault, ReplicaFailure
 from compute_node.engines.postgres.auto_pause import current_activity, prepared
 from compute_node.engines.postgres.blue_green.deployment import PostgresDeployment
 from compute_node.engines.postgres.bundles.restore import restore
@@ -68,12 +68,7 @@ from compute_node.engines.postgres.reader import Reader
 from compute_node.engines.postgres.server.buffer_cache import BufferCache
 from compute_node.engines.postgres.server.capacity import Capacity
 from compute_node.engines.postgres.server.configuration import extension_library
-from compute_node.engines.postgres.server.fault_injection import (
-    Crash,
-    Fault,
-    ReplicaFailure,
-    injected,
-)
+from compute_node.engines.postgres.server.fault_injection import injected
 from compute_node.engines.postgres.server.hot_pages import HotPages
 from compute_node.engines.postgres.server.integration import IntegrationRole
 from compute_node.engines.postgres.server.prewarm import AutoPrewarm
@@ -110,7 +105,6 @@ _log = logs.Log()
 _FINAL_BUNDLE_S = 20.0
 _REPLICA_STATUS_S = 1.0
 _STALLED_US = 200_000
-_EXIT_AS_IF_KILLED = 137
 _SERVING = {IncarnationState.READER, IncarnationState.PROMOTING, IncarnationState.WRITER}
 
 
@@ -523,9 +517,7 @@ class PostgresInstance(Instance):
     def _inject(self, fault: Fault) -> None:
         _log.warning("a client injects a fault", fault=str(fault))
         if isinstance(fault, Crash):
-            if fault.agent:
-                os._exit(_EXIT_AS_IF_KILLED)  # PostgreSQL exits with its parent
-            os.kill(self.postgres.pid, signal.SIGKILL)
+            fault.happen(self.postgres.pid)
         elif self._writer and isinstance(fault, ReplicaFailure):
             replica = self._view.instance(fault.replica)
             name = replica.status.instance if replica else fault.replica

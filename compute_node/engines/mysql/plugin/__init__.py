@@ -55,6 +55,11 @@ def topology_socket(config: ComputeConfig) -> Path:
     return config.run_dir / "topology"
 
 
+def fault_socket(config: ComputeConfig) -> Path:
+    """The socket on which `faults.c` passes ALTER SYSTEM to the agent."""
+    return config.run_dir / "faults"
+
+
 def link_libraries(config: ComputeConfig, binaries: MysqlBinaries) -> None:
     """Fill the server's plugin directory, in `run_dir`. Call it before a start."""
     directory = config.run_dir / _DIRECTORY
@@ -80,6 +85,7 @@ def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
         "aurora_login_socket": str(config.login_socket),
         "aurora_replay_socket": str(replay_socket(config)),
         "aurora_topology_socket": str(topology_socket(config)),
+        "aurora_fault_socket": str(fault_socket(config)),
         "aurora_agent_uid": str(os.geteuid()),
         "aurora_budget_file": str(budget_file(config)),
     }

@@ -194,6 +194,7 @@ static const struct
 	{"drop_role", refuse_master_role},
 	{"drop_user", refuse_master_role},
 	{"reset", refuse_reset},
+	{"do", inject_fault},
 	{"xa_start", refuse_at_reader},
 	{"xa_commit", refuse_at_reader},
 	{"xa_rollback", refuse_at_reader},

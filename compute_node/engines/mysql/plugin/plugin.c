@@ -8,6 +8,7 @@
  *	replay.c			a reader replays only what is deterministic, under the writer's settings
  *	table_cache.c		caches no table that was opened under a session's own settings
  *	agent.c				asks the agent
+ *	faults.c			ALTER SYSTEM CRASH and ALTER SYSTEM SIMULATE
  *	disk_full.c			refuses writes while the storage nodes' disks are full
  *	authentication.c	IAM tokens, and the agent's own login
  *	connections.c		reserves connections for Boreal
@@ -46,6 +47,7 @@ static Variable *variables[] = {
 	OPTION(login_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent checks IAM tokens"),
 	OPTION(replay_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent checks statements"),
 	OPTION(topology_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent checks the writer"),
+	OPTION(fault_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent injects faults"),
 	OPTION(agent_uid, VARIABLE_STRING | VARIABLE_HIDDEN, "The OS account of the agent"),
 	OPTION(budget_file, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent sets the CPU limit"),
 	&millicores,

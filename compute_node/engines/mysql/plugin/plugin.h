@@ -3,6 +3,7 @@
 #define BOREAL_MYSQL_PLUGIN_H
 
 #include "server.h"
+#include "tokens.h"
 
 #define ADMIN "boreal_admin"
 #define IMPORT_APPLIER "boreal_import"
@@ -13,7 +14,7 @@
 typedef struct Options
 {
 	char *version, *server_id, *status_file, *global_status_file, *login_socket, *agent_uid;
-	char *replay_socket, *topology_socket, *budget_file;
+	char *replay_socket, *topology_socket, *fault_socket, *budget_file;
 	bool reader;
 } Options;
 
@@ -23,6 +24,8 @@ typedef struct Budget
 	int millicores;		  /* the CPU limit; 0: none */
 	int64_t throttled_ns; /* the time that sessions have slept, summed */
 } Budget;
+
+enum { FAULT_STATEMENT_BYTES = 1024 };
 
 extern Options options;
 extern AuthenticationDescriptor agent_authentication, iam_authentication;
@@ -41,6 +44,8 @@ bool resume_table_cache(Session *); /* false if this session has not suspended i
 bool register_functions(void);
 void unregister_functions(void);
 void rewrite_query(Session *, const ParseEvent *);
+bool rewrite_fault_query(Lexer, char statement[FAULT_STATEMENT_BYTES]); /* false if too long */
+bool inject_fault(Lexer); /* true if it has raised an error */
 Budget *map_budget(void); /* NULL if that fails */
 void throttle(Session *);
 bool is_import_applier(Session *);

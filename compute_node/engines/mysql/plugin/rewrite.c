@@ -423,6 +423,13 @@ rewrite_query(Session *session, const ParseEvent *event)
 	if (is_keyword(first, "set") && accept_keyword(&lexer, "password") &&
 		accept_keyword(&lexer, "for"))
 		replace_set_password(lexer, event);
+	else if (is_keyword(first, "alter") && accept_keyword(&lexer, "system"))
+	{
+		char statement[FAULT_STATEMENT_BYTES];
+
+		if (rewrite_fault_query(lexer, statement))
+			replace_statement(event, statement);
+	}
 	else if (is_keyword(first, "show") && !mentions_status_table(event->query))
 		replace_removed_show(lexer, event);
 	else if (mentions_status_table(event->query) && !answer_writer_query(event))

@@ -12,7 +12,7 @@ from boreal.errors import BorealError, NotWriter, UnknownOutcome
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import compute_pb2_grpc
-from boreal.rpc.generated.compute_pb2 import FollowerReport
+from boreal.rpc.generated.compute_pb2 import BinlogSource, FollowerReport
 from boreal.rpc.request_streams import keep_peer_status
 from boreal.types import Lsn
 from compute_node.engines.mysql.replication.publisher import KEEPALIVE_S
@@ -35,6 +35,8 @@ class Source:
     password: str = field(repr=False)
     local: bool = False
     """It is the agent, which speaks no TLS and sends no heartbeats."""
+    suspended: bool = False
+    """By an injected failure."""
 
 
 class Receiver(Protocol):
@@ -101,10 +103,7 @@ class Follower:
                     async for piece in call:
                         timeout.reschedule(loop.time() + _SILENCE_S)
                         if piece.HasField("source"):
-                            port, password = piece.source.port, piece.source.password
-                            self._receiver.following(
-                                Source(host=host, port=port, password=password)
-                            )
+                            self._receiver.following(_source(host, piece.source))
                         if piece.durable_lsn:
                             self._receiver.marked(Lsn(piece.durable_lsn), piece.gtids)
             except TimeoutError:
@@ -121,3 +120,7 @@ class Follower:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_IDLE_REPORT_S):
                     await self._report_due.wait()
+
+
+def _source(host: str, told: BinlogSource) -> Source:
+    return Source(host=host, port=told.port, password=told.password, suspended=told.suspended)

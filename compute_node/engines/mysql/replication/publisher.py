@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 import secrets
+import time
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import suppress
 from typing import Final, NoReturn
@@ -26,6 +27,7 @@ from boreal.rpc.generated.compute_pb2 import (
 )
 from boreal.types import Lsn, VolumeId
 from compute_node.config import ComputeConfig
+from compute_node.engines.injected_faults import BlockedReader
 from compute_node.engines.mysql.server.accounts import REPLICATION
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Session
@@ -74,6 +76,12 @@ class Publisher:
         self._mark = LogPiece()
         self._streams: list[_Stream] = []
         self._mark_due = asyncio.Event()
+        self._blocked = BlockedReader()
+
+    def block(self, reader: str, share: float, seconds: float) -> None:
+        """Suspend the replication of `reader` ("": all) for `share` of the time."""
+        self._blocked = BlockedReader(reader, share, time.monotonic() + seconds)
+        self._wake_streams()
 
     def durable(self, vdl: Lsn) -> None:
         """Record a new VDL. On the commit path."""
@@ -148,12 +156,14 @@ class Publisher:
         """Serve one call: first the source, then marks and keepalives. Raises NotWriter."""
         stream = self._admit(await _next_report(reports))
         listening = asyncio.create_task(_listen(stream, reports), name="follower reports")
-        asked_at = self._vdl
+        asked_at, told = self._vdl, None
         try:
-            yield LogPiece(source=self._require_source())
-            while not listening.done():
-                self._require_source()
+            while told is None or not listening.done():
                 stream.wake.clear()
+                if (source := self._source_for(stream.report.instance)) != told:
+                    told = source
+                    yield LogPiece(source=source)
+                    continue
                 mark = self._mark
                 if mark.durable_lsn >= asked_at and mark.durable_lsn > stream.sent:
                     stream.sent = Lsn(mark.durable_lsn)
@@ -168,6 +178,10 @@ class Publisher:
             listening.cancel()
             self._streams.remove(stream)
             _log.info("follower disconnected", reader=stream.report.instance)
+
+    def _source_for(self, reader: str) -> BinlogSource:
+        source, suspended = self._require_source(), self._blocked.concerns(reader, time.monotonic())
+        return BinlogSource(port=source.port, password=source.password, suspended=suspended)
 
     def _require_source(self) -> BinlogSource:
         if self._source is None:

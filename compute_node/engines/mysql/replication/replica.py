@@ -64,6 +64,9 @@ class Replica:
             await execute(_SET_UP, (str(self._authority or ""),))
         else:
             await execute("STOP REPLICA IO_THREAD")
+        if source.suspended:
+            self._source = source
+            return
         silence_s = _NO_TIMEOUT_S if source.local else SOURCE_SILENCE_S
         await execute("SET GLOBAL replica_net_timeout = %s", (silence_s,))
         await execute(
@@ -84,7 +87,7 @@ class Replica:
 
     async def health(self) -> Health:
         """The state of the threads."""
-        if self._source is None:  # the server has none yet
+        if self._source is None or self._source.suspended:  # no thread need run
             return Health()
         ((receiver, receiver_error, applier, applier_error),) = await self._session.execute(_STATUS)
         unknown = "the server's log says why"

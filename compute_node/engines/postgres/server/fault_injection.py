@@ -13,11 +13,11 @@ from __future__ import annotations
 
 import json
 import os
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from boreal.quorum import SIX_WAY
+from compute_node.engines.injected_faults import Crash, Fault, ReplicaFailure
 from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
 from compute_node.shipping.disk_fault import DiskFault
 
@@ -120,27 +120,6 @@ _AS_INITIAL: Final = """
         select objoid from pg_catalog.pg_init_privs
         where classoid = 'pg_catalog.pg_proc'::regclass)
 """
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Crash:
-    """A request to kill PostgreSQL, and with `agent` the agent too."""
-
-    agent: bool
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReplicaFailure:
-    """A request to withhold WAL from replicas."""
-
-    replica: str
-    """Empty: all of them."""
-    share: float
-    """The fraction of the time."""
-    seconds: int
-
-
-Fault = Crash | ReplicaFailure | DiskFault
 
 
 def create_functions_sql(who: str) -> list[str]:
