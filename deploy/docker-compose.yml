@@ -338,6 +338,7 @@ services:
       BOREAL_CONTROL: ${BOREAL_PREFIX-}control:7000
       BOREAL_TLS_DIR: /etc/boreal/tls
       BOREAL_REGION:
+      BOREAL_OTHERS:
       BOREAL_PORT: "7300"
       BOREAL_METRICS_PORT: "9101"
       BOREAL_ACCESS_KEYS: /etc/boreal/access-keys.json

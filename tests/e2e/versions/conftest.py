@@ -16,11 +16,16 @@ _numbers = itertools.count(1)
 
 
 @pytest.fixture(scope="package")
-def fleet():
-    with archive_directory() as archive:
-        options = ("--readers=0", f"--archive={archive}", "--archive-timeout=1s")
-        with local_cluster(*options, "--setting=shared_buffers=32MB") as running:
-            yield running
+def archive():
+    with archive_directory() as directory:
+        yield directory
+
+
+@pytest.fixture(scope="package")
+def fleet(archive):
+    options = ("--readers=0", f"--archive={archive}", "--archive-timeout=1s")
+    with local_cluster(*options, "--setting=shared_buffers=32MB") as running:
+        yield running
 
 
 @pytest.fixture(scope="package")

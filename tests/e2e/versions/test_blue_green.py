@@ -11,7 +11,7 @@ from boreal.client.blue_green import PROVISIONING, SWITCHING_OVER
 from boreal.local.cluster import directory_of
 from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenChange, ClusterSpec
 from tests.e2e import rds as calls
-from tests.e2e.backups.helpers import cluster_of
+from tests.e2e.backups.helpers import await_restorable, cluster_of, time_text
 from tests.e2e.mysql.cluster import MysqlCluster
 from tests.e2e.versions.helpers import changed, deployment, kill, major_of, writing
 from tests.support.waiting import until
@@ -174,3 +174,27 @@ def test_a_kill_at_each_step_ends_on_one_version_with_every_row(fleet, shop, nam
     assert shop.query("show work_mem") == [("7MB",)]
     await_cleanup(shop, cluster_of(fleet, "green"))
     print(sorted(killed_at))
+
+
+@pytest.mark.heavy
+def test_an_encrypted_serverless_cluster_keeps_its_backup_across_a_switchover(fleet, archive, name):
+    fleet.boreal("create", name, "--encrypt", "--retention=1", "--capacity=0.5:2")
+    shop, times = cluster_of(fleet, name), {}
+    shop.query("create table t (major int primary key); insert into t values (16)")
+    await_restorable(fleet, name=name)
+    times[16] = await_restorable(fleet, name=name)
+    shop.boreal("blue-green create", "--to=18", "--capacity=1:4")
+    shop.boreal("blue-green switchover")
+    shop.query("update t set major = 18")
+    await_restorable(fleet, name=name)
+    times[18] = await_restorable(fleet, name=name)
+
+    spec = shop.entry().spec
+    assert (spec.encrypted, spec.capacity.max_acu) == (True, 4)
+    archive = f"--archive={archive}"
+    for major, time_us in times.items():
+        fleet.boreal(
+            "restore", f"as-{major}", f"--from={name}", f"--to={time_text(time_us)}", archive
+        )
+        restored = cluster_of(fleet, f"as-{major}")
+        assert (major_of(restored), restored.query("select major from t")) == (major, [(major,)])

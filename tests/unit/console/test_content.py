@@ -18,11 +18,11 @@ from boreal.cost.bill import STANDARD, Bill, Usage, project
 from boreal.errors import BadUsage
 from boreal.local.process_record import ProcessState
 from boreal.names import ZONES
-from boreal.rpc.generated.catalog_pb2 import CatalogEntry
+from boreal.rpc.generated.catalog_pb2 import BlueGreen, CatalogEntry
 from boreal.rpc.generated.control_pb2 import ClusterStatus
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState
 from boreal_cli.main import main
-from boreal_console import actions
+from boreal_console import actions, blue_green
 from boreal_console.charts import bars
 from boreal_console.clone_tree import descendants, tree
 from boreal_console.commands import AwsCommand
@@ -187,3 +187,24 @@ def test_only_changes_of_primary_that_can_work_are_offered(primary_is_up, second
     )
     shown = texts(regions._global_cluster(SimpleNamespace(fleet=remote_fleet()), "north", state))
     assert [each for each in shown if each.endswith(" over")] == offered
+
+
+@pytest.mark.parametrize(
+    ("stage", "verbs"),
+    [
+        (BlueGreen.CLONING, ["delete"]),
+        (BlueGreen.AVAILABLE, ["switchover", "delete"]),
+        (BlueGreen.SWITCHING, []),
+        (BlueGreen.COMPLETED, ["delete"]),
+        (BlueGreen.INVALID, ["delete"]),
+    ],
+)
+def test_a_deployment_offers_what_its_stage_allows(stage, verbs):
+    def commands(shown):
+        own = [shown.on_click.command({}).arguments[-4:]] if shown.on_click else []
+        return own + [each for child in shown.children for each in commands(child)]
+
+    blue = entry("shop")
+    blue.spec.blue_green.CopyFrom(BlueGreen(id="bgd-1", stage=stage, green={"name": "next"}))
+    (notice,) = blue_green.notices(remote_fleet(), blue)
+    assert commands(notice) == [("blue-green", verb, "--cluster", "shop") for verb in verbs]
