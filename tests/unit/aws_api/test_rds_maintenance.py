@@ -79,7 +79,8 @@ def test_only_a_newer_version_that_the_fleet_has_is_an_upgrade(rds, entry):
     rds("ModifyDBCluster", **APP, EngineVersion="16.14", ApplyImmediately=True)
     assert requests(rds) == [("NEXT_WINDOW", "16.14"), ("IMMEDIATE", "16.14")]
     (old,) = rds("DescribeDBEngineVersions", EngineVersion="16.9")["DBEngineVersions"]
-    assert [each["EngineVersion"] for each in old["ValidUpgradeTarget"]] == ["16.14"]
+    targets = {x["EngineVersion"]: x["IsMajorVersionUpgrade"] for x in old["ValidUpgradeTarget"]}
+    assert targets == {"16.14": False, "17.10": True, "18.6": True}
 
 
 def test_one_instance_holds_automatic_upgrades_back(rds, entry):
