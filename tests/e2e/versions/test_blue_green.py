@@ -9,7 +9,7 @@ from botocore.exceptions import ClientError
 
 from boreal.client.blue_green import PROVISIONING, SWITCHING_OVER
 from boreal.local.cluster import directory_of
-from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenChange, ClusterSpec
+from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenChange
 from tests.e2e import rds as calls
 from tests.e2e.backups.helpers import await_restorable, cluster_of, time_text
 from tests.e2e.mysql.cluster import MysqlCluster
@@ -163,15 +163,16 @@ def test_a_kill_at_each_step_ends_on_one_version_with_every_row(fleet, shop, nam
             step = changed(progress, step)
         return step[0]
 
-    create = BlueGreenChange.Create(green=ClusterSpec(name="green"), settings={"work_mem": "7MB"})
+    to = "" if victim == "green" else "18"  # the loss of green's writer would fail its upgrade
+    create = BlueGreenChange.Create(green={"name": "green"}, to=to, settings={"work_mem": "7MB"})
     with writing(shop) as ledger:
         assert carry_out(PROVISIONING, create=create) == BlueGreen.AVAILABLE
         while carry_out(SWITCHING_OVER, switchover={}) != BlueGreen.COMPLETED:
             assert deployment(shop)["status"] == "SWITCHOVER_FAILED"
-            print(deployment(shop))
             ledger.progress()
             assert shop.query("show work_mem", across_restarts=True) == [("4MB",)]
-    assert shop.query("show work_mem") == [("7MB",)]
+            assert major_of(shop) == 16
+    assert (major_of(shop), shop.query("show work_mem")) == (int(to or 16), [("7MB",)])
     await_cleanup(shop, cluster_of(fleet, "green"))
     print(sorted(killed_at))
 
