@@ -11,6 +11,15 @@ from boreal.types import InstanceName
 
 ENVIRONMENT_PREFIX: Final = "BOREAL"
 """Every option of every process can be given in the environment: --tls-dir as BOREAL_TLS_DIR."""
+SERVICE_ENDPOINTS: Final = tuple(
+    f"AWS_ENDPOINT_URL_{each}"
+    for each in (
+        *("APPLICATION_AUTO_SCALING", "CLOUDWATCH", "CLOUDWATCH_LOGS", "IAM", "PI", "RDS"),
+        *("RDS_DATA", "REDSHIFT", "REDSHIFT_DATA", "REDSHIFT_SERVERLESS", "SECRETS_MANAGER"),
+        *("SNS", "STS"),
+    )
+)
+"""The SDKs' variables for each of Boreal's services."""
 HOST: Final = "127.0.0.1"
 """The address of every process of a local fleet."""
 

@@ -22,11 +22,10 @@ from boreal import access_keys
 from boreal.errors import BadUsage
 from boreal.files import make_directory, sync_directory, write_atomic
 from boreal.local.cluster import ClusterConfig
-from boreal.local.environment import SERVICE_ENDPOINTS
 from boreal.local.ports import free_ports, is_free
 from boreal.local.process_record import ProcessState, look
 from boreal.local.regions import linked_fleets
-from boreal.names import HOST
+from boreal.names import HOST, SERVICE_ENDPOINTS
 from boreal.regions import DEFAULT_REGION
 
 NAME: Final = "aws"

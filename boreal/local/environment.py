@@ -13,19 +13,10 @@ from typing import Final
 import psutil
 
 from boreal.local.ports import PORTS_VARIABLE
-from boreal.names import CONTROL, ENVIRONMENT_PREFIX, REPLICATOR, WAREHOUSE
+from boreal.names import CONTROL, ENVIRONMENT_PREFIX, REPLICATOR, SERVICE_ENDPOINTS, WAREHOUSE
 
 _STORE_PREFIXES: Final = (f"{ENVIRONMENT_PREFIX}_ARCHIVE_", "AWS_", "GOOGLE_", "AZURE_")
 _FOR_EVERY_PROCESS: Final = frozenset({PORTS_VARIABLE, "AWS_EC2_METADATA_DISABLED"})
-SERVICE_ENDPOINTS: Final = tuple(
-    f"AWS_ENDPOINT_URL_{each}"
-    for each in (
-        *("APPLICATION_AUTO_SCALING", "CLOUDWATCH", "CLOUDWATCH_LOGS", "IAM", "PI", "RDS"),
-        *("RDS_DATA", "REDSHIFT", "REDSHIFT_DATA", "REDSHIFT_SERVERLESS", "SECRETS_MANAGER"),
-        *("SNS", "STS"),
-    )
-)
-"""The SDKs' variables for each of Boreal's services."""
 _OF_AWS_ENV: Final = (
     *SERVICE_ENDPOINTS,
     "AWS_ENDPOINT_URL",

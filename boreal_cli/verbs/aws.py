@@ -11,7 +11,7 @@ import click
 from boreal.errors import BadUsage
 from boreal.files import write_atomic
 from boreal.local import aws, cluster
-from boreal.local.environment import SERVICE_ENDPOINTS
+from boreal.names import SERVICE_ENDPOINTS
 from boreal.regions import DEFAULT_REGION, check_region
 from boreal_cli.common import data_dir_option
 
