@@ -13,7 +13,7 @@ BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
 DEV_STAMP := $(VENV)/.installed-dev
 PIP    := $(BIN)/pip --quiet --disable-pip-version-check
-PACKAGES := aws_api boreal boreal_cli boreal_console compute_node control_plane kubernetes_operator lab storage_node warehouse
+PACKAGES := aws_api boreal boreal_cli boreal_console compute_node control_plane db_proxy kubernetes_operator lab storage_node warehouse
 C_FILES := $(shell find $(PACKAGES) -name "*.[ch]")
 DEV_EXTRAS := dev $(shell command -v cc >/dev/null || echo compiler)
 # uv installs several times as fast as pip. It gets pip's index and the system's certificates.

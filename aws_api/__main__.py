@@ -39,9 +39,12 @@ from boreal.errors import BadUsage, BorealError, NotNow, UnknownOutcome, Unreach
 from boreal.local import aws, cluster
 from boreal.local import warehouse as local_warehouse
 from boreal.local.fleet import ENGINE
+from boreal.local.proxies import LoopbackProxies
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
+from boreal.port_range import parse_port_range
+from boreal.proxy_addresses import PublishedPorts
 from boreal.regions import DEFAULT_REGION
 from boreal.rpc.generated.catalog_pb2 import Placement
 from boreal.rpc.identity import AUTHORITY_FILE, Identity
@@ -49,6 +52,7 @@ from boreal.rpc.options import identity_options, take_identity
 
 _MIGRATION_ATTEMPTS = 240
 _MIGRATION_RETRY_S = 0.5
+_MAX_PROXY_PORTS = 100
 
 _log = logs.Log()
 
@@ -100,6 +104,7 @@ async def run(config: ServerConfig, control: RemoteCluster, deployment: Deployme
                 clock=time.time,
                 peers=Peers(config.data_dir if config.is_local else None),
                 strict=lambda: config.strict or aws.is_strict(config.data_dir),
+                own_secret_of=AccessKeys(config.keys).secret_of,
                 emulator=Emulator(lambda: config.others or aws.others(config.data_dir)),
             )
             if records.format < FORMAT:
@@ -141,12 +146,11 @@ def _applications(
     config: ServerConfig, context: RdsContext, running: services.Services
 ) -> tuple[web.Application, web.Application]:
     """The one for clients, and the one for the requests that linked regions pass on."""
-    keys = AccessKeys(config.keys)
     router = Router(context.region, context.peers, context.linked_regions)
     build = partial(
         application,
         running.handlers,
-        lambda key: keys.secret_of(key) or context.peers.secret_of(key),
+        context.root_secret_of,
         issued=running.issued,
     )
     return (
@@ -179,6 +183,7 @@ def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:
         encrypted=lambda: fleet.encrypted or disk_encryption.is_encrypted(data_dir),
         warehouse_address=partial(local_warehouse.address, data_dir),
         start_warehouse=partial(local_warehouse.ensure, data_dir),
+        proxy_network=LoopbackProxies(fleet),
     )
 
 
@@ -241,6 +246,10 @@ _PORT = click.IntRange(1, 65535)
     "--endpoint", type=_ADDRESS, help="Its writer endpoint for this service.  [default: --writer]"
 )
 @click.option("--warehouse", default="", metavar="HOST:PORT", help="The warehouse, for zero-ETL.")
+@click.option("--proxy-ports", default="", metavar="FIRST-LAST", help="For RDS Proxy's endpoints.")
+@click.option(
+    "--proxy-hosts", default="", metavar="HOST,...", help="What leads clients to each of those."
+)
 @click.option(
     "--public-url",
     default="",
@@ -273,6 +282,8 @@ def main(
     global_host: str,
     endpoint: tuple[str, int] | None,
     warehouse: str,
+    proxy_ports: str,
+    proxy_hosts: str,
     public_url: str,
     password_file: Path | None,
     engine_dir: Path | None,
@@ -310,6 +321,12 @@ def main(
             authority=identity.directory / AUTHORITY_FILE if identity else None,
             warehouse_address=lambda: warehouse,
             start_warehouse=(lambda: warehouse) if warehouse else no_warehouse,
+            proxy_network=PublishedPorts(
+                hosts=proxy_hosts.replace(",", " ").split(),
+                listen_host=host,
+                ports=parse_port_range(proxy_ports, "--proxy-ports", _MAX_PROXY_PORTS),
+                certificates=str(identity.directory) if identity else "",
+            ),
         )
         remote = RemoteCluster(control_address=control, identity=identity)
         uvloop.run(run(config, remote, deployment))

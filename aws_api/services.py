@@ -30,6 +30,8 @@ from aws_api.insights.store import InsightsStore
 from aws_api.logs import exports
 from aws_api.logs.service import CloudWatchLogs
 from aws_api.logs.store import LogStore
+from aws_api.proxy import calls as proxy_calls
+from aws_api.proxy.supervisor import Supervisor
 from aws_api.rds import backup_deletions, branches, reconciler
 from aws_api.rds.context import RdsContext
 from aws_api.rds.data_api_targets import target
@@ -92,6 +94,9 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         serverless = RedshiftServerless(context)
         statements = RedshiftData(context)
         stack.push_async_callback(statements.close)
+        proxies = Supervisor(context, metrics, log_store)
+        stack.push_async_callback(proxies.close)
+        rds_calls = {**HANDLERS, **event_calls.handlers(events), **proxy_calls.handlers(proxies)}
         handlers: dict[str, Handler] = {
             "application-autoscaling": AutoScaling(context, scaler),
             "iam": partial(
@@ -102,7 +107,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
                 metrics, AlarmCalls(alarms, notices).operations, region=context.region
             ),
             "pi": PerformanceInsights(samples, metrics, context.inventory, insights.limitations),
-            "rds": partial(handle, context, handlers={**HANDLERS, **event_calls.handlers(events)}),
+            "rds": partial(handle, context, handlers=rds_calls),
             "rds-data": data,
             "redshift": partial(inbound.handle, context),
             "redshift-data": statements,
@@ -111,6 +116,8 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             "sns": sns,
             "sts": partial(_account_wide, context, sts.answer),
         }
+        for name in ("iam", "rds", "secretsmanager"):
+            handlers[name] = partial(proxies.following, handlers[name])
         loops: list[Loop] = [
             partial(reconciler.watch_catalog, context),
             partial(reconciler.watch_archive, context),
@@ -131,6 +138,8 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             alarms.run,
             scaler.run,
             events.run,
+            proxies.run,
+            proxies.export,
             log_store.keep_expiring,
             partial(exports.export_logs, context, log_store),
             partial(exports.export_os_metrics, context, log_store),

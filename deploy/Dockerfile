@@ -14,6 +14,7 @@ COPY boreal_cli/ boreal_cli/
 COPY boreal_console/ boreal_console/
 COPY compute_node/ compute_node/
 COPY control_plane/ control_plane/
+COPY db_proxy/ db_proxy/
 COPY kubernetes_operator/ kubernetes_operator/
 COPY lab/ lab/
 COPY storage_node/ storage_node/

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from datetime import UTC, datetime
 from functools import partial
 from typing import Final, NoReturn
@@ -12,6 +12,7 @@ from grpc import aio
 from aws_api import names
 from aws_api.agents import for_each_agent
 from aws_api.iam import principals
+from aws_api.iam.principals import Principal
 from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import Cluster, Instance
 from boreal import iam_token
@@ -53,25 +54,41 @@ def _cluster(context: RdsContext, instance: Instance, attempt: LoginAttempt) -> 
 
 def check(context: RdsContext, cluster: Cluster, attempt: LoginAttempt) -> None:
     """Raise InvalidToken, with the reason, unless the login is allowed."""
+    addresses = {*attempt.addresses, *_addresses(cluster)}
+    if principal := signer_of(context, attempt.token, attempt.role, addresses):
+        require_enabled(cluster)
+        authorize(context, principal, cluster.resource_id, attempt.role)
+
+
+def signer_of(
+    context: RdsContext, token: str, role: str, addresses: Collection[str]
+) -> Principal | None:
+    """Who signed a valid token; None for the root user. Raises InvalidToken, as do the next two."""
     directory = context.identities()
-    access_key, session_token = iam_token.credentials_of(attempt.token)
-    root_secret = context.peers.secret_of(access_key)  # the agent knows only its own fleet's
+    access_key, session_token = iam_token.credentials_of(token)
+    root_secret = context.root_secret_of(access_key)
     iam_token.check(
-        attempt.token,
-        attempt.role,
-        {*attempt.addresses, *_addresses(cluster)},
+        token,
+        role,
+        addresses,
         lambda key: root_secret or principals.secret_of(directory, key, session_token),
         datetime.fromtimestamp(context.clock(), UTC),
     )
-    if root_secret:
-        return
+    return None if root_secret else principals.of_key(directory, access_key, session_token)
+
+
+def require_enabled(cluster: Cluster) -> None:
+    """Only the root user's tokens work without the cluster's option."""
     if not cluster.options["IAMDatabaseAuthenticationEnabled"]:
         raise InvalidToken(
             f"IAM authentication is off for {cluster.name}; switch it on with "
             "`aws rds modify-db-cluster --enable-iam-database-authentication`"
         )
-    user = names.arn(context.region, "dbuser", f"{cluster.resource_id}/{attempt.role}", "rds-db")
-    principal = principals.of_key(directory, access_key, session_token)
+
+
+def authorize(context: RdsContext, principal: Principal, resource_id: str, role: str) -> None:
+    """Check `rds-db:connect` for a cluster or a proxy."""
+    user = names.arn(context.region, "dbuser", f"{resource_id}/{role}", "rds-db")
     if refusal := principal.refusal("rds-db:connect", user):
         raise InvalidToken(refusal)
 

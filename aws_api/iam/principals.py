@@ -15,6 +15,7 @@ from aws_api.iam.policy import Decision, Policy
 from aws_api.names import ACCOUNT
 from aws_api.wire.errors import AwsError
 from aws_api.wire.signature import Caller
+from boreal.errors import Refused
 from boreal.sigv4 import EXPIRED_TOKEN, SignatureError
 
 
@@ -72,6 +73,7 @@ class Principal:
 
 
 ROOT: Final = Principal(arn=policy.ROOT_ARN, user_id=ACCOUNT)
+RDS: Final = "rds.amazonaws.com"
 
 
 def secret_of(directory: Directory, access_key: str, session_token: str) -> str | None:
@@ -118,6 +120,16 @@ def of_identity(directory: Directory, identity: Identity) -> Principal:
         identity=identity,
         statements=statements_of([*inline, *(directory.policy(arn).document for arn in attached)]),
     )
+
+
+def of_service_role(directory: Directory, arn: str) -> Principal:
+    """A role as RDS assumes it. Raises Refused, with the remedy."""
+    role = directory.by_arn(IamRole, arn)
+    if role is None:
+        raise Refused(f"The role {arn} does not exist in Boreal's IAM.")
+    if policy.decide(policy.parse_trust(role.trust), "sts:AssumeRole", RDS) is not Decision.ALLOWED:
+        raise Refused(f"The trust policy of {arn} does not let {RDS} assume it.")
+    return of_identity(directory, role)
 
 
 def of_session(directory: Directory, role: IamRole, session: sessions.Session) -> Principal:

@@ -37,6 +37,7 @@ from boreal.errors import BadUsage, BorealError, UnknownOutcome, Unreachable
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import FIRST, MASTER_USER
 from boreal.observability import logs
+from boreal.proxy_addresses import ProxyNetwork, PublishedPorts
 from boreal.rpc.generated.catalog_pb2 import (
     CatalogEntry,
     CatalogListing,
@@ -88,6 +89,7 @@ class Deployment:
     """HOST:PORT of the warehouse; empty until a local fleet's was first started."""
     start_warehouse: Callable[[], str] = no_warehouse
     """Blocks until the warehouse is started, and returns its address. Raises BorealError."""
+    proxy_network: ProxyNetwork = field(default_factory=PublishedPorts)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -105,6 +107,8 @@ class RdsContext:
     warehouse: Warehouse = field(init=False)
     strict: Callable[[], bool] = lambda: False
     """Whether AWS's defaults hold. It can change between two calls."""
+    own_secret_of: Callable[[str], str | None] = lambda _: None
+    """Looks up one of this fleet's root keys."""
     emulator: Emulator = field(default_factory=Emulator)
     watched: Inventory | None = None
     """The last listing of the catalog's watch. It outlasts an outage of the control plane."""
@@ -145,6 +149,10 @@ class RdsContext:
     def identities(self, origin: str = "") -> Directory:
         """IAM's entities, to be used before the next await. `origin` is as in `Caller`."""
         return Directory(self.account.records(origin), self.clock)
+
+    def root_secret_of(self, access_key: str) -> str | None:
+        """The secret of a root key of this fleet, or of a linked one."""
+        return self.own_secret_of(access_key) or self.peers.secret_of(access_key)
 
     async def inventory(self) -> Inventory:
         """List the catalog. If the control plane is down, return the last known listing."""

@@ -20,6 +20,7 @@ from boreal.identifiers import zone_of
 from boreal.names import ZONE_NAMES
 from boreal.rpc.generated.catalog_pb2 import Upgrade
 
+VPC: Final = "vpc-loopback"
 _RESHAPED: Final = {
     *("VpcSecurityGroupIds", "DBSubnetGroupName", "DBParameterGroupName"),
     *(CLUSTER_GROUP, STANDALONE),
@@ -269,7 +270,7 @@ def subnet_group(
     return {
         "DBSubnetGroupName": name,
         "DBSubnetGroupDescription": description,
-        "VpcId": "vpc-loopback",
+        "VpcId": VPC,
         "SubnetGroupStatus": "Complete",
         "DBSubnetGroupArn": context.arn("subgrp", name),
         "SupportedNetworkTypes": ["IPV4"],
@@ -297,7 +298,7 @@ def _any_snapshot(record: Snapshot) -> dict[str, Any]:
         "LicenseModel": record.engine.license_model,
         "MasterUsername": record.master_username,
         "AllocatedStorage": 1,
-        "VpcId": "vpc-loopback",
+        "VpcId": VPC,
         "StorageType": options["StorageType"],
         "IAMDatabaseAuthenticationEnabled": options["IAMDatabaseAuthenticationEnabled"],
         "TagList": tags.listed(record.spec.tags),

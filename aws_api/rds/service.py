@@ -110,7 +110,7 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "DescribeDBLogFiles": db_log_files.describe_all,
     "DownloadDBLogFilePortion": db_log_files.download,
 }
-"""With those of `events.calls`. Any other operation is refused."""
+"""With those of `events.calls` and `proxy.calls`. Any other operation is refused."""
 
 _REMEDIES: Final = {
     "CreateDBInstanceReadReplica": "CreateDBCluster with ReplicationSourceIdentifier makes an "

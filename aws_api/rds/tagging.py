@@ -1,4 +1,4 @@
-"""Tags of clusters, instances, snapshots, endpoints, integrations, groups and subscriptions."""
+"""Tags of all of RDS's resources."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from collections.abc import Callable, Mapping, MutableMapping
 from dataclasses import replace
 from typing import Final, NamedTuple
 
+from aws_api.proxy.model import KINDS as PROXY_KINDS
+from aws_api.proxy.model import DbProxy, DbProxyEndpoint, DbProxyTargetGroup
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.events.model import EventSubscription
 from aws_api.rds.global_database import lookup
@@ -23,7 +25,7 @@ class _Deployment(NamedTuple):
     blue: Cluster
 
 
-_Stored = Group | EventSubscription
+_Stored = Group | EventSubscription | DbProxy | DbProxyEndpoint | DbProxyTargetGroup
 _Tagged = Database | Instance | Endpoint | Integration | GlobalCluster | _Deployment | _Stored
 _GROUPS: Final = {"subgrp": "subnet", "cluster-pg": "cluster-parameters", "pg": "parameters"}
 _IN_INVENTORY: Final[Mapping[str, Callable[[Inventory, str], _Tagged]]] = {
@@ -56,6 +58,8 @@ async def _find(context: RdsContext, arn: str) -> _Tagged:
         return (await lookup.get(context, name)).record
     if kind == "es":
         found: _Stored | None = context.records.get(EventSubscription, name)
+    elif kind in PROXY_KINDS:
+        found = context.records.get(PROXY_KINDS[kind], name)
     else:
         found = context.records.get(Group, f"{_GROUPS.get(kind, kind)}:{name}")
     if found is None:

@@ -28,12 +28,12 @@ _PAGE_SIZES: Final[Mapping[str, tuple[int, int]]] = {
 _MAX_CHARACTERS: Final = 255
 _LONGER_TEXTS: Final = (
     (re.compile(r"DataFilter|PreSignedUrl"), 25_600),
-    (re.compile(r"ParameterValue|AllowedValues"), 4096),
+    (re.compile(r"ParameterValue|AllowedValues|InitQuery"), 4096),
     (re.compile(r".*(Arn|KeyId|Description)|(Source|Resource|Replication|Snapshot).*"), 2048),
 )
 """By the parameter's name. The last ones may be ARNs."""
 _MAX_MEMBERS: Final = 50
-_LONGER_LISTS: Final = {"Parameters": 1000, "SourceIds": 1000}
+_LONGER_LISTS: Final = {"Parameters": 1000, "SourceIds": 1000, "Auth": 200}
 _STORE_NO_TEXT: Final = ("Describe", "List", "Download", "Delete", "Remove")
 """These calls must still reach what an earlier release stored under a longer name."""
 CERTIFICATES: Final = ("rds-ca-rsa2048-g1", "rds-ca-rsa4096-g1", "rds-ca-ecc384-g1")

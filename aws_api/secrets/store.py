@@ -167,11 +167,16 @@ def new_managed(region: str, cluster: str, now: float) -> Secret:
 
 def credentials(records: Records, given: str) -> Mapping[str, str]:
     """Return the current username and password. Raises AwsError if the secret has none."""
-    secret = find(records, given)
-    version = current(secret, CURRENT)
+    username, password = login_in(find(records, given))
+    return {"username": username, "password": password}
+
+
+def login_in(secret: Secret, stage: str = CURRENT) -> tuple[str, str]:
+    """The username and password of a version. Raises AwsError if it has none."""
+    version = current(secret, stage)
     try:
         content = json.loads(secret.versions[version]["value"]) if version else {}
-        return {"username": str(content["username"]), "password": str(content["password"])}
+        return str(content["username"]), str(content["password"])
     except (ValueError, KeyError, TypeError) as error:
         raise AwsError(
             "ResourceNotFoundException",

@@ -18,9 +18,10 @@ from control_plane.runtime import Runtime
 
 _HOSTS: Final = Hosts()
 _WRITER_PORT: Final = 5432
+_READER_PORT: Final = 5433
 PUBLISHED: Final = {
     _WRITER_PORT: _HOSTS.writer,
-    5433: _HOSTS.reader,
+    _READER_PORT: _HOSTS.reader,
     5434: _HOSTS.global_writer,
     **dict(enumerate(_HOSTS.instances.values(), start=5441)),
     **dict(enumerate(_HOSTS.custom, start=5461)),
@@ -40,6 +41,7 @@ def published_placement(
         custom_hosts=[host for host in _HOSTS.custom if host in hosts],
         port=port,
         internal_endpoint=f"{container}:{_WRITER_PORT}",
+        internal_reader_endpoint=f"{container}:{_READER_PORT}",
     )
     for instance in spec.instances:
         host = _HOSTS.instances.get(instance.name, "")

@@ -161,6 +161,7 @@ class KubernetesRuntime(Runtime):
             reader_host=f"{reader}.{domain}",
             port=port,
             internal_endpoint=f"{writer}.{domain}:{port}",
+            internal_reader_endpoint=f"{reader}.{domain}:{port}",
         )
         if (name := build.service_name(spec.name, "global")) in listing.objects["Service"]:
             placement.global_host = f"{name}.{domain}"

@@ -340,6 +340,7 @@ def _placement(config: ClusterConfig) -> Placement:
         reader_port=config.reader_port,
         custom_hosts=hosts.custom,
         internal_endpoint=f"{hosts.writer}:{config.postgres_port}",
+        internal_reader_endpoint=f"{hosts.reader}:{config.postgres_port}",
         loopback_network=config.network,
     )
     for entry in config.compute:

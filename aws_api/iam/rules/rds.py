@@ -8,8 +8,9 @@ from functools import partial
 from typing import Final
 
 from aws_api import names
-from aws_api.iam.rules import secrets
+from aws_api.iam.rules import proxy, secrets
 from aws_api.iam.rules.call import Call, Permission, Rule, anywhere
+from aws_api.proxy.model import KINDS as PROXY_KINDS
 from aws_api.rds.maintenance import names_instance
 from aws_api.rds.refusals import OF_ANY_REGION
 from aws_api.rds.resources import Cluster, Inventory, Snapshot
@@ -102,7 +103,7 @@ def _listing(parameter: str, call: Call) -> Iterator[Permission]:
 
 def _tagging(call: Call) -> Iterator[Permission]:
     match call.parameters["ResourceName"].split(":", 6):
-        case [_, _, "rds", _, _, kind, name] if kind in {*KINDS.values(), "branch"}:
+        case [_, _, "rds", _, _, kind, name] if kind in {*KINDS.values(), *PROXY_KINDS, "branch"}:
             yield call.on(_arn(call, kind, name))
         case _:
             raise AwsError("InvalidParameterValue", "ResourceName is not an ARN of RDS.")
@@ -267,6 +268,7 @@ RULES: Final[Mapping[str, Rule]] = {
         ),
         _named,
     ),
+    **proxy.RULES,
     "CreateDBCluster": partial(_creating, "DBClusterIdentifier"),
     "RestoreDBClusterFromSnapshot": _restore_snapshot,
     "RestoreDBClusterToPointInTime": _restore_to_time,

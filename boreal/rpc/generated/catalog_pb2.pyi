@@ -1997,6 +1997,7 @@ class Placement(_message.Message):
     READER_PORT_FIELD_NUMBER: _builtins.int
     CUSTOM_HOSTS_FIELD_NUMBER: _builtins.int
     INTERNAL_ENDPOINT_FIELD_NUMBER: _builtins.int
+    INTERNAL_READER_ENDPOINT_FIELD_NUMBER: _builtins.int
     LOOPBACK_NETWORK_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
     GLOBAL_HOST_FIELD_NUMBER: _builtins.int
@@ -2010,6 +2011,8 @@ class Placement(_message.Message):
     """the reader endpoint at `writer_host`; 0: there is none"""
     internal_endpoint: _builtins.str
     """HOST:PORT of the writer endpoint for Boreal's own services"""
+    internal_reader_endpoint: _builtins.str
+    """likewise, of the reader endpoint"""
     loopback_network: _builtins.int
     """local runtime only: see boreal.loopback"""
     error: _builtins.str
@@ -2037,6 +2040,7 @@ class Placement(_message.Message):
         reader_port: _builtins.int = ...,
         custom_hosts: _abc.Iterable[_builtins.str] | None = ...,
         internal_endpoint: _builtins.str = ...,
+        internal_reader_endpoint: _builtins.str = ...,
         loopback_network: _builtins.int = ...,
         error: _builtins.str = ...,
         global_host: _builtins.str = ...,
@@ -2045,7 +2049,7 @@ class Placement(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["custom_hosts", b"custom_hosts", "error", b"error", "global_host", b"global_host", "instances", b"instances", "internal_endpoint", b"internal_endpoint", "loopback_network", b"loopback_network", "port", b"port", "reader_host", b"reader_host", "reader_port", b"reader_port", "unready_hosts", b"unready_hosts", "writer_host", b"writer_host"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["custom_hosts", b"custom_hosts", "error", b"error", "global_host", b"global_host", "instances", b"instances", "internal_endpoint", b"internal_endpoint", "internal_reader_endpoint", b"internal_reader_endpoint", "loopback_network", b"loopback_network", "port", b"port", "reader_host", b"reader_host", "reader_port", b"reader_port", "unready_hosts", b"unready_hosts", "writer_host", b"writer_host"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

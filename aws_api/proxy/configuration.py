@@ -1,0 +1,130 @@
+"""What a proxy's process is told: its records, its secrets and its target, as they are now."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from aws_api.iam import principals
+from aws_api.proxy.model import READ_ONLY, DbProxy, endpoints_of, group_of
+from aws_api.rds.context import RdsContext
+from aws_api.rds.resources import DELETING, STOPPED, Cluster
+from aws_api.records import Secret
+from aws_api.secrets import store
+from aws_api.wire.errors import AwsError
+from boreal.engines import POSTGRES
+from boreal.errors import Refused
+from boreal.names import DATABASE
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal.rpc.generated.proxy_pb2 import ProxyConfig, ProxyListener, ProxyLogin, ProxyTarget
+
+_NO_TARGET: Final = (
+    "Database proxy has no target; register one with `aws rds register-db-proxy-targets`."
+)
+_NO_READERS: Final = "Target group doesn't have any associated read-only instances."
+
+
+def configuration(context: RdsContext, proxy: DbProxy) -> tuple[ProxyConfig, list[str]]:
+    """Without its version and its certificate. Also returns why some secrets cannot be used."""
+    options, group = proxy.options, group_of(context.records, proxy)
+    pool, engine = group.pool_config, proxy.engine.catalog_name
+    cluster = group.cluster(context.watched) if context.watched else None
+    logins = list(_logins(context, proxy))
+    writer, readers = _targets(cluster)
+    config = ProxyConfig(
+        engine=engine,
+        listeners=[
+            ProxyListener(
+                id=each.name,
+                host=each.listen_host,
+                port=each.listen_port,
+                read_only=each.options["TargetRole"] == READ_ONLY,
+            )
+            for each in endpoints_of(context.records, proxy)
+        ],
+        writer=writer,
+        readers=readers,
+        logins=[each for each in logins if isinstance(each, ProxyLogin)],
+        tokens_by_default=options["DefaultAuthScheme"] == "IAM_AUTH",
+        require_tls=options["RequireTLS"],
+        authority=str(context.deployment.authority or ""),
+        idle_client_timeout_s=options["IdleClientTimeout"],
+        borrow_timeout_s=pool["ConnectionBorrowTimeout"],
+        max_connections_percent=pool["MaxConnectionsPercent"],
+        max_idle_percent=pool["MaxIdleConnectionsPercent"],
+        init_query=pool.get("InitQuery", ""),
+        exclude_variable_sets="EXCLUDE_VARIABLE_SETS" in pool["SessionPinningFilters"],
+        debug_logging=options["DebugLogging"],
+        probe_database=DATABASE if engine == POSTGRES else "",
+        paused=cluster is not None and cluster.spec.power == ClusterSpec.PAUSED,
+    )
+    return config, [each for each in logins if isinstance(each, str)]
+
+
+def _targets(cluster: Cluster | None) -> tuple[ProxyTarget, ProxyTarget]:
+    """Of the writer and of the readers."""
+    if cluster is None:
+        return ProxyTarget(refusal=_NO_TARGET), ProxyTarget(refusal=_NO_TARGET)
+    placement, is_secondary = cluster.state.placement, cluster.is_secondary
+    readers = sum(each.status != DELETING for each in cluster.instances) - (not is_secondary)
+    down = cluster.status in {STOPPED, DELETING} and f"The target is {cluster.status}."
+    no_writer = is_secondary and "The target is a read-only secondary; use a READ_ONLY endpoint."
+    return (
+        ProxyTarget(
+            address=placement.internal_endpoint,
+            cluster=cluster.resource_id,
+            refusal=down or no_writer or "",
+            instances=1,
+        ),
+        ProxyTarget(
+            address=placement.internal_reader_endpoint,
+            cluster=cluster.resource_id,
+            refusal=down or ("" if readers > 0 else _NO_READERS),
+            instances=max(readers, 0),
+            writer=cluster.state.writer,
+        ),
+    )
+
+
+def _logins(context: RdsContext, proxy: DbProxy) -> Iterator[ProxyLogin | str]:
+    """For each secret, its login or why it has none."""
+    if not proxy.options["Auth"]:
+        return
+    try:
+        role = principals.of_service_role(context.identities(), proxy.options["RoleArn"])
+    except Refused as error:
+        yield error.message
+        return
+    stored, users = context.records.every(Secret), set()
+    by_arn = {arn: each for each in stored for arn in (each.arn.rpartition("-")[0], each.arn)}
+    for auth in proxy.options["Auth"]:
+        try:
+            login = _login(role, auth, by_arn.get(auth["SecretArn"]))
+        except (Refused, AwsError) as error:
+            yield error.message
+            continue
+        yield f"Several secrets are for the user {login.user}." if login.user in users else login
+        users.add(login.user)
+
+
+def _login(
+    role: principals.Principal, auth: Mapping[str, Any], secret: Secret | None
+) -> ProxyLogin:
+    if secret is None or secret.deleted_at:
+        raise Refused(f"The secret {auth['SecretArn']} does not exist.")
+    if refusal := role.refusal("secretsmanager:GetSecretValue", secret.arn):
+        raise Refused(f"{refusal}.")
+    user, password = store.login_in(secret)
+    if not user or not (user + password).isprintable():
+        raise Refused(f"The secret {secret.name} has an invalid username or password.")
+    try:
+        next_user, next_password = store.login_in(secret, store.PENDING)
+    except AwsError:  # no rotation is under way
+        next_user = next_password = ""
+    return ProxyLogin(
+        user=user,
+        password=password,
+        pending_password=next_password if next_user == user and next_password.isprintable() else "",
+        needs_token=auth["IAMAuth"] == "REQUIRED",
+        method=auth["ClientPasswordAuthType"],
+    )

@@ -1,0 +1,26 @@
+"""Protobuf messages on a socket without gRPC: each follows its length, in four bytes."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TypeVar
+
+from google.protobuf.message import Message
+
+_M = TypeVar("_M", bound=Message)
+
+
+def encode(message: Message) -> bytes:
+    """The bytes to send."""
+    data = message.SerializeToString()
+    return len(data).to_bytes(4) + data
+
+
+async def read(reader: asyncio.StreamReader, kind: type[_M]) -> _M | None:
+    """The next message of a trusted peer; None once it has gone."""
+    try:
+        return kind.FromString(
+            await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
+        )
+    except (asyncio.IncompleteReadError, ConnectionError):
+        return None

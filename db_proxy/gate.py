@@ -1,0 +1,117 @@
+"""A proxy endpoint as its logins and sessions see it."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import ssl
+import time
+from collections import deque
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final
+
+from boreal.rpc.generated.proxy_pb2 import ProxyConfig, ProxyEvent
+from db_proxy.connection import Connection, Key, Server
+from db_proxy.credentials import Credentials
+from db_proxy.errors import Rejection
+from db_proxy.pool import Pool
+
+if TYPE_CHECKING:
+    from db_proxy.session import Session
+
+LOGIN_S: Final = 30.0
+"""For a client to authenticate."""
+SESSION_IDS: Final = range(1 << 30, 1 << 31)
+"""Clients take them for process or thread ids. The database's own are lower."""
+_EVENTS: Final = 200
+"""For each report. Older ones are dropped."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Shared:
+    """What all endpoints of the proxy have in common."""
+
+    config: ProxyConfig
+    credentials: Credentials
+    tls: ssl.SSLContext | None = None
+    server_version: bytes = b""
+    """Of the last connection that was opened to MySQL."""
+    now: float = 0.0
+    """Monotonic time, to a quarter of a second."""
+    sessions: dict[int, Session[Any]] = field(default_factory=dict)
+    events: deque[ProxyEvent] = field(default_factory=lambda: deque(maxlen=_EVENTS))
+    _last_id: int = field(default_factory=lambda: secrets.randbelow(len(SESSION_IDS)))
+
+    def new_session_id(self) -> int:
+        """An id that no session has."""
+        self._last_id += 1
+        while SESSION_IDS[self._last_id % len(SESSION_IDS)] in self.sessions:
+            self._last_id += 1
+        return SESSION_IDS[self._last_id % len(SESSION_IDS)]
+
+    def log(self, level: str, text: str, listener: str = "") -> None:
+        """Add a line to the proxy's log group. Users' text in it cannot start another line."""
+        line = f"[{level}] {text if text.isprintable() else repr(text)}"
+        self.events.append(
+            ProxyEvent(unix_ms=int(time.time() * 1000), listener=listener, text=line)
+        )
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Gate:
+    """One endpoint: its pool and its counters."""
+
+    id: str
+    shared: Shared
+    pool: Pool
+    accepted: int = 0
+    failed_logins: int = 0
+    queries: int = 0
+
+    def log(self, level: str, session_id: int, text: str) -> None:
+        """Log an event of one client."""
+        self.shared.log(level, f"[clientConnection={session_id}] {text}", self.id)
+
+    def note_failed_login(self, session_id: int, rejection: Rejection) -> None:
+        """Count it and log it."""
+        self.failed_logins += 1
+        self.log("WARN", session_id, f"Proxy authentication failed. Reason: {rejection.message}")
+
+    async def example_server(self, key: Key, client: Connection) -> Server:
+        """A connection with that key, which is not borrowed by this call.
+
+        It shows that the database accepts the key, and what it tells new clients. Raises Rejection,
+        or OSError if the client leaves.
+        """
+        if server := self.pool.any_server(key):
+            return server
+        waiter = _Waiter(key, self.pool, asyncio.get_running_loop().create_future())
+        client.on_lost = waiter.abandoned
+        self.pool.borrow(waiter)
+        try:
+            if client.is_closed:
+                waiter.abandoned()
+            return await waiter.result
+        finally:
+            self.pool.withdraw(waiter)
+
+
+@dataclass(slots=True, eq=False)
+class _Waiter:
+    """A `Borrower` that returns the connection at once."""
+
+    key: Key
+    pool: Pool
+    result: asyncio.Future[Server]
+
+    def granted(self, server: Server) -> None:
+        if not self.result.done():
+            self.result.set_result(server)
+        self.pool.release(server)
+
+    def denied(self, rejection: Exception) -> None:
+        if not self.result.done():
+            self.result.set_exception(rejection)
+
+    def abandoned(self) -> None:
+        self.denied(ConnectionResetError("the client has left"))

@@ -1,0 +1,1 @@
+"""The proxy for MySQL. Source: "Client/Server Protocol" in its source documentation."""

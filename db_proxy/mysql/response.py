@@ -1,0 +1,97 @@
+"""Finds the end of MySQL's response to a command, and the session's status after it. Pure."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Final
+
+from db_proxy.mysql import wire
+
+HEAD_BYTES: Final = 24
+"""No more of a packet is examined."""
+
+
+class Phase(Enum):
+    """The packet that comes next."""
+
+    RESULT = auto()
+    """OK, an error, a request for a file, or the number of columns."""
+    COLUMNS = auto()
+    ROWS = auto()
+    PREPARED = auto()
+    DEFINITIONS = auto()
+    """Of a prepared statement's parameters or columns."""
+    TEXT = auto()
+    NONE = auto()
+
+
+FIRST_PHASE: Final = {
+    **dict.fromkeys((wire.QUERY, wire.EXECUTE, wire.INIT_DB, wire.PING), Phase.RESULT),
+    **dict.fromkeys((wire.RESET_STATEMENT, wire.RESET_CONNECTION, wire.SET_OPTION), Phase.RESULT),
+    **dict.fromkeys((wire.FIELD_LIST, wire.FETCH), Phase.ROWS),
+    **dict.fromkeys((wire.SEND_LONG_DATA, wire.CLOSE_STATEMENT), Phase.NONE),
+    wire.PREPARE: Phase.PREPARED,
+    wire.STATISTICS: Phase.TEXT,
+}
+"""By command, of all that the proxy passes on."""
+
+
+class Response:
+    """The state of one session's responses."""
+
+    def __init__(self, status: int) -> None:
+        self.phase = Phase.NONE
+        self.status = status
+        """As last reported. An error reports none."""
+        self.has_failed = self.has_warnings = False
+        self.insert_id = 0
+        """The last one in this response that is not 0."""
+        self.wants_file = False
+        """Whether the server waits for the data of LOAD DATA LOCAL."""
+        self.next_sequence = 0
+        self._definition_lists = 0
+        self._is_continued = False
+
+    def expect(self, command: int) -> None:
+        """Begin the response to a command."""
+        self.phase = FIRST_PHASE[command]
+        self.has_failed = self.has_warnings = False
+        self.insert_id, self.next_sequence = 0, 1
+
+    def take(self, length: int, sequence: int, head: bytes) -> None:
+        """Take a packet, of whose payload `head` has at least the first HEAD_BYTES."""
+        self.next_sequence = sequence + 1
+        was_continued, self._is_continued = self._is_continued, length == wire.MAX_PACKET_BYTES
+        if was_continued or not head:
+            return
+        if head[0] == wire.ERROR or self.phase is Phase.TEXT:
+            self.has_failed, self.phase = head[0] == wire.ERROR, Phase.NONE
+        elif head[0] == wire.EOF and length < 9:
+            self._end_list(head)
+        elif self.phase is Phase.RESULT:
+            self._begin_result(head)
+        elif self.phase is Phase.PREPARED:
+            self._definition_lists = (head[5:7] != b"\0\0") + (head[7:9] != b"\0\0")
+            self.phase = Phase.DEFINITIONS if self._definition_lists else Phase.NONE
+
+    def _begin_result(self, head: bytes) -> None:
+        self.wants_file = head[0] == wire.UPLOAD
+        if head[0] == wire.OK:
+            insert_id, at = wire.read_integer(head, wire.read_integer(head, 1)[1])
+            self.insert_id = insert_id or self.insert_id
+            self._end_result(status=head[at : at + 2], warnings=head[at + 2 : at + 4])
+        elif not self.wants_file:
+            self.phase = Phase.COLUMNS
+
+    def _end_list(self, head: bytes) -> None:
+        if self.phase is Phase.DEFINITIONS:
+            self._definition_lists -= 1
+            self.phase = Phase.DEFINITIONS if self._definition_lists else Phase.NONE
+        elif self.phase is Phase.COLUMNS and not head[3] & wire.CURSOR_EXISTS:
+            self.phase = Phase.ROWS
+        else:
+            self._end_result(status=head[3:5], warnings=head[1:3])
+
+    def _end_result(self, *, status: bytes, warnings: bytes) -> None:
+        self.status, self.has_warnings = int.from_bytes(status, "little"), warnings != b"\0\0"
+        self.phase = Phase.RESULT if self.status & wire.MORE_RESULTS else Phase.NONE

@@ -1,0 +1,184 @@
+"""A connection to MySQL: the login, and the proxy's own statements."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+from itertools import cycle
+from typing import Final, cast
+
+from boreal.names import MAX_INSTANCES
+from db_proxy.connection import Destination, Key, RawSocket, Server, Settings
+from db_proxy.errors import NO_CONNECTION, Rejection, Unavailable, WrongPassword, malformed
+from db_proxy.mysql import wire
+from db_proxy.mysql.response import Phase, Response
+
+_MAX_PACKET_BYTES: Final = 1 << 20
+_ABOUT: Final = b"select concat_ws(' ', @@max_connections, @@innodb_read_only, @@aurora_server_id)"
+_SET_COLLATION: Final = (
+    b"set character_set_client = %d, character_set_results = %d, collation_connection = %d"
+)
+_ACCESS_DENIED: Final = 1045
+_TRANSIENT: Final = (1040, 1053, 1203, 1226, 3032, 3168)
+"""Too many connections, in three kinds; a server that stops, is offline or starts."""
+_PUBLIC_KEY_REQUEST: Final = b"\2"
+
+
+class MysqlServer(Server):
+    """`connect` makes one."""
+
+    def __init__(self, key: Key, destination: Destination, greeting: bytes) -> None:
+        super().__init__(key, destination)
+        self.version, _, rest = greeting[1:].partition(b"\0")
+        self.initial_status = 0
+        """As of the end of the InitQuery."""
+        self._thread_id = int.from_bytes(rest[:4], "little")
+        self._nonce = rest[4:12] + rest[31:43]
+        self._instance = b""
+        self._response = Response(0)
+
+    async def log_in(self, password: str) -> None:
+        """Authenticate, and run the InitQuery."""
+        plugin, key = wire.CACHING_SHA2, self.key
+        proof = wire.with_length(wire.scramble(plugin, password, self._nonce))
+        database = key.database and key.database + b"\0"
+        login = b"%b%b\0%b%b%b\0" % (_login_head(key), key.user, proof, database, plugin)
+        self.write(wire.packet(1 + key.tls, login))
+        while True:
+            sequence, payload = await wire.read_packet(self.read, _MAX_PACKET_BYTES)
+            if payload[:1] == bytes([wire.OK]):
+                break
+            if payload[:1] == bytes([wire.ERROR]):
+                raise wire.parse_error(payload)
+            if payload != wire.FAST_AUTH:
+                self.write(wire.packet(sequence + 1, self._answer(payload, password)))
+        most, read_only, self._instance = (await self.run(_ABOUT)).split(b" ", 2)
+        self.max_connections, self.is_read_only = int(most), read_only == b"1"
+        await self._initialize()
+        self.initial_status = self._response.status & (wire.AUTOCOMMIT | wire.NO_BACKSLASH_ESCAPES)
+
+    def _answer(self, request: bytes, password: str) -> bytes:
+        """The next step of the authentication. Only TLS or RSA carries the password itself."""
+        clear = password.encode() + b"\0"
+        if request == wire.FULL_AUTH:
+            return clear if self.key.tls else _PUBLIC_KEY_REQUEST
+        if request[:1] == bytes([wire.MORE_DATA]):
+            masked = bytes(a ^ b for a, b in zip(clear, cycle(self._nonce)))
+            return _encrypt(masked, public_key=request[1:])
+        plugin, _, data = request[1:].partition(b"\0")
+        self._nonce = data[:20]
+        if plugin in {wire.NATIVE, wire.CACHING_SHA2}:
+            return wire.scramble(plugin, password, self._nonce)
+        if plugin == wire.CLEAR_PASSWORD and self.key.tls:
+            return clear
+        raise malformed(f"the database asks for the authentication plugin {plugin!r}")
+
+    async def _initialize(self) -> None:
+        if not (query := self.destination.init_query):
+            return
+        await self.command(wire.SET_OPTION, b"\0\0")  # it may have several statements
+        try:
+            await self.run(query)
+        except Rejection as error:
+            raise Rejection(error.error, f"The InitQuery failed: {error.message}") from error
+        if self._response.status & wire.IN_TRANSACTION:
+            raise Rejection(NO_CONNECTION, "The InitQuery failed: it leaves a transaction open")
+        if not self.key.flags & wire.MULTI_STATEMENTS:
+            await self.command(wire.SET_OPTION, b"\1\0")
+
+    async def run(self, sql: bytes) -> bytes:
+        """Run a statement. Returns the last row, if that has one short column."""
+        return await self.command(wire.QUERY, sql)
+
+    async def status(self) -> int:
+        """Ask for the session's status flags. Its warnings stay."""
+        await self.command(wire.PING)
+        return self._response.status
+
+    async def command(self, command: int, data: bytes = b"") -> bytes:
+        """Send a command, and read its response, as `run` does."""
+        response, value = self._response, b""
+        self.write(wire.packet(0, bytes([command]) + data))
+        response.expect(command)
+        while response.phase is not Phase.NONE:
+            was_in_rows = response.phase is Phase.ROWS
+            sequence, payload = await wire.read_packet(self.read, _MAX_PACKET_BYTES)
+            response.take(len(payload), sequence, payload)
+            if response.has_failed:
+                error = wire.parse_error(payload)
+                if error.error.number in _TRANSIENT:
+                    self.close()
+                raise error
+            if was_in_rows and response.phase is Phase.ROWS:
+                value = payload[1:]
+        return value
+
+    async def apply(self, settings: Settings) -> None:
+        """See `Server`."""
+        if settings[: len(self.settings)] != self.settings:
+            await self.command(wire.RESET_CONNECTION)
+            await self.run(_SET_COLLATION % ((self.key.collation,) * 3))
+            await self._initialize()
+            self.settings = ()
+        for _, statement in settings[len(self.settings) :]:
+            await self.run(statement)
+        self.settings = settings
+
+    async def cancel(self, connect: Callable[[Key], Awaitable[Server]]) -> None:
+        """See `Server`. The reader endpoint leads to each instance in turn."""
+        for _ in range(2 * MAX_INSTANCES):
+            other = cast("MysqlServer", await connect(self.key))
+            try:
+                if self.is_closed:
+                    return
+                if other._instance == self._instance:  # noqa: SLF001
+                    await other.run(b"kill query %d" % self._thread_id)
+                    return
+            finally:
+                other.quit()
+        raise Unavailable(NO_CONNECTION, "the endpoint does not lead to the statement's instance")
+
+    def quit(self) -> None:
+        """See `Server`."""
+        self.write(wire.packet(0, bytes([wire.QUIT])))
+        self.close()
+
+
+def _login_head(key: Key) -> bytes:
+    optional = (wire.TLS if key.tls else 0) | (wire.WITH_DATABASE if key.database else 0)
+    return wire.LOGIN_HEAD.pack(wire.BASIC | key.flags | optional, 1 << 30, key.collation)
+
+
+def _encrypt(data: bytes, public_key: bytes) -> bytes:
+    # Imported late: it takes 10 MiB, and only a first login without TLS needs it.
+    from cryptography.hazmat.primitives import hashes, serialization
+    from cryptography.hazmat.primitives.asymmetric import padding, rsa
+
+    digest = hashes.SHA1()  # noqa: S303
+    try:
+        key = cast("rsa.RSAPublicKey", serialization.load_pem_public_key(public_key))
+        return key.encrypt(data, padding.OAEP(padding.MGF1(digest), digest, None))
+    except ValueError as error:
+        raise malformed(f"the password cannot be sent without TLS: {error}") from error
+
+
+async def connect(key: Key, destination: Destination, password: str) -> MysqlServer:
+    """Open a connection. Raises Rejection or OSError."""
+    with closing(await RawSocket.connect(destination)) as raw:
+        _, greeting = await wire.read_packet(raw.read, _MAX_PACKET_BYTES)
+        if greeting[:1] == bytes([wire.ERROR]):
+            refusal = wire.parse_error(greeting)
+            raise Unavailable(refusal.error, refusal.message)
+        if key.tls:
+            await raw.write(wire.packet(1, _login_head(key)))
+        tls = destination.tls if key.tls else None
+        server = await raw.into_server(MysqlServer(key, destination, greeting), tls)
+    try:
+        await server.log_in(password)
+    except BaseException as error:
+        server.close()
+        if isinstance(error, Rejection) and error.error.number in {_ACCESS_DENIED, *_TRANSIENT}:
+            kind = WrongPassword if error.error.number == _ACCESS_DENIED else Unavailable
+            raise kind(error.error, error.message) from error
+        raise
+    return server

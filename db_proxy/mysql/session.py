@@ -1,0 +1,272 @@
+"""A MySQL client's session: its commands to the database, one at a time, and the responses back."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import Final
+
+from db_proxy.connection import Connection, Key
+from db_proxy.errors import CONNECTION_LOST, NOT_SUPPORTED, ErrorCode, Rejection, malformed
+from db_proxy.gate import SESSION_IDS, Gate
+from db_proxy.mysql import pinning, wire
+from db_proxy.mysql.response import FIRST_PHASE, HEAD_BYTES, Phase, Response
+from db_proxy.mysql.server import MysqlServer
+from db_proxy.session import MAX_STATEMENT_BYTES, TOO_LONG, Session
+
+_WARNINGS_S: Final = 0.05
+"""A connection is kept this long after a warning, since drivers then send SHOW WARNINGS."""
+_EXAMINED_BYTES: Final = MAX_STATEMENT_BYTES + 1
+_SESSION_STATUS: Final = wire.IN_TRANSACTION | wire.AUTOCOMMIT | wire.NO_BACKSLASH_ESCAPES
+_PINNING_COMMANDS: Final = {
+    wire.PREPARE: pinning.Effect(pin="The client prepared a statement"),
+    wire.SET_OPTION: pinning.Effect(pin="The client changed the option for several statements"),
+}
+_NO_SUCH_THREAD: Final = ErrorCode("", 1094)
+_NOT_KEPT: Final = Rejection(
+    NOT_SUPPORTED,
+    "The previous statement's database connection has served another client since. Through RDS "
+    "Proxy, ask for its warnings or row counts within a transaction.",
+)
+
+
+class MysqlSession(Session[MysqlServer]):
+    """A command is passed on, or answered by the proxy and dropped."""
+
+    def __init__(
+        self, gate: Gate, session_id: int, client: Connection, key: Key, status: int
+    ) -> None:
+        super().__init__(gate, session_id, client, key)
+        self._initial_status = status
+        self._response = Response(status)
+        self._request_rest = self._response_rest = 0
+        """The bytes of the current packet that have not arrived yet."""
+        self._request_is_continued = False
+        self._request_sequence = 0
+        self._response_start = b""
+        """Of a packet whose head is incomplete."""
+        self._own_reply: bytes | None = None
+        """If the current command is dropped: the payload of its reply, or empty for none."""
+        self._effect, self._statement = pinning.NONE, b""
+        """Of the command whose response is under way."""
+        self._awaits_end = False
+        """Whether a response is under way, be it only the rest of its last packet."""
+        self._insert_id = 0
+        self._server_has_insert_id = False
+        self._holding: asyncio.TimerHandle | None = None
+
+    def _attached(self, server: MysqlServer) -> None:  # noqa: ARG002
+        self._server_has_insert_id &= self._continues
+
+    def _is_between_transactions(self) -> bool:
+        is_busy = self._request_rest or self._request_is_continued or self._awaits_end
+        return not (is_busy or self._response.status & wire.IN_TRANSACTION)
+
+    def _may_release(self) -> bool:
+        return self._holding is None and super()._may_release()
+
+    def _awaits_database(self) -> bool:
+        is_sending = self._request_rest or self._request_is_continued or self._response.wants_file
+        return self._response.phase is not Phase.NONE and not is_sending
+
+    def _send_fatal(self, rejection: Rejection) -> None:
+        if not self._response_rest:
+            is_asked = self._response.phase is not Phase.NONE
+            sequence = self._response.next_sequence if is_asked else int(bool(self._input))
+            self._client.write(wire.packet(sequence, wire.error_payload(rejection)))
+
+    def _reject_request(self, rejection: Rejection) -> None:
+        self._own_reply = wire.error_payload(rejection)
+
+    # --- requests ----------------------------------------------------------------------------
+
+    def _forward_requests(self) -> None:
+        data, at = self._input, 0
+        while at < len(data):
+            if not self._request_rest and not self._begin_packet(data, at):
+                break
+            end = min(len(data), at + self._request_rest)
+            self._request_rest -= end - at
+            if self._own_reply is None and self._server:
+                self._server.write(data[at:end])
+            at = end
+            if self._own_reply is not None and not (
+                self._request_rest or self._request_is_continued
+            ):
+                if self._own_reply:
+                    self._client.write(wire.packet(self._request_sequence + 1, self._own_reply))
+                self._own_reply = None
+        self._input = data[at:]
+
+    def _begin_packet(self, data: bytes, at: int) -> bool:
+        """False if it has to wait."""
+        if len(data) < at + 4:
+            return False
+        length, sequence = int.from_bytes(data[at : at + 3], "little"), data[at + 3]
+        response = self._response
+        if self._request_is_continued or response.wants_file:
+            response.wants_file &= bool(length) or self._request_is_continued
+        elif self._awaits_end or not self._is_ready():
+            return False
+        elif sequence or not length:
+            raise malformed("Got packets out of order")
+        else:
+            end = at + 4 + min(length, _EXAMINED_BYTES)
+            if len(data) < end or not self._begin_command(data[at + 4], data[at + 5 : end], length):
+                return False
+        self._request_rest, self._request_sequence = 4 + length, sequence
+        self._request_is_continued = length == wire.MAX_PACKET_BYTES
+        return True
+
+    def _begin_command(self, command: int, data: bytes, length: int) -> bool:
+        if self._own_reply is not None:
+            return True
+        if command == wire.QUIT:
+            self.close()
+            return False
+        effect = self._effect_of(command, data, length)
+        if effect.kills in SESSION_IDS:
+            self._own_reply = b""
+            self._prepare(partial(self._kill, effect))
+            return True
+        if (reply := self._local_reply(command)) is not None:
+            self._own_reply = reply
+            return True
+        if (server := self._borrow()) is None or self._restores_state(server, effect):
+            return False
+        if self._own_reply is None:
+            self._send(command, effect, data)
+        return True
+
+    def _send(self, command: int, effect: pinning.Effect, data: bytes) -> None:
+        """Note a command that is about to be passed on."""
+        if effect.pin:
+            self._pin(effect.pin, data)
+        self._stop_holding()
+        self._response.expect(command)
+        self._awaits_end = self._response.phase is not Phase.NONE
+        self._effect, self._statement, self._continues = effect, data, True
+        self.gate.queries += command in {wire.QUERY, wire.EXECUTE}
+
+    def _effect_of(self, command: int, data: bytes, length: int) -> pinning.Effect:
+        if length > _EXAMINED_BYTES:
+            return pinning.Effect(pin=TOO_LONG)
+        if command == wire.QUERY:
+            return pinning.effect_of(
+                data,
+                backslash_escapes=not self._response.status & wire.NO_BACKSLASH_ESCAPES,
+                any_variable=self.gate.shared.config.exclude_variable_sets,
+            )
+        if command == wire.INIT_DB:
+            is_plain = data.isascii() and b"\0" not in data
+            pin = "" if is_plain else "The name of the default database is not ASCII"
+            return pinning.Effect(pin=pin, database=data if is_plain else b"")
+        return _PINNING_COMMANDS.get(command, pinning.NONE)
+
+    def _local_reply(self, command: int) -> bytes | None:
+        """The reply to a command that the database does not get."""
+        if command not in FIRST_PHASE:  # COM_CHANGE_USER would bypass the proxy's logins
+            text = f"RDS Proxy does not support command {command}; use the cluster's endpoint"
+            return wire.error_payload(Rejection(NOT_SUPPORTED, text))
+        if self.is_pinned:
+            return None
+        if command == wire.RESET_CONNECTION:
+            self._reset()
+        elif command != wire.PING or self._server:
+            return b"" if FIRST_PHASE[command] is Phase.NONE else None
+        return wire.ok(self._response.status & _SESSION_STATUS)
+
+    def _reset(self) -> None:
+        was_in_transaction = self._response.status & wire.IN_TRANSACTION
+        self._response, self.settings = Response(self._initial_status), ()
+        self._insert_id, self._last_server = 0, None
+        self._stop_holding()
+        if self._server:
+            self._server.is_reusable &= not was_in_transaction
+            self._release()
+
+    def _restores_state(self, server: MysqlServer, effect: pinning.Effect) -> bool:
+        """Whether the proxy first runs a statement that brings back what this one reads."""
+        if (effect.reads_warnings or effect.reads_counts) and not self._continues:
+            if effect.reads_counts or self._response.has_warnings or self._response.has_failed:
+                self._own_reply, self._last_server = wire.error_payload(_NOT_KEPT), None
+                return False
+            self._continues = True
+            self._prepare(partial(server.run, b"do 0"))  # clears another client's
+            return True
+        needs_insert_id = effect.reads_insert_id or (
+            (effect.pin or self.is_pinned) and not (effect.reads_warnings or effect.reads_counts)
+        )
+        if self._server_has_insert_id or not needs_insert_id:
+            return False
+        self._server_has_insert_id = True
+        self._prepare(partial(server.run, b"set last_insert_id = %d" % self._insert_id))
+        return True
+
+    async def _kill(self, effect: pinning.Effect) -> None:
+        """KILL with the id from a greeting, which is the proxy's and not the database's."""
+        target = self.gate.shared.sessions.get(effect.kills)
+        reply = wire.ok(self._response.status & _SESSION_STATUS)
+        if target is None or target.key.user != self.key.user:
+            unknown = Rejection(_NO_SUCH_THREAD, f"Unknown thread id: {effect.kills}")
+            reply = wire.error_payload(unknown)
+        else:
+            await target.cancel()
+            if not effect.kills_query_only:
+                target.fail(Rejection(CONNECTION_LOST, "The connection was killed."))
+        self._client.write(wire.packet(1, reply))
+
+    # --- responses ---------------------------------------------------------------------------
+
+    def _forward_responses(self, data: bytes) -> None:
+        data, response, server = self._response_start + data, self._response, self._server
+        size, at = len(data), self._response_rest
+        while at + 4 <= size and response.phase is not Phase.NONE:
+            length = int.from_bytes(data[at : at + 3], "little")
+            head_end = at + 4 + min(length, HEAD_BYTES)
+            if head_end > size:
+                break
+            response.take(length, data[at + 3], data[at + 4 : head_end])
+            at += 4 + length
+        is_complete = response.phase is Phase.NONE
+        self._response_rest = max(0, at - size)
+        self._response_start = b"" if is_complete else data[at:]
+        self._client.write(data[:at])
+        if server and is_complete:
+            if self._awaits_end and not self._response_rest:
+                self._awaits_end = False
+                self._end_response(server)
+            if at < size:  # the database is about to end the connection
+                server.close()
+
+    def _end_response(self, server: MysqlServer) -> None:
+        response, effect = self._response, self._effect
+        if response.insert_id:
+            self._insert_id, self._server_has_insert_id = response.insert_id, True
+        if self.is_pinned:
+            return
+        if response.has_failed or response.has_warnings:
+            self._holding = asyncio.get_running_loop().call_later(_WARNINGS_S, self._end_holding)
+        if response.has_failed:  # an error does not say whether it began or ended a transaction
+            response.status |= wire.IN_TRANSACTION
+            self._prepare(partial(self._refresh_status, server))
+        elif effect.database:
+            self.key = self.key._replace(database=effect.database)
+            self.gate.pool.rekey(server, self.key)
+        elif effect.variables:
+            changed = pinning.with_setting(self.settings, effect.variables, self._statement)
+            self.settings = server.settings = changed
+            if len(changed) > pinning.MAX_SETTINGS:
+                self._pin("The client has set too many variables")
+
+    async def _refresh_status(self, server: MysqlServer) -> None:
+        self._response.status = await server.status()
+
+    def _stop_holding(self) -> None:
+        if self._holding:
+            self._holding.cancel()
+            self._holding = None
+
+    def _end_holding(self) -> None:
+        self._holding = None
+        self._advance()

@@ -1,0 +1,276 @@
+"""The connections to one endpoint of the cluster, and the queue of those who wait for one."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final, Protocol
+
+from db_proxy.connection import Key, Server
+from db_proxy.errors import NO_CONNECTION, Rejection, Unavailable
+
+IDLE_S: Final = 60.0
+"""An unused connection is closed after this long, so that its cluster can pause."""
+_SURPLUS_IDLE_S: Final = 1.0
+_MAX_OPENING: Final = 8
+_OPEN_S: Final = 10.0
+"""A request waits at least this long for a connection that is being opened."""
+_RETRY_S: Final = 0.1
+_UNFAIR_S: Final = 0.2
+"""Requests for which a returned connection fits may overtake others by this much. Strict order
+would replace a connection at every change of user."""
+
+
+class Borrower(Protocol):
+    """Waits for a connection. It gets one of the two calls, unless it withdraws."""
+
+    key: Key
+
+    def granted(self, server: Server) -> None:
+        """It must call `Pool.release` or close the connection."""
+
+    def denied(self, rejection: Rejection) -> None:
+        """No connection could be had."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Limits:
+    """What the target group's settings allow."""
+
+    percent: int = 100
+    idle_percent: int = 50
+    instances: int = 1
+    borrow_timeout_s: float = 120.0
+    refusal: str = ""
+    """If there is one, no request waits."""
+
+
+@dataclass(slots=True)
+class _Partition:
+    """What the pool has for one key. It has idle connections or waiting requests, never both."""
+
+    servers: set[Server] = field(default_factory=set)
+    idle: dict[Server, None] = field(default_factory=dict)
+    waiting: OrderedDict[Borrower, float] = field(default_factory=OrderedDict)
+    """With the time of arrival."""
+    opening: int = 0
+
+
+class Pool:
+    """Invariant: it opens no connection while `size` and those being opened reach `allowed`."""
+
+    def __init__(self, connect: Callable[[Key], Awaitable[Server]]) -> None:
+        """`connect` raises Rejection."""
+        self.connect = connect
+        self.max_connections = 0
+        """The database's setting; 0 until a connection has told."""
+        self.size = self.borrows = 0
+        self.waited_s = 0.0
+        self._limits = Limits()
+        self._partitions: dict[Key, _Partition] = {}
+        self._idle: dict[Server, float] = {}
+        self._waiting: OrderedDict[Borrower, float] = OrderedDict()
+        self._opening: set[asyncio.Task[None]] = set()
+        self._last_failure = ""
+        self._is_granting = False
+        self._loop = asyncio.get_running_loop()
+
+    @property
+    def allowed(self) -> int:
+        """The limit of `size`."""
+        return max(1, self._share(self._limits.percent))
+
+    @property
+    def borrowed(self) -> int:
+        """The number of connections that are not idle."""
+        return self.size - len(self._idle)
+
+    def _share(self, percent: int) -> int:
+        return self.max_connections * percent // 100 * self._limits.instances
+
+    def set_limits(self, limits: Limits) -> None:
+        """Apply them. Connections beyond a lower limit are closed as they are returned."""
+        self._limits = limits
+        self.expire()
+
+    def any_server(self, key: Key) -> Server | None:
+        """An open connection with that key, idle or not."""
+        partition = self._partitions.get(key)
+        return next((x for x in partition.servers if x.is_reusable), None) if partition else None
+
+    def borrow(self, borrower: Borrower, preferred: Server | None = None) -> Server | None:
+        """An idle connection; or None, and the borrower waits."""
+        partition = self._partition(borrower.key)
+        if partition.idle:
+            fits = preferred and preferred in partition.idle
+            server = preferred if preferred and fits else next(reversed(partition.idle))
+            del partition.idle[server], self._idle[server]
+            self.borrows += 1
+            return server
+        partition.waiting[borrower] = self._waiting[borrower] = self._loop.time()
+        self._grow()
+        return None
+
+    def withdraw(self, borrower: Borrower) -> None:
+        """Stop its wait."""
+        if self._waiting.pop(borrower, None) is not None:
+            del self._partitions[borrower.key].waiting[borrower]
+
+    def release(self, server: Server) -> None:
+        """Take back a connection that is outside a transaction and owes no response."""
+        if server.is_closed:
+            return
+        server.on_lost = partial(self.forget, server)
+        server.on_data = lambda _: server.close()  # the database is about to end it
+        partition = self._partitions[server.key]
+        if not server.is_reusable or self.size > self.allowed:
+            server.quit()
+        elif not partition.waiting:
+            partition.idle[server] = None
+            self._idle[server] = self._loop.time()
+            if self._waiting:
+                self._grow()
+        elif self._is_granting:  # the stack must not grow with the queue
+            self._loop.call_soon(self.release, server)
+        elif self._starves_other_than(partition):
+            server.quit()
+        else:
+            self._grant(partition, server)
+
+    def _grant(self, partition: _Partition, server: Server) -> None:
+        borrower, since = partition.waiting.popitem(last=False)
+        del self._waiting[borrower]
+        self.borrows += 1
+        self.waited_s += self._loop.time() - since
+        self._is_granting = True
+        try:
+            borrower.granted(server)
+        finally:
+            self._is_granting = False
+
+    def _starves_other_than(self, partition: _Partition) -> bool:
+        oldest, since = next(iter(self._waiting.items()))
+        is_overtaken = next(iter(partition.waiting.values())) - since > _UNFAIR_S
+        is_full = self.size + len(self._opening) >= self.allowed
+        return is_overtaken and is_full and not self._partitions[oldest.key].opening
+
+    def rekey(self, server: Server, key: Key) -> None:
+        """Note that a borrowed connection has changed its database."""
+        self._partitions[server.key].servers.discard(server)
+        server.key = key
+        self._partition(key).servers.add(server)
+
+    def forget(self, server: Server) -> None:
+        """Note that a connection is closed."""
+        partition = self._partitions[server.key]
+        partition.servers.remove(server)
+        partition.idle.pop(server, None)
+        self._idle.pop(server, None)
+        self.size -= 1
+        if self._waiting:
+            self._loop.call_soon(self._grow)
+
+    def retire(self, *, in_use_too: bool) -> None:
+        """Use none of the present connections for another transaction."""
+        for task in self._opening:
+            task.cancel()
+        for server in [x for each in self._partitions.values() for x in each.servers]:
+            server.is_reusable = False
+            if server in self._idle:
+                server.quit()
+            elif in_use_too:
+                server.close()
+
+    def expire(self) -> None:
+        """Call it often: it ends the waits and the idle connections that have lasted too long."""
+        now, limits = self._loop.time(), self._limits
+        for server, since in list(self._idle.items()):
+            is_surplus = len(self._idle) > self._share(limits.idle_percent)
+            if now - since < (_SURPLUS_IDLE_S if is_surplus else IDLE_S):
+                break
+            server.quit()
+        for borrower in self._overdue(now):
+            self._deny(borrower, Rejection(NO_CONNECTION, limits.refusal or self._timeout_text()))
+        for key, each in list(self._partitions.items()):
+            if not (each.servers or each.waiting or each.opening):
+                del self._partitions[key]
+        self._grow()
+
+    def _overdue(self, now: float) -> list[Borrower]:
+        overdue = []
+        for borrower, since in self._waiting.items():
+            if now - since < self._limits.borrow_timeout_s and not self._limits.refusal:
+                break
+            is_served = self._partitions[borrower.key].opening and now - since < _OPEN_S
+            if self._limits.refusal or not is_served:
+                overdue.append(borrower)
+        return overdue
+
+    def _timeout_text(self) -> str:
+        why = self._last_failure or (
+            f"all {self.allowed} are in use. Raise MaxConnectionsPercent, or look for pinned "
+            "sessions in the proxy's log"
+        )
+        return f"Timed-out waiting to acquire database connection: {why}."
+
+    def _deny(self, borrower: Borrower, rejection: Rejection) -> None:
+        if borrower in self._waiting:
+            self.withdraw(borrower)
+            borrower.denied(rejection)
+
+    def _partition(self, key: Key) -> _Partition:
+        return self._partitions.get(key) or self._partitions.setdefault(key, _Partition())
+
+    def _has_room(self) -> bool:
+        """Whether a connection can be opened, if need be in place of an idle one."""
+        has_slot = self.borrowed + len(self._opening) < self.allowed
+        return has_slot and len(self._opening) < _MAX_OPENING and not self._limits.refusal
+
+    def _grow(self) -> None:
+        """Open connections for those who have waited longest."""
+        if not self._has_room():
+            return
+        for borrower in self._waiting:
+            partition = self._partitions[borrower.key]
+            if partition.opening >= len(partition.waiting):
+                continue
+            while self.size + len(self._opening) >= self.allowed:
+                next(iter(self._idle)).quit()
+            partition.opening += 1
+            task = asyncio.create_task(self._open(borrower.key, partition))
+            self._opening.add(task)
+            task.add_done_callback(partial(self._opened, partition))
+            if not self._has_room():
+                return
+
+    async def _open(self, key: Key, partition: _Partition) -> None:
+        try:
+            server = await self.connect(key)
+        except Rejection as rejection:
+            self._last_failure = rejection.message.rstrip(".")
+            if isinstance(rejection, Unavailable):
+                await asyncio.sleep(_RETRY_S)
+            elif partition.waiting:
+                self._deny(next(iter(partition.waiting)), rejection)
+            return
+        self._last_failure = ""
+        if not server.is_closed:
+            self.max_connections = server.max_connections
+            self.size += 1
+            partition.servers.add(server)
+            self.release(server)
+
+    def _opened(self, partition: _Partition, task: asyncio.Task[None]) -> None:
+        self._opening.discard(task)
+        partition.opening -= 1
+        self._grow()
+
+    async def close(self) -> None:
+        """Close every connection."""
+        self.set_limits(Limits(refusal="The proxy is shutting down."))
+        self.retire(in_use_too=True)
+        if self._opening:
+            await asyncio.wait(self._opening)

@@ -1,0 +1,1 @@
+"""The proxy for PostgreSQL. Source: "Frontend/Backend Protocol" in its documentation."""

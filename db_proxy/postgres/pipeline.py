@@ -1,0 +1,320 @@
+"""Tracks the responses that PostgreSQL owes a client, and the client's prepared statements. Pure.
+
+A client's statements keep their names. Before a message names one, the borrowed connection is made
+to have what the client has under that name, by messages whose responses the client never sees.
+Both records change only when the server confirms, because after an error it skips all messages up
+to the next Sync. A *batch* is the messages up to a Sync or a simple query.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from db_proxy.errors import NOT_SUPPORTED, Rejection
+from db_proxy.postgres import wire
+
+MAX_STATEMENTS: Final = 1000
+MAX_STATEMENTS_BYTES: Final = 1 << 20
+"""Of one client. With more it is pinned, and the proxy keeps no further ones."""
+UNNAMED: Final = b""
+_CHANGED: Final = "cached plan must not change result type"
+_CHANGED_ERROR: Final = wire.error_message(
+    Rejection(NOT_SUPPORTED, _CHANGED), "ERROR", "RevalidateCachedQuery"
+)
+"""As PostgreSQL words it: drivers then prepare the statement again."""
+_WATCHED: Final = frozenset(
+    (wire.READY, wire.ERROR, wire.PARSE_COMPLETE, wire.CLOSE_COMPLETE, wire.COPY_IN)
+)
+_WHILE_DESCRIBING: Final = _WATCHED | {wire.PARAMETER_TYPES, wire.ROW_DESCRIPTION, wire.NO_DATA}
+
+
+class Statement(NamedTuple):
+    """A prepared statement."""
+
+    parse: bytes
+    """The whole Parse message."""
+    types: bytes = b""
+    """Of its parameters and columns; empty if it was not described. DDL can change them."""
+
+
+class _Kind(Enum):
+    QUERY = auto()
+    SYNC = auto()
+    PARSE = auto()
+    CLOSE = auto()
+    DESCRIBE = auto()
+    FAILURE = auto()
+    """A message that is certain to fail, in place of a statement whose types have changed."""
+
+
+@dataclass(slots=True)
+class _Owed:
+    """A response that has yet to arrive."""
+
+    kind: _Kind
+    is_hidden: bool = False
+    name: bytes | None = None
+    data: bytes = b""
+    """PARSE: the message. DESCRIBE: the types so far."""
+    batch: int = 0
+    is_for_client: bool = False
+    """Whether it changes the client's record as well as the connection's."""
+
+
+_QUERY: Final = _Owed(_Kind.QUERY)
+_SYNC: Final = _Owed(_Kind.SYNC)
+
+
+class Pipeline:
+    """Each request method returns the bytes to send before the client's message."""
+
+    def __init__(self) -> None:
+        self.on_server: dict[bytes, Statement] = {}
+        """The record of the borrowed connection."""
+        self.watched = _WATCHED
+        """The responses that `respond` must see."""
+        self.is_pinned = False
+        """If so, a name leaves both records once they agree: SQL may change what it means."""
+        self.status = wire.IDLE
+        self.is_copying = False
+        """Whether the server waits for COPY's data."""
+        self.has_lost_count = False
+        """Whether a COPY has made the number of responses uncertain."""
+        self._own: dict[bytes, Statement] = {}
+        self._own_bytes = 0
+        self._owed: deque[_Owed] = deque()
+        self._unconfirmed: dict[bytes, _Owed] = {}
+        """The last request for each name that has one in `_owed`."""
+        self._batch = 0
+        self._is_in_batch = self._is_skipping = self._copy_has_ended = False
+        self._just_described: bytes | None = None
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no transaction or batch is open, and no response is owed."""
+        return not (self._owed or self._is_in_batch) and self.status == wire.IDLE
+
+    @property
+    def awaits_server(self) -> bool:
+        """Whether the server is at work."""
+        return bool(self._owed) and not self.is_copying
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the client has too many prepared statements to keep another."""
+        count = len(self._own) + len(self._unconfirmed)
+        waiting_bytes = sum(len(each.data) for each in self._unconfirmed.values())
+        return count >= MAX_STATEMENTS or self._own_bytes + waiting_bytes > MAX_STATEMENTS_BYTES
+
+    # --- requests ----------------------------------------------------------------------------
+
+    def must_wait(self, name: bytes) -> bool:
+        """Whether what the name means depends on a response that is on its way."""
+        last = self._unconfirmed.get(name)
+        if last is None:
+            return False
+        return last.batch != self._batch or (last.kind is _Kind.DESCRIBE and not last.is_for_client)
+
+    def query(self) -> bytes:
+        """A simple query or a function call."""
+        if self._is_skipping:
+            return b""
+        # An error before the marker's response means that the server will skip the query.
+        marker = self._hidden_close(b"P\1") if self._is_in_batch else b""
+        self._end_batch(_QUERY)
+        return marker
+
+    def sync(self) -> None:
+        """A Sync."""
+        self._is_skipping = False
+        self._end_batch(_SYNC)
+
+    def execute(self) -> None:
+        """An Execute, or a Describe of a portal."""
+        self._is_in_batch, self._copy_has_ended = True, False
+
+    def end_copy(self) -> None:
+        """A CopyDone or CopyFail."""
+        self.is_copying, self._copy_has_ended = False, True
+
+    def parse(self, name: bytes, message: bytes) -> tuple[bytes, bytes]:
+        """A Parse. Also returns what to send after it. If pinned, `message` may be cut short."""
+        self._is_in_batch = True
+        if self._is_skipping:
+            return b"", b""
+        if name == UNNAMED:
+            self._forget(name)
+        before = self._restore(name) if name else b""
+        kept = b"" if self.is_pinned else message
+        self._expect(_Owed(_Kind.PARSE, name=name, data=kept, is_for_client=True))
+        return before, self._describe(name, is_for_client=True) if name and kept else b""
+
+    def close(self, name: bytes | None) -> None:
+        """A Close of a statement, or of a portal if `name` is None."""
+        self._is_in_batch = True
+        if not self._is_skipping:
+            self._expect(_Owed(_Kind.CLOSE, name=name, is_for_client=True))
+
+    def use(self, name: bytes) -> bytes:
+        """A Bind or a Describe of a statement. If it `must_wait` afterwards, call this again."""
+        self._is_in_batch = True
+        if self._is_skipping or name in self._unconfirmed:
+            return b""
+        own = self._own.get(name)
+        just_described, self._just_described = self._just_described, None
+        if own is None or not own.types or own == self.on_server.get(name):
+            return self._restore(name)
+        if just_described == name:
+            self._owed.append(_Owed(_Kind.FAILURE))
+            return wire.message(wire.DESCRIBE, b"S%b\0" % _CHANGED.encode())
+        restoring = self._restore(name, forgets=False)
+        return restoring + self._describe(name, is_for_client=False) + wire.message(wire.FLUSH)
+
+    def mention(self, names: tuple[bytes, ...]) -> bytes:
+        """SQL that names prepared statements."""
+        restoring = b"" if self._is_skipping else b"".join(map(self._restore, names))
+        if not restoring or self._is_in_batch:
+            return restoring
+        self._end_batch(_Owed(_Kind.SYNC, is_hidden=True))
+        return restoring + wire.message(wire.SYNC)
+
+    def deallocate_all(self) -> None:
+        """SQL that drops all prepared statements."""
+        self._own.clear()
+        self._own_bytes = 0
+
+    def _restore(self, name: bytes, *, forgets: bool = True) -> bytes:
+        """The messages that give the connection the client's statement of that name, or none."""
+        if name in self._unconfirmed:
+            return b""
+        own, present = self._own.get(name), self.on_server.get(name)
+        if own == present:
+            if self.is_pinned:
+                self._forget(name)
+            return b""
+        closing = self._hidden_close(b"S" + name, name) if present else b""
+        if own is None:
+            return closing
+        is_for_client = self.is_pinned and forgets
+        kept = b"" if is_for_client else own.parse
+        self._expect(_Owed(_Kind.PARSE, True, name, kept, is_for_client=is_for_client))
+        return closing + own.parse
+
+    def _hidden_close(self, what: bytes, name: bytes | None = None) -> bytes:
+        self._expect(_Owed(_Kind.CLOSE, is_hidden=True, name=name))
+        return wire.message(wire.CLOSE, what + b"\0")
+
+    def _describe(self, name: bytes, *, is_for_client: bool) -> bytes:
+        self._expect(_Owed(_Kind.DESCRIBE, True, name, is_for_client=is_for_client))
+        return wire.message(wire.DESCRIBE, b"S%b\0" % name)
+
+    def _expect(self, owed: _Owed) -> None:
+        owed.batch = self._batch
+        self._owed.append(owed)
+        if owed.name is not None:
+            self._unconfirmed[owed.name] = owed
+
+    def _end_batch(self, owed: _Owed) -> None:
+        self._owed.append(owed)
+        self._batch += 1
+        self._is_in_batch = False
+
+    # --- responses ---------------------------------------------------------------------------
+
+    def respond(self, kind: int, body: bytes) -> bytes | None:
+        """Take a `watched` response. Returns what the client gets instead, or None."""
+        if kind == wire.READY:
+            self.status = body
+            owed = self._take(_Kind.QUERY, _Kind.SYNC)
+            if owed is _QUERY:
+                self._forget(UNNAMED)
+        elif kind == wire.ERROR:
+            return self._fail()
+        elif kind == wire.COPY_IN:
+            self._begin_copy()
+            return None
+        elif kind in {wire.PARSE_COMPLETE, wire.CLOSE_COMPLETE}:
+            owed = self._take(_Kind.PARSE if kind == wire.PARSE_COMPLETE else _Kind.CLOSE)
+            if owed and owed.name is not None:
+                self._record(owed, owed.name, Statement(owed.data) if owed.data else None)
+            if self._owed and self._owed[0].kind is _Kind.DESCRIBE:
+                self.watched = _WHILE_DESCRIBING
+        else:
+            self._note_types(kind, body)
+            return b""
+        return b"" if owed and owed.is_hidden else None
+
+    def _take(self, *kinds: _Kind) -> _Owed | None:
+        """The next owed response of these kinds. Only after `has_lost_count` are others first."""
+        while self._owed:
+            if (owed := self._pop()).kind in kinds:
+                return owed
+        return None
+
+    def _pop(self) -> _Owed:
+        owed = self._owed.popleft()
+        if owed.name is not None and self._unconfirmed.get(owed.name) is owed:
+            del self._unconfirmed[owed.name]
+        return owed
+
+    def _note_types(self, kind: int, body: bytes) -> None:
+        if kind == wire.PARAMETER_TYPES:
+            self._owed[0].data = body
+            return
+        owed, self.watched = self._pop(), _WATCHED
+        if owed.name and (parsed := self.on_server.get(owed.name)):
+            self._record(owed, owed.name, Statement(parsed.parse, owed.data + _columns(body)))
+        if not owed.is_for_client:
+            self._just_described = owed.name
+
+    def _fail(self) -> bytes | None:
+        self.is_copying, self.watched = False, _WATCHED
+        first = self._owed[0] if self._owed else None
+        if first is _QUERY:
+            return None
+        while self._owed and self._owed[0].kind is not _Kind.SYNC:
+            if (owed := self._pop()).name == UNNAMED and owed.kind is _Kind.PARSE:
+                self._forget(UNNAMED)  # a Parse drops the one before it, even if it fails
+        if not self._owed:
+            self._is_skipping = self._is_in_batch = True
+        if first and first.kind is _Kind.FAILURE:
+            return _CHANGED_ERROR
+        return b"" if self._owed and self._owed[0].is_hidden else None
+
+    def _begin_copy(self) -> None:
+        """During COPY the server ignores Syncs, unless it fails before it has read them."""
+        is_simple = bool(self._owed) and self._owed[0] is _QUERY
+        self.is_copying = is_simple or not self._copy_has_ended
+        if not is_simple:
+            self.has_lost_count = True
+            if self.is_copying:
+                self._owed = deque(each for each in self._owed if each is not _SYNC)
+                self._is_in_batch = True
+
+    def _record(self, owed: _Owed, name: bytes, statement: Statement | None) -> None:
+        if owed.is_for_client:
+            self._forget(name)
+        if statement is None:
+            self.on_server.pop(name, None)
+            return
+        self.on_server[name] = statement
+        if owed.is_for_client:
+            self._own[name] = statement
+            self._own_bytes += len(statement.parse) + len(statement.types)
+
+    def _forget(self, name: bytes) -> None:
+        self.on_server.pop(name, None)
+        if statement := self._own.pop(name, None):
+            self._own_bytes -= len(statement.parse) + len(statement.types)
+
+
+def _columns(description: bytes) -> bytes:
+    """The names and types in a RowDescription, without the tables that they come from."""
+    columns, at = [], 2
+    while (end := description.find(b"\0", at)) >= 0:
+        columns.append(description[at : end + 1] + description[end + 7 : end + 17])
+        at = end + 19
+    return b"".join(columns)

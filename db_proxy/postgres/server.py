@@ -1,0 +1,155 @@
+"""A connection to PostgreSQL: the login, and the proxy's own statements."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+from typing import Final
+
+from db_proxy.connection import Destination, Key, RawSocket, Server, Settings
+from db_proxy.errors import NO_CONNECTION, Rejection, Unavailable, WrongPassword, malformed
+from db_proxy.postgres import passwords, wire
+from db_proxy.postgres.pipeline import Statement
+
+_MAX_MESSAGE_BYTES: Final = 1 << 20
+_ABOUT: Final = (
+    b"select pg_catalog.concat(pg_catalog.current_setting('max_connections'), ' ', "
+    b"pg_catalog.pg_is_in_recovery())"
+)
+_TRANSIENT: Final = ("08", "53", "57P", "55000")
+"""SQLSTATEs of a server that starts, stops or is full."""
+
+
+class PostgresServer(Server):
+    """`connect` makes one."""
+
+    def __init__(self, key: Key, destination: Destination) -> None:
+        super().__init__(key, destination)
+        self.parameters: dict[bytes, bytes] = {}
+        """What the server has reported, as of the end of the InitQuery."""
+        self.statements: dict[bytes, Statement] = {}
+        """Those that clients have prepared on it, by name."""
+        self._cancel_key = b""
+
+    async def log_in(self, password: str) -> None:
+        """Authenticate, and run the InitQuery."""
+        key = self.key
+        given = [(b"user", key.user), (b"database", key.database), *key.options]
+        body = b"".join(b"%b\0%b\0" % each for each in given) + b"\0"
+        self.write(wire.startup_packet(wire.PROTOCOL_3, body))
+        await self._authenticate(password)
+        await self._until_ready(self.parameters)
+        most, in_recovery = (await self.run(_ABOUT)).split()
+        self.max_connections, self.is_read_only = int(most), in_recovery == b"t"
+        if query := self.destination.init_query:
+            try:
+                await self.run(query, self.parameters)
+            except Rejection as error:
+                raise Rejection(error.error, f"The InitQuery failed: {error.message}") from error
+
+    async def _authenticate(self, password: str) -> None:
+        scram = passwords.ScramClient(password, secrets.token_hex(12).encode())
+        while True:
+            kind, body = await wire.read_message(self.read, _MAX_MESSAGE_BYTES)
+            if kind == wire.ERROR:
+                error = wire.parse_error(body)
+                is_denied = error.error.sqlstate == "28P01" or "PAM auth" in error.message
+                raise WrongPassword(error.error, error.message) if is_denied else error
+            step, data = int.from_bytes(body[:4]), body[4:]
+            if step == wire.OK:
+                return
+            if step != wire.SASL_FINAL:
+                self.write(wire.message(wire.PASSWORD, self._response(step, data, password, scram)))
+            elif data != scram.server_final:
+                raise malformed("the database does not know the password")
+
+    def _response(
+        self, step: int, data: bytes, password: str, scram: passwords.ScramClient
+    ) -> bytes:
+        if step == wire.SASL:
+            return b"%b\0%b%b" % (passwords.MECHANISM, len(scram.first).to_bytes(4), scram.first)
+        if step == wire.SASL_CONTINUE:
+            return scram.final(data)
+        if step == wire.MD5:
+            return passwords.md5_response(self.key.user, password, data)
+        if step == wire.CLEARTEXT and self.key.tls:
+            return password.encode() + b"\0"
+        raise malformed(f"the database asks for authentication method {step}")
+
+    async def run(self, sql: bytes, parameters: dict[bytes, bytes] | None = None) -> bytes:
+        """Run statements outside a transaction. Returns the last row, if that has one column."""
+        self.statements.pop(b"", None)
+        self.write(wire.message(wire.QUERY, sql + b"\0"))
+        return await self._until_ready({} if parameters is None else parameters)
+
+    async def _until_ready(self, parameters: dict[bytes, bytes]) -> bytes:
+        value = b""
+        while True:
+            kind, body = await wire.read_message(self.read, _MAX_MESSAGE_BYTES)
+            if kind == wire.ERROR:
+                error = wire.parse_error(body)
+                if error.error.sqlstate.startswith("57P"):
+                    self.close()
+                raise error
+            if kind == wire.READY and body == wire.IDLE:
+                return value
+            if kind in {wire.READY, wire.COPY_IN}:
+                raise Rejection(NO_CONNECTION, "it leaves a transaction open")
+            if kind == wire.PARAMETER_STATUS:
+                name, setting, _ = body.split(b"\0")
+                parameters[name] = setting
+            elif kind == wire.BACKEND_KEY:
+                self._cancel_key = body
+            elif kind == wire.DATA_ROW:
+                value = body[6:]
+
+    async def apply(self, settings: Settings) -> None:
+        """See `Server`. The only setting is `application_name`."""
+        default = application_name(self.parameters.get(b"application_name", b""))
+        await self.run((settings or default)[0][1])
+        self.settings = settings
+
+    async def cancel(self, connect: Callable[[Key], Awaitable[Server]]) -> None:  # noqa: ARG002
+        """See `Server`. The endpoint passes the request to every instance."""
+        with closing(await RawSocket.connect(self.destination)) as raw:
+            await raw.write(wire.startup_packet(wire.CANCEL_REQUEST, self._cancel_key))
+            await raw.closed_by_peer()
+
+    def quit(self) -> None:
+        """See `Server`."""
+        self.write(wire.message(wire.TERMINATE))
+        self.close()
+
+
+def application_name(name: bytes) -> Settings:
+    """The settings of a client with that name, which need not have its own connections."""
+    printable = b"".join(bytes([x]) if 32 <= x < 127 else b"\\x%02x" % x for x in name)[:63]
+    literal = printable.replace(b"\\", b"\\\\").replace(b"'", b"''")
+    return ((frozenset({b"application_name"}), b"set application_name = E'%b'" % literal),)
+
+
+async def connect(key: Key, destination: Destination, password: str) -> PostgresServer:
+    """Open a connection. Raises Rejection or OSError."""
+    with closing(await RawSocket.connect(destination)) as raw:
+        if key.tls:
+            await raw.write(wire.startup_packet(wire.SSL_REQUEST))
+            if await raw.read(1) != b"S":
+                raise Unavailable(NO_CONNECTION, "the database declines TLS")
+        tls = destination.tls if key.tls else None
+        server = await raw.into_server(PostgresServer(key, destination), tls)
+    try:
+        await server.log_in(password)
+    except BaseException as error:
+        server.close()
+        if isinstance(error, Rejection) and _is_transient(error):
+            raise Unavailable(error.error, error.message) from error
+        raise
+    return server
+
+
+def _is_transient(error: Rejection) -> bool:
+    """An instance without a role admits no client: its pg_hba.conf has no entry for one."""
+    if error.message.startswith("The InitQuery"):
+        return error.error.sqlstate.startswith("57P")
+    return error.error.sqlstate.startswith(_TRANSIENT) or "no pg_hba.conf entry" in error.message

@@ -1,0 +1,224 @@
+"""A PostgreSQL client's session: its messages to the database, and the responses back."""
+
+from __future__ import annotations
+
+import secrets
+from functools import partial
+from typing import Final
+
+from db_proxy.connection import Connection, Key
+from db_proxy.errors import Rejection, malformed
+from db_proxy.gate import Gate
+from db_proxy.postgres import pinning, wire
+from db_proxy.postgres.pipeline import MAX_STATEMENTS, Pipeline
+from db_proxy.postgres.server import PostgresServer
+from db_proxy.session import MAX_STATEMENT_BYTES, TOO_LONG, Session
+
+_LARGE_BYTES: Final = (1 << 30) - 2
+_NAMES_BYTES: Final = 2048
+_SQL_BYTES: Final = MAX_STATEMENT_BYTES + 5
+_LIMITS: Final = {
+    **dict.fromkeys((wire.QUERY, wire.PARSE), (_LARGE_BYTES, _SQL_BYTES)),
+    wire.BIND: (_LARGE_BYTES, _NAMES_BYTES),
+    **dict.fromkeys((wire.FUNCTION_CALL, wire.COPY_DATA), (_LARGE_BYTES, 4)),
+    **dict.fromkeys((wire.DESCRIBE, wire.CLOSE), (wire.MAX_SMALL_BYTES, _NAMES_BYTES)),
+    **dict.fromkeys((wire.EXECUTE, wire.COPY_FAIL), (wire.MAX_SMALL_BYTES, 4)),
+    **dict.fromkeys((wire.SYNC, wire.FLUSH, wire.COPY_DONE, wire.TERMINATE), (4, 4)),
+}
+"""By type: a message's greatest length, and how much of it is examined. The rest is streamed."""
+_NEED_NO_CONNECTION: Final = frozenset(
+    (wire.SYNC, wire.FLUSH, wire.COPY_DATA, wire.COPY_DONE, wire.COPY_FAIL)
+)
+_MAX_WATCHED_BYTES: Final = 512 * 1024
+"""Only an error can be longer. It is then passed on unread."""
+_READY: Final = wire.message(wire.READY, wire.IDLE)
+_TOO_LONG: Final = pinning.Effect(pin=TOO_LONG)
+
+
+class PostgresSession(Session[PostgresServer]):
+    """A message is sent if the session has a connection when it begins, and else dropped."""
+
+    def __init__(self, gate: Gate, session_id: int, client: Connection, key: Key) -> None:
+        super().__init__(gate, session_id, client, key)
+        self.secret = secrets.token_bytes(4)
+        """A cancel request must have it."""
+        self._pipeline = Pipeline()
+        self._output: list[bytes] = []
+        self._request_rest = self._response_rest = 0
+        """The bytes of the current message that have not arrived yet."""
+        self._response_start = b""
+        """Of a message that is incomplete, and not passed on yet."""
+        self._rejects_until = 0
+        """After an error of the proxy's own: the type of the request's last message."""
+        self._has_sent = False
+        """Whether the borrowed connection has got a message of the client."""
+
+    def _attached(self, server: PostgresServer) -> None:
+        self._pipeline.on_server = server.statements
+        self._has_sent = False
+        if len(server.statements) > MAX_STATEMENTS:
+            server.is_reusable = False
+
+    def _is_between_transactions(self) -> bool:
+        is_streaming = self._request_rest or self._response_rest or self._response_start
+        return self._pipeline.is_idle and not is_streaming
+
+    def _awaits_database(self) -> bool:
+        return self._pipeline.awaits_server and not self._request_rest
+
+    def _send_fatal(self, rejection: Rejection) -> None:
+        if not self._response_rest:
+            self._client.write(wire.error_message(rejection, "FATAL"))
+
+    def _reject_request(self, rejection: Rejection) -> None:
+        kind = self._input[0]
+        self._rejects_until = kind if kind in {wire.QUERY, wire.FUNCTION_CALL} else wire.SYNC
+        self._client.write(wire.error_message(rejection, "ERROR"))
+
+    # --- requests ----------------------------------------------------------------------------
+
+    def _forward_requests(self) -> None:
+        data, size = self._input, len(self._input)
+        at = min(self._request_rest, size)
+        self._request_rest -= at
+        if at and self._server:
+            self._output.append(data[:at])
+        is_leaving = False
+        while at + 5 <= size:
+            kind, length = wire.HEADER.unpack_from(data, at)
+            most, examined = _LIMITS.get(kind, (0, 0))
+            if not 4 <= length <= most:
+                raise malformed(f"invalid frontend message of type {kind} and length {length}")
+            if (is_leaving := kind == wire.TERMINATE) or at + 1 + min(length, examined) > size:
+                break
+            end = at + 1 + length
+            if not self._take(kind, data[at:end], is_long=length > _SQL_BYTES):
+                break
+            self._request_rest, at = max(0, end - size), min(end, size)
+        self._input = data[at:]
+        if self._output and self._server:
+            self._server.write(b"".join(self._output))
+            self._output.clear()
+        if is_leaving:
+            self.close()
+
+    def _take(self, kind: int, message: bytes, *, is_long: bool) -> bool:
+        """Process a message, or its beginning. False if that has to wait."""
+        if self._server is None and (self._rejects_until or kind in _NEED_NO_CONNECTION):
+            if kind == (self._rejects_until or wire.SYNC):
+                self._rejects_until = 0
+                self._client.write(_READY)
+            return True
+        if (server := self._borrow()) is None:
+            return False
+        if kind in {wire.QUERY, wire.PARSE}:
+            is_taken = self._take_sql(server, kind, message, is_long=is_long)
+        elif is_taken := self._announce(kind, message):
+            self._output.append(message)
+        self._has_sent |= is_taken
+        return is_taken
+
+    def _take_sql(
+        self, server: PostgresServer, kind: int, message: bytes, *, is_long: bool
+    ) -> bool:
+        pipeline, name, sql = self._pipeline, b"", message[5:]
+        if kind == wire.PARSE:
+            name, sql = _name(sql)
+            sql = sql.partition(b"\0")[0]
+        is_standard = server.parameters.get(b"standard_conforming_strings") != b"off"
+        effect = _TOO_LONG if is_long else pinning.effect_of(sql, standard_strings=is_standard)
+        if name and pipeline.must_wait(name):
+            return False
+        if effect.pin and not self._take_effect(server, effect, sql):
+            return False
+        if kind == wire.QUERY:
+            self.gate.queries += 1
+            self._output += (pipeline.query(), message)
+            return True
+        if name and not self.is_pinned and pipeline.is_full:
+            self._pin("The client has too many prepared statements")
+        before, after = pipeline.parse(name, message)
+        self._output += (before, message, after)
+        return True
+
+    def _take_effect(self, server: PostgresServer, effect: pinning.Effect, sql: bytes) -> bool:
+        if effect.reads_sequences and not (self._continues or self._has_sent):
+            self._continues = True  # an error is better than another client's value
+            self._prepare(partial(server.run, b"discard sequences"))
+            return False
+        if any(map(self._pipeline.must_wait, effect.names)):
+            return False
+        self._pin(effect.pin, sql)
+        self._output.append(self._pipeline.mention(effect.names))
+        if effect.deallocates_all:
+            self._pipeline.deallocate_all()
+        return True
+
+    def _announce(self, kind: int, message: bytes) -> bool:
+        """Tell the pipeline of a message without SQL."""
+        pipeline, is_statement = self._pipeline, message[5:6] == b"S"
+        if kind == wire.BIND:
+            return self._use(_name(_name(message[5 : _NAMES_BYTES + 1])[1])[0])
+        if kind == wire.DESCRIBE and is_statement:
+            return self._use(_name(message[6:])[0])
+        if kind == wire.SYNC:
+            pipeline.sync()
+        elif kind in {wire.EXECUTE, wire.DESCRIBE}:
+            self.gate.queries += kind == wire.EXECUTE
+            pipeline.execute()
+        elif kind == wire.CLOSE:
+            pipeline.close(_name(message[6:])[0] if is_statement else None)
+        elif kind == wire.FUNCTION_CALL:
+            self._output.append(pipeline.query())
+        elif kind in {wire.COPY_DONE, wire.COPY_FAIL}:
+            pipeline.end_copy()
+        return True
+
+    def _use(self, name: bytes) -> bool:
+        if self._pipeline.must_wait(name):
+            return False
+        self._output.append(self._pipeline.use(name))
+        return not self._pipeline.must_wait(name)
+
+    def _pin(self, reason: str, statement: bytes = b"") -> None:
+        self._pipeline.is_pinned = True
+        super()._pin(reason, statement)
+
+    # --- responses ---------------------------------------------------------------------------
+
+    def _forward_responses(self, data: bytes) -> None:
+        data, pipeline, unpack = (
+            self._response_start + data,
+            self._pipeline,
+            wire.HEADER.unpack_from,
+        )
+        size, start, at = len(data), 0, self._response_rest
+        pieces = []
+        while at + 5 <= size:
+            kind, length = unpack(data, at)
+            end = at + 1 + length
+            if kind in pipeline.watched:
+                if end > size and length <= _MAX_WATCHED_BYTES:
+                    break
+                replacement = pipeline.respond(kind, data[at + 5 : end])
+                if replacement is not None and end <= size:
+                    pieces += [data[start:at], replacement]
+                    start = end
+                if end < size and pipeline.is_idle and self._server and not self.is_pinned:
+                    self._server.is_reusable = False  # what follows announces its end
+                    at = size = end
+                    break
+            at = end
+        self._response_rest, self._response_start = max(0, at - size), data[at:size]
+        last = data[start : min(at, size)]
+        self._client.write(b"".join([*pieces, last]) if pieces else last)
+        if pipeline.has_lost_count:
+            self._pin("The client ran COPY FROM in the extended query protocol")
+
+
+def _name(data: bytes) -> tuple[bytes, bytes]:
+    """A name, as far as PostgreSQL tells names apart, and what follows it."""
+    end = data.find(b"\0", 0, _NAMES_BYTES // 2 - 8)
+    if end < 0:
+        raise malformed("invalid or overlong name in a frontend message")
+    return data[: min(end, 63)], data[end + 1 :]

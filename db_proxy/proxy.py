@@ -1,0 +1,354 @@
+"""One proxy: it applies the configuration, accepts clients, and checks its target's health."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple, NoReturn
+
+from boreal.engines import MYSQL, POSTGRES
+from boreal.observability import logs
+from boreal.rpc.generated.proxy_pb2 import (
+    ListenerReport,
+    PoolReport,
+    ProxyConfig,
+    ProxyListener,
+    ProxyReport,
+    ProxyTarget,
+)
+from db_proxy.connection import Destination, Key, RawSocket, Server
+from db_proxy.credentials import Ask, Credentials
+from db_proxy.errors import NO_CONNECTION, Rejection, Unavailable, WrongPassword
+from db_proxy.gate import Gate, Shared
+from db_proxy.mysql import login as mysql_login
+from db_proxy.mysql import server as mysql_server
+from db_proxy.mysql.wire import UTF8MB4
+from db_proxy.pool import Limits, Pool
+from db_proxy.postgres import login as postgres_login
+from db_proxy.postgres import server as postgres_server
+
+MAX_CLIENTS: Final = 20_000
+_MAX_LOGINS: Final = 4096
+"""At either limit, further clients wait in the listening socket's backlog."""
+_BACKLOG: Final = 4096
+_TICK_S: Final = 0.25
+_CONNECT_S: Final = 130.0
+"""The endpoints hold a connection for up to two minutes while a cluster resumes."""
+_ROTATION_S: Final = 1.5
+"""The database gets a rotated password up to this long before the proxy does."""
+_RECHECK_S: Final = 5.0
+
+_log = logs.Log()
+
+
+class _Engine(NamedTuple):
+    serve: Callable[[Gate, RawSocket], Awaitable[None]]
+    connect: Callable[[Key, Destination, str], Awaitable[Server]]
+
+
+_ENGINES: Final = {
+    POSTGRES: _Engine(postgres_login.serve, postgres_server.connect),
+    MYSQL: _Engine(mysql_login.serve, mysql_server.connect),
+}
+
+
+@dataclass(slots=True)
+class _Listener:
+    gate: Gate
+    accepting: asyncio.Task[NoReturn]
+    error: str = ""
+
+
+class Proxy:
+    """`run` serves until it is cancelled."""
+
+    def __init__(self, engine: str, ask: Ask) -> None:
+        self._engine = _ENGINES[engine]
+        self._ask = ask
+        self._loop = asyncio.get_running_loop()
+        empty = ProxyConfig()
+        self._shared = Shared(config=empty, credentials=Credentials(empty, ask))
+        self._shared.now = self._loop.time()
+        self._pools = {each: Pool(partial(self._connect, each)) for each in (False, True)}
+        """By whether they lead to the readers."""
+        self._database_tls = _client_context("")
+        self._listeners: dict[str, _Listener] = {}
+        self._logins: set[asyncio.Task[None]] = set()
+        self._health = ProxyReport.UNCHECKED, ""
+        self._health_is_due = asyncio.Event()
+
+    # --- the configuration -------------------------------------------------------------------
+
+    def configure(self, config: ProxyConfig) -> None:
+        """Apply a configuration. Clients keep their sessions if possible. Raises OSError."""
+        shared, before = self._shared, self._shared.config
+        shared.config, shared.credentials = config, Credentials(config, self._ask)
+        if (config.listeners, config.tls_directory) != (before.listeners, before.tls_directory):
+            shared.tls = _server_context(config.tls_directory)  # the certificate names them
+            self._database_tls = _client_context(config.authority)
+        for read_only, pool in self._pools.items():
+            target, former = _target(config, read_only), _target(before, read_only)
+            has_moved = (target.cluster, target.address) != (former.cluster, former.address)
+            if has_moved or (target.writer, config.init_query) != (
+                former.writer,
+                before.init_query,
+            ):
+                pool.retire(in_use_too=has_moved)
+            pool.set_limits(_limits(config, target))
+        self._set_listeners(config)
+        if _checked_part(config) != _checked_part(before):
+            self._health = ProxyReport.UNCHECKED, ""
+        if self._health[0] != ProxyReport.AVAILABLE:
+            self._health_is_due.set()
+
+    def _set_listeners(self, config: ProxyConfig) -> None:
+        wanted = {each.id: each for each in config.listeners}
+        for gone in [self._listeners.pop(each) for each in self._listeners.keys() - wanted.keys()]:
+            gone.accepting.cancel()
+        for each in wanted.keys() - self._listeners.keys():
+            gate = Gate(id=each, shared=self._shared, pool=self._pools[wanted[each].read_only])
+            accepting = asyncio.create_task(self._listen(gate, wanted[each]))
+            self._listeners[each] = _Listener(gate, accepting)
+
+    # --- clients -----------------------------------------------------------------------------
+
+    async def _listen(self, gate: Gate, at: ProxyListener) -> NoReturn:
+        listener = self._listeners[gate.id]
+        while True:
+            try:
+                with socket.create_server((at.host, at.port), backlog=_BACKLOG) as sock:
+                    sock.setblocking(False)
+                    listener.error = ""
+                    await self._accept(gate, sock)
+            except OSError as error:
+                text = f"The proxy cannot listen on {at.host}:{at.port}: {error.strerror}."
+                if text != listener.error:
+                    self._shared.log("ERROR", text, gate.id)
+                listener.error = text
+            await asyncio.sleep(_TICK_S)
+
+    async def _accept(self, gate: Gate, sock: socket.socket) -> NoReturn:
+        while True:
+            while len(self._logins) >= _MAX_LOGINS or len(self._shared.sessions) >= MAX_CLIENTS:
+                await asyncio.sleep(_TICK_S)
+            try:
+                client, _ = await self._loop.sock_accept(sock)
+            except OSError as error:  # most likely out of descriptors
+                self._shared.log("ERROR", f"A client was not accepted: {error.strerror}.", gate.id)
+                await asyncio.sleep(_TICK_S)
+                continue
+            gate.accepted += 1
+            task = asyncio.create_task(self._log_in(gate, client))
+            self._logins.add(task)
+            task.add_done_callback(self._logins.discard)
+
+    async def _log_in(self, gate: Gate, client: socket.socket) -> None:
+        try:
+            with closing(RawSocket(client)) as raw:
+                await self._engine.serve(gate, raw)
+        except OSError as error:  # it has left, or is too slow
+            _log.debug("a login was not completed", why=repr(error))
+
+    # --- the database ------------------------------------------------------------------------
+
+    async def _connect(self, read_only: bool, key: Key) -> Server:
+        """Open a connection for a client. Raises Rejection."""
+        try:
+            try:
+                server = await self._open(read_only, key)
+            except WrongPassword:
+                await asyncio.sleep(_ROTATION_S)
+                server = await self._open(read_only, key)
+        except WrongPassword as error:
+            self._health_is_due.set()
+            text = f"The database refuses the proxy's credentials: {error.message}"
+            raise WrongPassword(error.error, text) from error
+        if read_only and not server.is_read_only:  # the reader endpoint falls back on the writer
+            server.quit()
+            raise Unavailable(NO_CONNECTION, "no reader is available")
+        return server
+
+    async def _open(self, read_only: bool, key: Key) -> Server:
+        *first, last = await self._shared.credentials.database_passwords(key.user)
+        for password in first:
+            with suppress(WrongPassword):
+                return await self._open_with(read_only, key, password)
+        return await self._open_with(read_only, key, last)
+
+    async def _open_with(self, read_only: bool, key: Key, password: str) -> Server:
+        config = self._shared.config
+        host, _, port = _target(config, read_only).address.rpartition(":")
+        if not host:
+            raise Unavailable(NO_CONNECTION, _target(config, read_only).refusal)
+        destination = Destination(
+            host=host, port=int(port), tls=self._database_tls, init_query=config.init_query.encode()
+        )
+        try:
+            async with asyncio.timeout(_CONNECT_S):
+                server = await self._engine.connect(key, destination, password)
+        except OSError as error:
+            text = f"the database cannot be reached ({str(error) or 'timeout'})"
+            raise Unavailable(NO_CONNECTION, text) from error
+        if isinstance(server, mysql_server.MysqlServer):
+            self._shared.server_version = server.version
+        return server
+
+    async def _keep_checking_health(self) -> NoReturn:
+        """Check after a change and after a failure. Periodic checks would prevent auto-pause."""
+        while True:
+            is_well = self._health[0] == ProxyReport.AVAILABLE
+            with suppress(TimeoutError):
+                async with asyncio.timeout(None if is_well else _RECHECK_S):
+                    await self._health_is_due.wait()
+            self._health_is_due.clear()
+            config = self._shared.config
+            read_only = bool(config.writer.refusal)
+            if config.paused or _target(config, read_only).refusal:
+                continue
+            health = await self._check_health(config, read_only)
+            if _checked_part(config) == _checked_part(self._shared.config):
+                if health[1] and health != self._health:
+                    self._shared.log("WARN", f"The target is unavailable. Reason: {health[1]}")
+                self._health = health
+
+    async def _check_health(
+        self, config: ProxyConfig, read_only: bool
+    ) -> tuple[ProxyReport.Health.ValueType, str]:
+        """The target is available if any of the secrets logs in."""
+        health = ProxyReport.AUTH_FAILURE, "Proxy does not have any registered credentials."
+        database, tls = config.probe_database.encode(), bool(config.tls_directory)
+        for login in config.logins:
+            key = Key(login.user.encode(), database, tls, collation=UTF8MB4)
+            try:
+                server = await self._open(read_only, key)
+            except WrongPassword as error:
+                health = ProxyReport.AUTH_FAILURE, error.message
+            except Unavailable as error:
+                return ProxyReport.UNREACHABLE, error.message
+            except Rejection as error:
+                health = ProxyReport.CONNECTION_FAILED, error.message
+            else:
+                server.quit()
+                for pool in self._pools.values():
+                    pool.max_connections = pool.max_connections or server.max_connections
+                return ProxyReport.AVAILABLE, ""
+        return (ProxyReport.AVAILABLE, "") if config.tokens_by_default else health
+
+    # --- running -----------------------------------------------------------------------------
+
+    async def run(self) -> NoReturn:
+        """Enforce the timeouts. When it is cancelled, every connection is closed."""
+        shared = self._shared
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._keep_checking_health())
+                while True:
+                    await asyncio.sleep(_TICK_S)
+                    shared.now = self._loop.time()
+                    for pool in self._pools.values():
+                        pool.expire()
+                    for session in list(shared.sessions.values()):
+                        if session.gate.id in self._listeners:
+                            session.check_idle()
+                        else:
+                            session.fail(Rejection(NO_CONNECTION, "The endpoint was deleted."))
+        finally:
+            await self._close()
+
+    async def _close(self) -> None:
+        tasks = [*self._logins, *(each.accepting for each in self._listeners.values())]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        for session in list(self._shared.sessions.values()):
+            session.fail(Rejection(NO_CONNECTION, "The proxy is shutting down."))
+        for pool in self._pools.values():
+            await pool.close()
+
+    def report(self) -> ProxyReport:
+        """The present state, and the events since the last report."""
+        shared, sessions = self._shared, self._shared.sessions.values()
+        clients = Counter(each.gate.id for each in sessions)
+        pinned = Counter(each.gate.pool for each in sessions if each.is_pinned)
+        writer, readers = (_pool_report(each, pinned[each]) for each in self._pools.values())
+        events = [shared.events.popleft() for _ in range(len(shared.events))]
+        return ProxyReport(
+            version=shared.config.version,
+            health=self._health[0],
+            health_detail=self._health[1],
+            listeners=[
+                _listener_report(each, clients[id_]) for id_, each in self._listeners.items()
+            ],
+            writer=writer,
+            readers=readers,
+            events=events,
+        )
+
+
+def _pool_report(pool: Pool, pinned: int) -> PoolReport:
+    return PoolReport(
+        connections=pool.size,
+        borrowed=pool.borrowed,
+        pinned=pinned,
+        allowed=pool.allowed if pool.max_connections else 0,
+        borrows=pool.borrows,
+        waited_s=pool.waited_s,
+    )
+
+
+def _listener_report(listener: _Listener, clients: int) -> ListenerReport:
+    gate = listener.gate
+    return ListenerReport(
+        id=gate.id,
+        error=listener.error,
+        clients=clients,
+        accepted=gate.accepted,
+        failed_logins=gate.failed_logins,
+        queries=gate.queries,
+    )
+
+
+def _target(config: ProxyConfig, read_only: bool) -> ProxyTarget:
+    return config.readers if read_only else config.writer
+
+
+def _limits(config: ProxyConfig, target: ProxyTarget) -> Limits:
+    return Limits(
+        percent=config.max_connections_percent,
+        idle_percent=config.max_idle_percent,
+        instances=target.instances,
+        borrow_timeout_s=config.borrow_timeout_s,
+        refusal=target.refusal,
+    )
+
+
+def _checked_part(config: ProxyConfig) -> object:
+    """What a health check's result depends on."""
+    return config.writer.cluster, config.logins, config.init_query, config.tokens_by_default
+
+
+def _server_context(directory: str) -> ssl.SSLContext | None:
+    if not directory:
+        return None
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(Path(directory, "server.crt"), Path(directory, "server.key"))
+    context.minimum_version, context.num_tickets = ssl.TLSVersion.TLSv1_2, 0
+    return context
+
+
+def _client_context(authority: str) -> ssl.SSLContext:
+    """The host is not verified: the certificate names those that clients use."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    if authority:
+        context.load_verify_locations(authority)
+    else:
+        context.verify_mode = ssl.CERT_NONE
+    return context
