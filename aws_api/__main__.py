@@ -248,7 +248,10 @@ _PORT = click.IntRange(1, 65535)
 @click.option("--warehouse", default="", metavar="HOST:PORT", help="The warehouse, for zero-ETL.")
 @click.option("--proxy-ports", default="", metavar="FIRST-LAST", help="For RDS Proxy's endpoints.")
 @click.option(
-    "--proxy-hosts", default="", metavar="HOST,...", help="What leads clients to each of those."
+    "--proxy-hosts",
+    default="",
+    metavar="HOST,...",
+    help="The host by which clients reach each of those.",
 )
 @click.option(
     "--public-url",

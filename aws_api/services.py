@@ -44,6 +44,7 @@ from aws_api.redshift.serverless import RedshiftServerless
 from aws_api.secrets.service import SecretsManager
 from aws_api.sns.outbox import Outbox
 from aws_api.sns.service import Sns
+from aws_api.sql_calls import service as sql_calls
 from aws_api.wire.server import Handler, UnsignedHandler
 from aws_api.wire.signature import Caller, IssuedSecrets
 from boreal.observability import logs
@@ -130,6 +131,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             partial(integrations.collect, context, metrics),
             serverless.run,
             partial(logins.serve, context),
+            partial(sql_calls.serve, context),
             secrets.rotate_on_schedule,
             insights.collect,
             insights.maintain,

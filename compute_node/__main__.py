@@ -20,7 +20,7 @@ from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.rpc.edge import listen, make_server, stop_server
-from boreal.rpc.generated import compute_pb2_grpc, logins_pb2_grpc
+from boreal.rpc.generated import aws_tunnel_pb2_grpc, compute_pb2_grpc, logins_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from boreal.takeover import allow_takeover
@@ -55,6 +55,7 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> bool:
     service = ComputeService(agent)
     compute_pb2_grpc.add_ComputeServicer_to_server(service, server)
     logins_pb2_grpc.add_LoginsServicer_to_server(agent.logins, server)
+    aws_tunnel_pb2_grpc.add_AwsTunnelServicer_to_server(agent.aws_tunnel, server)
     finish_monitoring = add_monitoring(server, agent)
     add_health(server, lambda: agent.takes_clients)
     listen(server, f"{config.host}:{config.port}")
@@ -76,6 +77,7 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> bool:
             await finish_monitoring()
     finally:
         agent.logins.close()
+        agent.aws_tunnel.close()
         await stop_server(server, grace_s=1)
     return not signalled.is_set()
 

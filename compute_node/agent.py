@@ -19,12 +19,14 @@ from boreal.capacity import (
 )
 from boreal.errors import BadUsage, BorealError, Moved, NotWriter, ProcessFailed
 from boreal.eviction import eviction_limit_mib
+from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.quorum import epoch_of
 from boreal.regions import RPO_SETTING, parse_rpo
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
 from boreal.types import VolumeId
+from compute_node.aws_tunnel import AwsTunnelService
 from compute_node.build_switch import BuildSwitch
 from compute_node.cluster_view import ClusterView
 from compute_node.engines import Engine, Instance, InstanceSpec
@@ -79,6 +81,7 @@ class Agent:
         self.instance: Instance | None = None
         """None between two incarnations. Read only."""
         self.logins = LoginService(engine.config)
+        self.aws_tunnel = AwsTunnelService(engine.config.cluster or FIRST)
         self._config = engine.config
         self._heartbeats = Heartbeats(self._config.control, self)
         self._incarnation = Incarnation(self._heartbeats.report_now)
@@ -377,6 +380,7 @@ class Agent:
                 view=self._view,
                 report_now=self._heartbeats.report_now,
                 check_token=checker(self._config, self.logins.check),
+                call_aws=self.aws_tunnel.add_backend,
             )
         )
         self.storage = storage

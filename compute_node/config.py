@@ -104,6 +104,11 @@ class ComputeConfig:
         return self.run_dir / "logins"
 
     @property
+    def aws_socket(self) -> Path:
+        """Where PostgreSQL's `aws_s3` and `aws_lambda` reach the agent."""
+        return self.run_dir / "aws"
+
+    @property
     def walsender_dir(self) -> Path:
         """The socket directory of the agent's walsender."""
         return self.run_dir / "feed"

@@ -218,9 +218,9 @@ class RawSocket:
     async def into_client(self, tls: ssl.SSLContext | None) -> Connection:
         """Hand an accepted socket over to a `Connection`. Raises OSError."""
         sock, self._socket = self._open(), None
-        closing = _CLOSE_S if tls else None
-        _, made = await self._loop.connect_accepted_socket(
-            Connection, sock, ssl=tls, ssl_shutdown_timeout=closing
+        made, closing = Connection(), _CLOSE_S if tls else None
+        await self._loop.connect_accepted_socket(
+            lambda: made, sock, ssl=tls, ssl_shutdown_timeout=closing
         )
         return made
 

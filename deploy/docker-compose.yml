@@ -348,9 +348,17 @@ services:
       BOREAL_GLOBAL_HOST: 127.0.16.127
       BOREAL_ENDPOINT: ${BOREAL_PREFIX-}endpoints:5432
       BOREAL_WAREHOUSE: ${BOREAL_PREFIX-}warehouse:7600
+      BOREAL_PROXY_PORTS: 5471-5474
+      BOREAL_PROXY_HOSTS: 127.0.17.1,127.0.17.2,127.0.17.3,127.0.17.4
     restart: always
     networks: *all-zones
-    ports: ["127.0.0.1:${BOREAL_AWS_PORT:-7300}:7300"]
+    ports:
+      - "127.0.0.1:${BOREAL_AWS_PORT:-7300}:7300"
+      # RDS Proxy's endpoints. At 5432, a database on this machine could keep the stack from starting.
+      - "127.0.17.1:${BOREAL_WRITER_PORT:-54320}:5471"
+      - "127.0.17.2:${BOREAL_WRITER_PORT:-54320}:5472"
+      - "127.0.17.3:${BOREAL_WRITER_PORT:-54320}:5473"
+      - "127.0.17.4:${BOREAL_WRITER_PORT:-54320}:5474"
     # For SNS subscribers on this machine.
     extra_hosts: ["host.docker.internal:host-gateway"]
     volumes:

@@ -81,7 +81,10 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         "DBSubnetGroup": options.get("DBSubnetGroupName", "default"),
         "VpcSecurityGroups": security_groups(record),
         "DBClusterMembers": [_member(each, pending) for each in record.instances],
-        "AssociatedRoles": [],
+        "AssociatedRoles": [
+            {"RoleArn": arn, "FeatureName": feature, "Status": "ACTIVE"}
+            for arn, feature in context.private(record.key).roles
+        ],
         "HostedZoneId": "Z0LOCALHOST",
         **await _restorable_times(context, record),
         "ActivityStreamStatus": "stopped",

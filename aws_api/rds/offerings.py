@@ -10,8 +10,10 @@ from aws_api.engines.interface import Engine, Family
 from aws_api.rds import describe, storage_types
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.maintenance import newer_builds
+from aws_api.rds.roles import FEATURES
 from aws_api.rds.validation import MAXIMUM, MINIMUM
 from boreal.capacity import MAX_ACU
+from boreal.engines import POSTGRES
 
 _CLASSES: Final = ("db.serverless", "db.t4g.medium", "db.r6g.large", "db.r7g.large")
 _RDS_CLASSES: Final = ("db.t4g.micro", "db.t4g.medium", "db.m6g.large", "db.r6g.large")
@@ -81,6 +83,7 @@ def _version(engine: Engine, family: Family, version: str, targets: Sequence[str
         "SupportsReadReplica": True,
         "SupportsGlobalDatabases": engine.is_aurora,
         "SupportsParallelQuery": False,
+        "SupportedFeatureNames": list(FEATURES) if engine is engines.in_catalog(POSTGRES) else [],
         "SupportsLogExportsToCloudwatchLogs": True,
         "ExportableLogTypes": engine.log_types,
         "Status": "available",

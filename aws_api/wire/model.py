@@ -82,7 +82,14 @@ class Service:
 
 @cache
 def service(name: str) -> Service:
-    """Load a service by its signing name, once.
+    """A service that Boreal serves, by its signing name."""
+    model = model_of(name)
+    return Service(name=name, protocol=Protocol(model.resolved_protocol), model=model)
+
+
+@cache
+def model_of(name: str) -> ServiceModel:
+    """Load any service's model by its signing name, once.
 
     Only botocore's bundled data is searched: overrides in ~/.aws/models are for clients.
     """
@@ -92,8 +99,7 @@ def service(name: str) -> Service:
     description = loader.load_service_model(model_name, "service-2")
     for shape, constraint in _RELAXED.get(name, ()):
         description["shapes"].get(shape, {}).pop(constraint, None)
-    model = ServiceModel(description, model_name)
-    return Service(name=name, protocol=Protocol(model.resolved_protocol), model=model)
+    return ServiceModel(description, model_name)
 
 
 def _protocol_of(request: Request) -> Protocol:

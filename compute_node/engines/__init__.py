@@ -6,6 +6,7 @@ engine. An engine is a subpackage whose module `engine` exports `ENGINE`, a subc
 
 from __future__ import annotations
 
+import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import (
     AsyncGenerator,
@@ -55,6 +56,8 @@ class InstanceSpec:
     """Sends a heartbeat at once. Does not block."""
     check_token: Check
     """Decides logins with IAM tokens."""
+    call_aws: Callable[[asyncio.StreamReader, asyncio.StreamWriter], None]
+    """Takes the connection of a session that calls S3 or Lambda."""
 
 
 class Instance(ABC):

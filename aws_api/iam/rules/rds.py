@@ -88,6 +88,11 @@ def _named(call: Call) -> Iterator[Permission]:
         yield Permission("iam:PassRole", role)
 
 
+def _add_role(call: Call) -> Iterator[Permission]:
+    yield from _named(call)
+    yield Permission("iam:PassRole", call.parameters["RoleArn"])
+
+
 def _creating(parameter: str, call: Call) -> Iterator[Permission]:
     new = _arn(call, KINDS[parameter], call.parameters[parameter])
     yield from call.on_new(new, tagging="AddTagsToResource")
@@ -269,6 +274,8 @@ RULES: Final[Mapping[str, Rule]] = {
         _named,
     ),
     **proxy.RULES,
+    "AddRoleToDBCluster": _add_role,
+    "RemoveRoleFromDBCluster": _named,
     "CreateDBCluster": partial(_creating, "DBClusterIdentifier"),
     "RestoreDBClusterFromSnapshot": _restore_snapshot,
     "RestoreDBClusterToPointInTime": _restore_to_time,

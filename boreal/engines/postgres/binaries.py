@@ -20,6 +20,7 @@ from pathlib import Path
 from boreal import cached_files
 from boreal.accounts import Account
 from boreal.engines.majors import DEFAULT, Major
+from boreal.engines.postgres import aws_extensions
 from boreal.engines.postgres.installation import (
     BUNDLED,
     Content,
@@ -110,7 +111,7 @@ def find_binaries(into: Path, postgres: str = BUNDLED) -> PostgresBinaries:
     installed = obtain(postgres, into)
     version = installed.version
     vector = vector_for(installed)
-    files = {**lay_out(installed), **vector}
+    files = {**lay_out(installed), **vector, **aws_extensions.files(installed, into.absolute())}
     sources = [installed, *([from_pypi(installed.major)] if vector else [])]
     linked = all(_may_run(each.home, account) for each in sources)
     # The tree is named after its content, so concurrent processes agree on the name.

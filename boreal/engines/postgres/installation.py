@@ -83,6 +83,11 @@ class Installation:
         """
         return Path("lib/postgresql", str(self.major.number))
 
+    @property
+    def modules(self) -> str:
+        """Its `$libdir`, relative to `home`."""
+        return "lib/postgresql" if (self.home / "lib/postgresql/plpgsql.so").exists() else "lib"
+
     def files(self) -> Iterator[tuple[str, Path]]:
         """Yield every file with its path relative to `home`."""
         for part in ("bin", "lib", self.share, *self.extra_directories):
@@ -270,10 +275,8 @@ def vector_for(installation: Installation) -> dict[str, Content]:
         return {}
     pypi = from_pypi(installation.major)
     scripts = (pypi.home / pypi.share / "extension").glob("vector*")
-    modules = "lib/postgresql"
-    own = modules if (installation.home / modules / "plpgsql.so").exists() else "lib"
     return {
-        f"{own}/vector.so": pypi.home / modules / "vector.so",
+        f"{installation.modules}/vector.so": pypi.home / pypi.modules / "vector.so",
         **{
             f"{installation.share}/extension/{path.name}": _extension_file("vector", path)
             for path in scripts

@@ -81,6 +81,7 @@ from compute_node.engines.postgres.verify.job import PostgresVerifyJob
 from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.engines.postgres.writer import Writer
 from compute_node.iam_auth import TokenServer
+from compute_node.sockets import listen_for
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
 from compute_node.metrics import (
@@ -457,6 +458,10 @@ class PostgresInstance(Instance):
             self._spec.check_token, socket=config.login_socket, account=self._binaries.account
         )
         stack.callback(logins.close)
+        aws_socket = listen_for(self._binaries.account, config.aws_socket)
+        stack.callback(
+            (await asyncio.start_unix_server(self._spec.call_aws, sock=aws_socket)).close
+        )
         self.postgres.start()
         return InstanceContext(
             config=config,

@@ -1,4 +1,5 @@
-# The AWS API: RDS and its monitoring services. Only the logins of IAM users depend on it.
+# The AWS API: RDS and its monitoring services. Logins of IAM users, RDS proxies and `aws_s3` depend
+# on it.
 apiVersion: v1
 kind: Service
 metadata:
@@ -63,6 +64,12 @@ spec:
             - --readers=boreal-reader.$(BOREAL_NAMESPACE).svc
             - --public-url=https://boreal-aws.$(BOREAL_NAMESPACE).svc:7300
             - --endpoint=boreal-writer:5432
+            - --proxy-ports=5471-5474
+            - >-
+              --proxy-hosts=boreal-proxy-1.$(BOREAL_NAMESPACE).svc
+              boreal-proxy-2.$(BOREAL_NAMESPACE).svc
+              boreal-proxy-3.$(BOREAL_NAMESPACE).svc
+              boreal-proxy-4.$(BOREAL_NAMESPACE).svc
             - --password-file=/etc/boreal/master-password
             - --access-keys=/etc/boreal/access-keys.json
           env:

@@ -25,6 +25,7 @@ resources:
   - compute.yaml
   - endpoints.yaml
   - aws.yaml
+  - proxy.yaml
   - replicator.yaml
   - cluster-resource.yaml
   - operator.yaml

@@ -268,6 +268,9 @@ spec:
     # AWS's tools, from anywhere: their calls are signed and encrypted.
     - ports:
         - {port: 7300, protocol: TCP}
+    # The clients of RDS proxies, from anywhere.
+    - ports:
+        - {port: 5471, endPort: 5474, protocol: TCP}
   egress:
     - to:
         - podSelector:
@@ -275,7 +278,7 @@ spec:
               app.kubernetes.io/component: control
       ports:
         - {port: 7000, protocol: TCP}
-    # For the Data API, to change the master user's password, and for `boreal` in its pod.
+    # For proxies and the Data API, to change the master user's password, and for `boreal` in its pod.
     - to:
         - podSelector:
             matchLabels:
@@ -291,7 +294,7 @@ spec:
               app.kubernetes.io/component: compute
       ports:
         - {port: 7101, protocol: TCP}
-    # SNS deliveries. Whoever may subscribe chooses the address, so namespaces must opt in.
+    # SNS deliveries, and the emulator. Whoever may subscribe chooses the address, so namespaces must opt in.
     - to:
         - namespaceSelector:
             matchLabels:

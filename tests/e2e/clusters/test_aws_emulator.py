@@ -22,6 +22,7 @@ from botocore.exceptions import ClientError
 from aws_api.names import ACCOUNT
 from boreal.local.ports import accepts, free_ports
 from tests.support.aws_account import Account
+from tests.support.moto import moto
 from tests.support.waiting import until
 
 _TRUST = {"Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}
@@ -30,19 +31,6 @@ _DECRYPT = {
     "Resource": "*",
     "Condition": {"StringEquals": {"kms:ViaService": "secretsmanager.us-west-2.amazonaws.com"}},
 }
-
-
-@contextmanager
-def moto(port):
-    command = [Path(sys.executable).with_name("moto_server"), "-H", "127.0.0.1", "-p", str(port)]
-    variables = {**os.environ, "MOTO_ACCOUNT_ID": ACCOUNT}
-    quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-    with subprocess.Popen(command, env=variables, **quiet) as process:
-        try:
-            until(partial(accepts, port), "moto")
-            yield
-        finally:
-            process.kill()
 
 
 @pytest.fixture

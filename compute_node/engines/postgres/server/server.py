@@ -15,6 +15,7 @@ from weakref import WeakSet
 import psycopg
 
 from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.engines.postgres import aws_extensions
 from boreal.errors import ProcessFailed
 from boreal.observability import logs
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
@@ -90,6 +91,7 @@ class Postgres:
             tls=_client_tls(self._config),
         )
         ours[extension.SOCKET_VARIABLE] = str(self._config.login_socket)
+        ours[aws_extensions.SOCKET_VARIABLE] = str(self._config.aws_socket)
         ours[extension.LOG_VARIABLE] = str(self.log.path)
         environment = self._binaries.environment(ours)
         self._process = ServerProcess(

@@ -1,0 +1,1 @@
+"""The requests of PostgreSQL's `aws_s3` and `aws_lambda`: authorized here, sent to the emulator."""

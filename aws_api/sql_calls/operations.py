@@ -1,0 +1,160 @@
+"""The three operations. Their arguments are those of the SQL functions, with "" for NULL."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from aws_api import names
+from aws_api.emulator import EmulatorRefusal
+from aws_api.rds.roles import LAMBDA, S3_EXPORT, S3_IMPORT
+from aws_api.sql_calls import frames
+from aws_api.sql_calls.access import Access, require
+from aws_api.sql_calls.frames import Backend
+from boreal.errors import BadUsage, BorealError, Failed
+
+_PART_BYTES: Final = 8 << 20
+"""S3 takes 10,000 parts, so an export has at most 78 GiB."""
+_READ_BYTES: Final = 128 * 1024
+_S3_S: Final = 300.0
+_LAMBDA_S: Final = 910.0
+"""A function runs for 15 minutes at most."""
+_MAX_KEY_BYTES: Final = 1024
+_BUCKET: Final = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
+_FUNCTION: Final = re.compile(
+    rf"(?:arn:aws:lambda:(?P<region>[a-z0-9-]+):)?(?:{names.ACCOUNT}:function:)?"
+    r"(?P<name>[\w-]{1,64})(?::(?P<qualifier>[\w$-]{1,128}))?",
+    re.ASCII,
+)
+
+_S3 = Callable[[str, Mapping[str, Any]], Awaitable[Mapping[str, Any]]]
+
+
+def _object(bucket: str, path: str) -> tuple[dict[str, str], str]:
+    """The parameters that name an object, and its ARN."""
+    key = path.removeprefix("/")
+    if not _BUCKET.fullmatch(bucket):
+        raise BadUsage(f"{bucket[:80]!r} is not the name of a bucket")
+    # A server that normalizes the path would use another object than the policy allows.
+    if len(key.encode()) > _MAX_KEY_BYTES or {"", ".", ".."} & {*key.split("/")}:
+        raise BadUsage(
+            f"{path[:80]!r} is not a file path: it is too long, or a part is empty or dots"
+        )
+    return {"Bucket": bucket, "Key": key}, f"arn:aws:s3:::{bucket}/{key}"
+
+
+async def import_object(access: Access, backend: Backend, arguments: Sequence[str]) -> None:
+    """An object with `Content-Encoding: gzip` is decompressed, as on Aurora."""
+    bucket, path, region, *keys = arguments
+    named, arn = _object(bucket, path)
+    require(access.owner_of(*keys) if any(keys) else access.role(S3_IMPORT), "s3:GetObject", arn)
+    reading = access.context.emulator.stream("s3", access.region(region), "GetObject", named, _S3_S)
+    async with reading as response:
+        while data := await response.content.read(_READ_BYTES):
+            await backend.send(frames.DATA, data)
+    await backend.send_fields(frames.RESULT)
+
+
+async def export_object(access: Access, backend: Backend, arguments: Sequence[str]) -> None:
+    """The object appears whole or not at all."""
+    bucket, path, region, _, kms_key = arguments
+    (named, arn), region = _object(bucket, path), access.region(region)
+    require(access.role(S3_EXPORT), "s3:PutObject", arn)
+
+    async def s3(operation: str, more: Mapping[str, Any]) -> Mapping[str, Any]:
+        return await access.context.emulator.call("s3", region, operation, {**named, **more}, _S3_S)
+
+    encryption = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": kms_key} if kms_key else {}
+    await backend.send_fields(frames.RESULT)
+    part, is_last = await _next_part(backend)
+    if is_last:
+        await s3("PutObject", {"Body": part, **encryption})
+    else:
+        upload = {"UploadId": (await s3("CreateMultipartUpload", encryption)).get("UploadId")}
+        await _upload_parts(partial(_with, s3, upload), backend, part)
+    await backend.send_fields(frames.RESULT)
+
+
+async def _with(
+    s3: _S3, fixed: Mapping[str, Any], operation: str, more: Mapping[str, Any]
+) -> Mapping[str, Any]:
+    return await s3(operation, {**fixed, **more})
+
+
+async def _upload_parts(upload: _S3, backend: Backend, part: bytes) -> None:
+    parts: list[dict[str, Any]] = []
+    is_last = False
+    try:
+        while part:
+            number = {"PartNumber": len(parts) + 1}
+            stored = await upload("UploadPart", {**number, "Body": part})
+            parts.append({**number, "ETag": stored.get("ETag")})
+            part, is_last = (b"", True) if is_last else await _next_part(backend)
+        completed = await upload("CompleteMultipartUpload", {"MultipartUpload": {"Parts": parts}})
+        if "ETag" not in completed:  # S3 can report this call's failure with status 200
+            raise EmulatorRefusal("S3 did not complete the upload")
+    except BaseException:
+        with suppress(BorealError):
+            await upload("AbortMultipartUpload", {})
+        raise
+
+
+async def _next_part(backend: Backend) -> tuple[bytes, bool]:
+    """The data for one part, and whether it is the last."""
+    pieces, size = [], 0
+    while size < _PART_BYTES:
+        kind, data = await backend.receive()
+        if kind == frames.END:
+            return b"".join(pieces), True
+        pieces.append(data)
+        size += len(data)
+    return b"".join(pieces), False
+
+
+async def invoke(access: Access, backend: Backend, arguments: Sequence[str]) -> None:
+    """The request is sent once, whatever happens."""
+    function, payload, region, invocation_type, log_type, context, qualifier = arguments
+    if not (found := _FUNCTION.fullmatch(function)):
+        raise BadUsage(f"{function[:200]!r} is not the name or ARN of a function of this account")
+    region, qualifier = access.region(found["region"] or region), qualifier or found["qualifier"]
+    if invocation_type not in {"RequestResponse", "Event", "DryRun"}:
+        raise BadUsage("invocation_type is RequestResponse, Event or DryRun")
+    if log_type not in {"None", "Tail"}:
+        raise BadUsage("log_type is None or Tail")
+    name = f"{found['name']}:{qualifier}" if qualifier else found["name"]
+    require(
+        access.role(LAMBDA), "lambda:InvokeFunction", names.arn(region, "function", name, "lambda")
+    )
+    request = {
+        "FunctionName": found["name"],
+        "Qualifier": qualifier,
+        "InvocationType": invocation_type,
+        "LogType": log_type,
+        "ClientContext": base64.b64encode(context.encode()).decode(),
+        "Payload": payload.encode(),
+    }
+    given = {name: value for name, value in request.items() if value}
+    result = await access.context.emulator.call("lambda", region, "Invoke", given, _LAMBDA_S)
+    returned = result.get("Payload", "")
+    if result.get("FunctionError") or "StatusCode" not in result:
+        raise Failed(f"lambda invocation failed: {returned[:2000]}")
+    log = result.get("LogResult", "") if log_type == "Tail" else ""
+    fields = (str(result["StatusCode"]), _as_json(returned), result.get("ExecutedVersion", ""), log)
+    await backend.send_fields(frames.RESULT, *fields)
+
+
+def _as_json(text: str) -> str:
+    """A function can return any text, which then becomes a JSON string."""
+    try:
+        json.loads(text or "null", parse_constant=int)
+    except (ValueError, RecursionError):
+        return json.dumps(text, ensure_ascii=False)
+    return text
+
+
+OPERATIONS: Final = {"import": import_object, "export": export_object, "invoke": invoke}

@@ -1,0 +1,57 @@
+"""Aurora's extensions `aws_commons`, `aws_s3` and `aws_lambda`, as files of the link tree.
+
+Their C functions run with the caller's privileges. The AWS API makes the requests, after it has
+checked the cluster's role (`aws_api.sql_calls`).
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from boreal import libraries
+from boreal.engines.postgres.installation import Content, Installation
+
+SOCKET_VARIABLE: Final = "BOREAL_AWS_SOCKET"
+"""Names the socket of the agent, which connects it to the AWS API."""
+_EXTENSIONS: Final = {
+    "aws_commons": ("1.2", "Common data types across AWS services"),
+    "aws_s3": ("1.2", "Import from and export to Amazon S3"),
+    "aws_lambda": ("1.0", "Invoke AWS Lambda functions"),
+}
+"""Aurora's versions, and a description."""
+
+# PostgreSQL lets any role with CREATE on the database run a trusted script as the superuser.
+_BEFORE: Final = """\
+SET LOCAL search_path = pg_catalog, pg_temp;
+DO $$ BEGIN
+  IF NOT pg_has_role('@extowner@'::regrole, 'rds_superuser', 'USAGE') THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'permission denied to create extension "{name}"',
+      HINT = 'Must be a member of rds_superuser.';
+  END IF;
+END $$;
+CREATE SCHEMA {name};
+"""
+_AFTER: Final = """
+GRANT USAGE ON SCHEMA {name} TO rds_superuser WITH GRANT OPTION;
+GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA {name} TO rds_superuser WITH GRANT OPTION;
+"""
+
+
+def files(installation: Installation, into: Path) -> dict[str, Content]:
+    """By their places in the link tree. The library is copied to `into`."""
+    library = libraries.install(f"boreal_aws_{installation.major.number}", into)
+    found: dict[str, Content] = {f"{installation.modules}/boreal_aws.so": library}
+    for name, (version, comment) in _EXTENSIONS.items():
+        place = f"{installation.share}/extension/{name}"
+        found[f"{place}.control"] = (
+            f"comment = '{comment}'\ndefault_version = '{version}'\ntrusted = true\n"
+            "module_pathname = '$libdir/boreal_aws'\n"
+            + ("" if name == "aws_commons" else "requires = 'aws_commons'\n")
+        )
+        script = Path(__file__).with_name(f"{name}.sql").read_text()
+        found[f"{place}--{version}.sql"] = (
+            _BEFORE.format(name=name) + script + _AFTER.format(name=name)
+        )
+    return found

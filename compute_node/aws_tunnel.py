@@ -1,0 +1,73 @@
+"""Passes the connections of `aws_s3` and `aws_lambda` from PostgreSQL's backends to the AWS API."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from typing import Any, Final
+
+from boreal.rpc.generated import aws_tunnel_pb2_grpc
+from boreal.rpc.generated.aws_tunnel_pb2 import TunnelBytes
+
+_ACCEPT_S: Final = 10.0
+"""A backend waits this long for the AWS API. After a resume it may be here first."""
+_CHUNK_BYTES: Final = 128 * 1024
+
+
+class AwsTunnelService(aws_tunnel_pb2_grpc.AwsTunnelServicer):
+    """The gRPC service `AwsTunnel`. The database's connection limit bounds the backends."""
+
+    def __init__(self, cluster: str) -> None:
+        self._cluster = cluster
+        self._waiting: dict[asyncio.StreamWriter, asyncio.StreamReader] = {}
+        self._changed = asyncio.Event()
+        self._is_closed = False
+
+    def add_backend(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """The callback of the Unix socket's server."""
+        self._waiting[writer] = reader
+        asyncio.get_running_loop().call_later(_ACCEPT_S, self._give_up, writer)
+        self._changed.set()
+
+    def _give_up(self, writer: asyncio.StreamWriter) -> None:
+        if self._waiting.pop(writer, None):
+            writer.close()
+
+    def close(self) -> None:
+        """End the calls that wait, which would otherwise delay the gRPC server's stop."""
+        self._is_closed = True
+        self._changed.set()
+
+    async def Accept(  # noqa: N802
+        self,
+        request_iterator: AsyncIterator[TunnelBytes],
+        context: Any,  # noqa: ARG002
+    ) -> AsyncIterator[TunnelBytes]:
+        """Serve one backend. The call ends when either side is done."""
+        while not self._waiting:
+            if self._is_closed:
+                return
+            self._changed.clear()
+            await self._changed.wait()
+        writer = next(iter(self._waiting))
+        reader = self._waiting.pop(writer)
+        answering = asyncio.create_task(_to_backend(request_iterator, writer))
+        try:
+            yield TunnelBytes(cluster=self._cluster)
+            with suppress(ConnectionError):
+                while data := await reader.read(_CHUNK_BYTES):
+                    yield TunnelBytes(data=data)
+        finally:
+            answering.cancel()
+            writer.close()
+
+
+async def _to_backend(messages: AsyncIterator[TunnelBytes], writer: asyncio.StreamWriter) -> None:
+    with suppress(ConnectionError):
+        async for message in messages:
+            if writer.is_closing():
+                break
+            writer.write(message.data)
+            await writer.drain()
+    writer.close()
