@@ -187,7 +187,7 @@ secrets: install   ## password, certificates and access keys for the containers,
 	@chmod 0444 $(SECRETS)/master-password $(SECRETS)/master.key
 	@$(BIN)/boreal certificates $(SECRETS)/tls $(addprefix --name=,$(CONTAINERS) boreal) \
 		$$(printf -- '--server-name=127.0.16.%s ' $$(seq 16) $$(seq 127 133)) \
-		$$(printf -- '--server-name=127.0.17.%s ' $$(seq 4))
+		$$(printf -- '--server-name=127.0.17.%s ' $$(seq 4)) --server-name=aws
 	@$(BIN)/boreal aws-keys $(SECRETS) --url=https://localhost:$${BOREAL_AWS_PORT:-7300} --authority=$(SECRETS)/tls/ca.crt \
 		$(BOREAL_REGION:%=--region=%)
 	@chmod 0444 $(SECRETS)/access-keys.json

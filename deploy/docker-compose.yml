@@ -484,7 +484,19 @@ services:
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer
+      # For the CloudWatch data source.
+      BOREAL_AWS_URL: https://aws:7300
+      BOREAL_REGION: ${BOREAL_REGION:-us-west-2}
+      SSL_CERT_FILE: /etc/boreal/ca.crt
+    entrypoint:
+      - sh
+      - -ec
+      - |
+        key=$$(tr -d '{}" \n' </etc/boreal/access-keys.json | cut -d, -f1)
+        BOREAL_ACCESS_KEY_ID=$${key%%:*} BOREAL_SECRET_ACCESS_KEY=$${key#*:} exec /run.sh
     volumes:
+      - {<<: *secret, source: "${BOREAL_SECRETS:-./secrets}/access-keys.json", target: /etc/boreal/access-keys.json}
+      - {<<: *secret, source: "${BOREAL_SECRETS:-./secrets}/tls/ca.crt", target: /etc/boreal/ca.crt}
       - ./grafana/provisioning:/etc/grafana/provisioning:ro
       - ./grafana/dashboards:/var/lib/grafana/dashboards:ro
 

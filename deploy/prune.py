@@ -13,6 +13,8 @@ AWS_MODELS = {
     # The services of Boreal's AWS API.
     *("application-autoscaling", "cloudwatch", "iam", "logs", "pi", "rds", "rds-data", "redshift"),
     *("redshift-data", "redshift-serverless", "secretsmanager", "sns", "sts"),
+    # It calls these at an emulator.
+    *("lambda", "s3", "sqs"),
     # botocore calls these to get an archive's credentials.
     *("signin", "sso", "sso-oidc"),
 }

@@ -18,9 +18,8 @@ from boreal.rpc.generated.proxy_pb2 import ProxyReport
 _RANGES: Final = {
     "MaxConnectionsPercent": range(1, 101),
     "MaxIdleConnectionsPercent": range(101),
-    "ConnectionBorrowTimeout": range(3601),
+    "ConnectionBorrowTimeout": range(301),
 }
-"""Terraform allows an hour's timeout, AWS five minutes."""
 
 
 def _invalid(message: str) -> AwsError:

@@ -4,21 +4,20 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import count
 
 import psutil
 
+from bench.application import aws_client
 from bench.systems import Boreal
 from boreal.client.aws import AwsClient
 from boreal.client.integrations import Integrations
 from boreal.client.warehouse import Row, StatementFailed, Warehouse
 from boreal.engines import MYSQL
-from boreal.errors import Internal, ProcessFailed
-from boreal.local import aws
+from boreal.errors import ProcessFailed
 from boreal.names import FIRST, WAREHOUSE
-from boreal.regions import DEFAULT_REGION
 from lab.sessions import engine_of, retrying
 
 _TIMEOUT_S = 3600.0
@@ -76,10 +75,7 @@ def warehouse_process(boreal: Boreal) -> psutil.Process:
 @contextmanager
 def connected(boreal: Boreal) -> Iterator[AwsClient]:
     """A client of the AWS API. The warehouse runs, so that its start is not measured."""
-    boreal.command("aws-env")
-    if (service := aws.find(boreal.directory)) is None:
-        raise Internal("`boreal aws-env` started no AWS API")
-    with closing(AwsClient(service.environment(DEFAULT_REGION))) as client:
+    with aws_client(boreal) as client:
         warehouse = Warehouse(client)
         warehouse.ensure_workgroup()
         warehouse.execute("select 1")

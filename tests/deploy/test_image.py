@@ -67,6 +67,9 @@ def test_each_service_of_the_aws_api_keeps_its_model():
     served = re.findall(r'^ +"([a-z-]+)": ', source, re.MULTILINE)
     assert "rds" in served
     assert {service(name).model.service_name for name in served} <= AWS_MODELS
+    sources = "".join(each.read_text() for each in (REPOSITORY / "aws_api").rglob("*.py"))
+    emulated = set(re.findall(r'emulator\.(?:call|stream)\(\s*"(\w+)"', sources))
+    assert {"s3", "sqs"} <= emulated <= AWS_MODELS
 
 
 def test_the_console_uses_no_pruned_widget():

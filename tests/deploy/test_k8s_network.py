@@ -17,7 +17,10 @@ from tests.deploy.manifests import NAMESPACE, SECRETS, Manifests, matches
 
 DNS = 53
 METRICS = {9101, 9102}
-CLIENTS = {"endpoints": (5432, 5433, *range(5441, 5457), *range(5461, 5466)), "aws": (7300,)}
+CLIENTS = {
+    "endpoints": (5432, 5433, *range(5441, 5457), *range(5461, 5466)),
+    "aws": (7300, *range(5471, 5475)),
+}
 """The ports that are open to all."""
 
 FLOWS = {

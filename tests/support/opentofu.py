@@ -33,6 +33,7 @@ def opentofu(configuration, exports, home, **variables):
     shutil.copy(configuration, work)
     environment = {
         **Account(exports).variables,
+        **{name: value for name, value in os.environ.items() if name.startswith("GIT_")},
         "PATH": os.environ["PATH"],
         "HOME": str(home),
         "AWS_EC2_METADATA_DISABLED": "true",

@@ -81,7 +81,6 @@ from compute_node.engines.postgres.verify.job import PostgresVerifyJob
 from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.engines.postgres.writer import Writer
 from compute_node.iam_auth import TokenServer
-from compute_node.sockets import listen_for
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
 from compute_node.metrics import (
@@ -96,6 +95,7 @@ from compute_node.orders import STEPPING_DOWN, Order, OrderKind, check_order
 from compute_node.sampling import Sampler
 from compute_node.shipping.disk_fault import DiskFault
 from compute_node.shipping.durable_wal import BACKLOG_BYTES
+from compute_node.sockets import listen_for
 from compute_node.status import base_status, links_to_wire
 from compute_node.storage.volume_client import BundlePut
 from compute_node.tasks import Spawn, Tasks, task_group

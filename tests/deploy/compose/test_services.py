@@ -24,6 +24,7 @@ from tests.deploy.docker_engine import docker
 from tests.deploy.manual import example, run_commands
 from tests.deploy.monitored import check_monitoring, token_of_a_new_user
 from tests.support.ports import free_ports
+from tests.support.proxies import running_proxy
 from tests.support.sns_subscriber import Subscriber
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -92,6 +93,18 @@ def test_a_token_lets_in(running: Running) -> None:
     dsn = make_conninfo(dsn, password=token_of_a_new_user(cluster.account(), "jane"))
     assert cluster.query("select session_user::text", dsn) == [("jane",)]
     cluster.query("drop role jane")
+
+
+def test_a_proxy_serves_this_machine(running: Running) -> None:
+    cluster, where = running.cluster, conninfo_to_dict(running.cluster.dsn)
+    whole(cluster)
+    checked = {"sslmode": "verify-full", "sslrootcert": str(cluster.secrets / "tls" / "ca.crt")}
+    with running_proxy(cluster.account(), "POSTGRESQL", {"boreal": where["password"]}) as proxy:
+        proxy.modify(Auth=[{**proxy.auth[0], "IAMAuth": "REQUIRED"}])
+        for host, is_reader in ((proxy.host, False), (proxy.add_reader_endpoint(), True)):
+            token = proxy.rds.generate_db_auth_token(host, int(str(where["port"])), "boreal")
+            dsn = make_conninfo(cluster.dsn, host=host, password=token, **checked)
+            assert cluster.query("select pg_is_in_recovery()", dsn) == [(is_reader,)]
 
 
 @pytest.mark.long

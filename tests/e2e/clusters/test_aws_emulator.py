@@ -7,20 +7,14 @@ from __future__ import annotations
 
 import io
 import json
-import os
-import subprocess
-import sys
 import zipfile
-from contextlib import contextmanager
 from functools import partial
-from pathlib import Path
 
 import boto3
 import pytest
 from botocore.exceptions import ClientError
 
-from aws_api.names import ACCOUNT
-from boreal.local.ports import accepts, free_ports
+from boreal.local.ports import free_ports
 from tests.support.aws_account import Account
 from tests.support.moto import moto
 from tests.support.waiting import until

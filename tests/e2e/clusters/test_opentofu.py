@@ -15,8 +15,10 @@ import psycopg
 import pytest
 from botocore.exceptions import ClientError
 
+from boreal.local.ports import free_ports
 from tests.e2e.rds import described, names
 from tests.support.aws_account import Account
+from tests.support.moto import moto
 from tests.support.opentofu import opentofu
 from tests.support.sns_subscriber import Subscriber
 from tests.support.waiting import until
@@ -102,3 +104,27 @@ def test_apply_plan_and_destroy(exports, subscriber, tofu):
     assert not account.client("cloudwatch").describe_alarms()["MetricAlarms"]
     assert not account.client("sns").list_topics()["Topics"]
     assert not account.client("iam").list_users()["Users"]
+
+
+def test_the_modules_for_a_vpc_a_cluster_and_a_proxy_work_beside_moto(cluster, tmp_path):
+    (port,) = free_ports(1)
+    account = Account(cluster.boreal("aws-env"))
+    with ExitStack() as stack:
+        stack.enter_context(moto(port))
+        exports = cluster.boreal("aws-env", "--strict", f"--others=http://127.0.0.1:{port}")
+        stack.callback(cluster.boreal, "aws-env", "--no-strict", "--others=")
+        modules = Path(__file__).with_name("modules.tf")
+        tofu = stack.enter_context(opentofu(modules, exports, tmp_path))
+        tofu("apply", "-auto-approve")
+        tofu("plan", "-detailed-exitcode")
+        rds, secrets = account.client("rds"), account.client("secretsmanager")
+        arn = described(rds, "app")["MasterUserSecret"]["SecretArn"]
+        secrets.rotate_secret(SecretId=arn)
+        password = json.loads(secrets.get_secret_value(SecretId=arn)["SecretString"])["password"]
+        for each in rds.describe_db_proxy_endpoints(DBProxyName="app")["DBProxyEndpoints"]:
+            login = {"user": "root", "password": password, "dbname": "postgres"}
+            with psycopg.connect(host=each["Endpoint"], **login) as session:
+                (is_reader,) = session.execute("select pg_is_in_recovery()").fetchone()
+            assert is_reader == (each["TargetRole"] == "READ_ONLY")
+        tofu("destroy", "-auto-approve")
+        assert rds.describe_db_proxies()["DBProxies"] == []

@@ -93,7 +93,7 @@ def test_what_pg_dump_does_not_write_is_refused(fleet, server, file):
         check(fleet, file(text + b"\\! false\n"))
     with pytest.raises(BadUsage, match=r"^line \d+ creates or changes a role [^']*$"):
         check(fleet, file(text + b"ALTER USER boreal PASSWORD 'secret';\n"))
-    assert "refused: extensions" in check(fleet, file(text + b"CREATE EXTENSION aws_s3;\n"))
+    assert "refused: extensions" in check(fleet, file(text + b"CREATE EXTENSION aws_ml;\n"))
     inserts = client(server, "pg_dump", "--inserts", DATABASE)
     with pytest.raises(BadUsage, match="CRLF"):
         check(fleet, file(inserts.replace(b"\n", b"\r\n")))

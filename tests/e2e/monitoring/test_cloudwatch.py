@@ -11,14 +11,19 @@ import time
 from contextlib import ExitStack
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from pathlib import Path
+from string import Template
 
+import boto3
 import pytest
+import yaml
 
 from boreal.local.cluster import directory_of
 from tests.support.sns_subscriber import verify
 from tests.support.waiting import until
 
 COMMITS, CLIENTS, PERIOD_S = 400, 7, 10
+_DATA_SOURCE = Path(__file__).parents[3] / "deploy/grafana/provisioning/datasources/cloudwatch.yml"
 
 
 class Metrics:
@@ -149,6 +154,58 @@ def test_metrics_match_the_workload(account, database, before):
         assert metrics.count("InsertThroughput", since) == pytest.approx(COMMITS, rel=0.2)
     else:
         assert metrics.latest("MaximumUsedTransactionIDs") > COMMITS
+
+
+def test_grafanas_data_source_gets_answers(account, postgres, before):
+    """The requests of its health check, its metric picker, a wildcard panel and annotations."""
+    variables = {
+        "BOREAL_AWS_URL": account.variables["AWS_ENDPOINT_URL"],
+        "BOREAL_REGION": account.variables["AWS_REGION"],
+        "BOREAL_ACCESS_KEY_ID": account.root_key["AccessKeyId"],
+        "BOREAL_SECRET_ACCESS_KEY": account.root_key["SecretAccessKey"],
+    }
+    (source,) = yaml.safe_load(Template(_DATA_SOURCE.read_text()).substitute(variables))[
+        "datasources"
+    ]
+    cloudwatch, logs = (
+        boto3.client(
+            service,
+            endpoint_url=source["jsonData"]["endpoint"],
+            region_name=source["jsonData"]["defaultRegion"],
+            aws_access_key_id=source["secureJsonData"]["accessKey"],
+            aws_secret_access_key=source["secureJsonData"]["secretKey"],
+        )
+        for service in ("cloudwatch", "logs")
+    )
+    assert (
+        cloudwatch.list_metrics(Namespace="AWS/Billing", MetricName="EstimatedCharges")["Metrics"]
+        == []
+    )
+    assert "logGroups" in logs.describe_log_groups(limit=1)
+    assert cloudwatch.list_metrics(
+        Namespace="AWS/RDS", Dimensions=[{"Name": "DBInstanceIdentifier"}]
+    )["Metrics"]
+    search = '{"AWS/RDS","DBClusterIdentifier"} MetricName="DatabaseConnections"'
+    panel = {
+        "Id": "queryA",
+        "Expression": f"REMOVE_EMPTY(SEARCH('{search}', 'Average', 60))",
+        "Label": "${LABEL}|&|${PROP('Dim.DBClusterIdentifier')}",
+        "ReturnData": True,
+    }
+    window = {"StartTime": before.time - 3600, "EndTime": time.time() + 60}
+    results = cloudwatch.get_metric_data(
+        MetricDataQueries=[panel],
+        ScanBy="TimestampAscending",
+        LabelOptions={"Timezone": "+0100"},
+        **window,
+    )["MetricDataResults"]
+    assert postgres.name in {
+        each["Label"].rpartition("|&|")[2] for each in results if each["Values"]
+    }
+    (alarm, *_) = cloudwatch.describe_alarms(MaxRecords=100)["MetricAlarms"]
+    assert cloudwatch.describe_alarm_history(AlarmName=alarm["AlarmName"], MaxRecords=100)[
+        "AlarmHistoryItems"
+    ]
 
 
 def test_commits_are_billed_and_the_storage_type_is_shown(fleet, database, before):

@@ -14,8 +14,8 @@ from weakref import WeakSet
 
 import psycopg
 
-from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres import aws_extensions
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.observability import logs
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
