@@ -74,7 +74,9 @@ class Emulator:
         timeout = aiohttp.ClientTimeout(sock_connect=_TIMEOUT_S, sock_read=idle_s)
         try:
             async with (
-                aiohttp.ClientSession(timeout=timeout) as session,
+                aiohttp.ClientSession(
+                    timeout=timeout, auto_decompress=False, skip_auto_headers=["Accept-Encoding"]
+                ) as session,
                 session.request(
                     signed.method,
                     yarl.URL(signed.url, encoded=True),

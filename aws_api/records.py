@@ -45,8 +45,16 @@ class Private:
     """Whether DeleteDBCluster asked to delete the automated backups too."""
     backup_uid: str = ""
     """With `delete_backups`: its continuous backup, if it may have one."""
-    roles: Sequence[tuple[str, str]] = field(default_factory=list)
-    """The ARN and the feature of each role that AddRoleToDBCluster gave it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterRoles:
+    """The IAM roles that AddRoleToDBCluster gave a cluster."""
+
+    name: str
+    """The cluster's `key`."""
+    roles: Sequence[tuple[str, str]] = ()
+    """Each one's ARN and feature."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import select
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import Any, Final
@@ -34,6 +35,17 @@ class AwsTunnelService(aws_tunnel_pb2_grpc.AwsTunnelServicer):
         if self._waiting.pop(writer, None):
             writer.close()
 
+    def _next_backend(self) -> asyncio.StreamWriter | None:
+        """The request of one whose statement was cancelled meanwhile must not be sent any more."""
+        for writer in list(self._waiting):
+            if not writer.is_closing():
+                hangups = select.poll()
+                hangups.register(writer.get_extra_info("socket").fileno(), select.POLLHUP)
+                if not hangups.poll(0):
+                    return writer
+            self._give_up(writer)
+        return None
+
     def close(self) -> None:
         """End the calls that wait, which would otherwise delay the gRPC server's stop."""
         self._is_closed = True
@@ -45,12 +57,11 @@ class AwsTunnelService(aws_tunnel_pb2_grpc.AwsTunnelServicer):
         context: Any,  # noqa: ARG002
     ) -> AsyncIterator[TunnelBytes]:
         """Serve one backend. The call ends when either side is done."""
-        while not self._waiting:
+        while (writer := self._next_backend()) is None:
             if self._is_closed:
                 return
             self._changed.clear()
             await self._changed.wait()
-        writer = next(iter(self._waiting))
         reader = self._waiting.pop(writer)
         answering = asyncio.create_task(_to_backend(request_iterator, writer))
         try:

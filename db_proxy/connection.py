@@ -110,6 +110,10 @@ class Connection(asyncio.Protocol):
         self.on_data, self.on_drained, self.on_lost = self.buffer, _nothing, _nothing
         on_lost()
 
+    def close_unread(self, _data: bytes) -> None:
+        """An `on_data` for a connection that is to get nothing more."""
+        self.close()
+
     def _wake(self) -> None:
         if self._arrival and not self._arrival.done():
             self._arrival.set_result(None)

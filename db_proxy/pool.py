@@ -18,7 +18,7 @@ _SURPLUS_IDLE_S: Final = 1.0
 _MAX_OPENING: Final = 8
 _OPEN_S: Final = 10.0
 """A request waits at least this long for a connection that is being opened."""
-_RETRY_S: Final = 0.1
+_RETRY_S: Final = 0.05
 _UNFAIR_S: Final = 0.2
 """Requests for which a returned connection fits may overtake others by this much. Strict order
 would replace a connection at every change of user."""
@@ -57,6 +57,19 @@ class _Partition:
     waiting: OrderedDict[Borrower, float] = field(default_factory=OrderedDict)
     """With the time of arrival."""
     opening: int = 0
+    retry_at: float = 0.0
+    """After a failure to connect, until a success: one attempt at a time, from then on."""
+
+    @property
+    def since(self) -> float:
+        """The arrival of its oldest request."""
+        return next(iter(self.waiting.values()))
+
+    def needs_connection(self, now: float) -> bool:
+        """Whether to open one more."""
+        if self.retry_at and (self.opening or now < self.retry_at):
+            return False
+        return self.opening < len(self.waiting)
 
 
 class Pool:
@@ -123,8 +136,7 @@ class Pool:
         """Take back a connection that is outside a transaction and owes no response."""
         if server.is_closed:
             return
-        server.on_lost = partial(self.forget, server)
-        server.on_data = lambda _: server.close()  # the database is about to end it
+        self.abandon(server)
         partition = self._partitions[server.key]
         if not server.is_reusable or self.size > self.allowed:
             server.quit()
@@ -140,6 +152,14 @@ class Pool:
         else:
             self._grant(partition, server)
 
+    def abandon(self, server: Server) -> None:
+        """Close a connection when it next gets data. Until then it counts, as its backend does.
+
+        For an idle one, data means that the database is about to end it.
+        """
+        server.on_data = server.close_unread
+        server.on_lost = partial(self.forget, server)
+
     def _grant(self, partition: _Partition, server: Server) -> None:
         borrower, since = partition.waiting.popitem(last=False)
         del self._waiting[borrower]
@@ -153,9 +173,10 @@ class Pool:
 
     def _starves_other_than(self, partition: _Partition) -> bool:
         oldest, since = next(iter(self._waiting.items()))
-        is_overtaken = next(iter(partition.waiting.values())) - since > _UNFAIR_S
-        is_full = self.size + len(self._opening) >= self.allowed
-        return is_overtaken and is_full and not self._partitions[oldest.key].opening
+        if partition.since - since <= _UNFAIR_S or self.size + len(self._opening) < self.allowed:
+            return False
+        other = self._partitions[oldest.key]
+        return not other.opening and other.needs_connection(self._loop.time())
 
     def rekey(self, server: Server, key: Key) -> None:
         """Note that a borrowed connection has changed its database."""
@@ -233,29 +254,30 @@ class Pool:
         """Open connections for those who have waited longest."""
         if not self._has_room():
             return
-        for borrower in self._waiting:
-            partition = self._partitions[borrower.key]
-            if partition.opening >= len(partition.waiting):
-                continue
-            while self.size + len(self._opening) >= self.allowed:
-                next(iter(self._idle)).quit()
-            partition.opening += 1
-            task = asyncio.create_task(self._open(borrower.key, partition))
-            self._opening.add(task)
-            task.add_done_callback(partial(self._opened, partition))
-            if not self._has_room():
-                return
+        now = self._loop.time()
+        needy = [each for each in self._partitions.values() if each.needs_connection(now)]
+        for partition in sorted(needy, key=lambda each: each.since):
+            while self._has_room() and partition.needs_connection(now):
+                while self.size + len(self._opening) >= self.allowed:
+                    next(iter(self._idle)).quit()
+                partition.opening += 1
+                task = asyncio.create_task(self._open(next(iter(partition.waiting)).key, partition))
+                self._opening.add(task)
+                task.add_done_callback(partial(self._opened, partition))
 
     async def _open(self, key: Key, partition: _Partition) -> None:
         try:
             server = await self.connect(key)
-        except Rejection as rejection:
+        except Unavailable as rejection:
             self._last_failure = rejection.message.rstrip(".")
-            if isinstance(rejection, Unavailable):
-                await asyncio.sleep(_RETRY_S)
-            elif partition.waiting:
+            partition.retry_at = self._loop.time() + _RETRY_S
+            self._loop.call_later(2 * _RETRY_S, self._grow)
+            return
+        except Rejection as rejection:
+            if partition.waiting:
                 self._deny(next(iter(partition.waiting)), rejection)
             return
+        partition.retry_at = 0.0
         self._last_failure = ""
         if not server.is_closed:
             self.max_connections = server.max_connections

@@ -186,7 +186,7 @@ class Proxy:
         config = self._shared.config
         host, _, port = _target(config, read_only).address.rpartition(":")
         if not host:
-            raise Unavailable(NO_CONNECTION, _target(config, read_only).refusal)
+            raise Unavailable(NO_CONNECTION, "the control plane has told no address of the target")
         destination = Destination(
             host=host, port=int(port), tls=self._database_tls, init_query=config.init_query.encode()
         )

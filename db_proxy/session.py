@@ -25,6 +25,8 @@ _LOST: Final = (
     "effect is unknown; it was not repeated."
 )
 
+_CANCELLED: Final = Rejection(CANCELLED, "canceling statement due to user request")
+
 _S = TypeVar("_S", bound=Server)
 
 
@@ -61,6 +63,8 @@ class Session(ABC, Generic[_S]):
         self._input = b""
         self._active_at = gate.shared.now
         self._preparing: asyncio.Task[None] | None = None
+        self._is_cancelled = False
+        """Whether to reject the next request once PREPARING has ended."""
 
     # --- what a protocol provides ------------------------------------------------------------
 
@@ -82,7 +86,10 @@ class Session(ABC, Generic[_S]):
 
     @abstractmethod
     def _reject_request(self, rejection: Rejection) -> None:
-        """Answer the request at the start of `_input` with an error, and drop it."""
+        """Answer the request at the start of `_input` with an error, and drop it.
+
+        If another follows it, the session ends: the rejected one may have been its BEGIN.
+        """
 
     @abstractmethod
     def _send_fatal(self, rejection: Rejection) -> None:
@@ -161,6 +168,10 @@ class Session(ABC, Generic[_S]):
             if state is State.READY and self._is_between_transactions():
                 server.is_reusable &= not self.is_pinned
                 self._release()
+            elif state is State.READY and self._awaits_database():
+                server.is_reusable = False
+                server.set_reading(wanted=True)
+                self.gate.pool.abandon(server)
             else:
                 server.close()
         self._client.close()
@@ -169,7 +180,9 @@ class Session(ABC, Generic[_S]):
         """Cancel the running statement, or its wait for a connection."""
         if self._state is State.WAITING:
             self.gate.pool.withdraw(self)
-            self.denied(Rejection(CANCELLED, "canceling statement due to user request"))
+            self.denied(_CANCELLED)
+        elif self._state is State.PREPARING:
+            self._is_cancelled = bool(self._input)
         elif (server := self._server) and not self._is_between_transactions():
             server.is_reusable = False  # the request may arrive late, and must hit no other client
             try:
@@ -196,7 +209,7 @@ class Session(ABC, Generic[_S]):
         self._advance()
 
     def denied(self, rejection: Rejection) -> None:
-        """See `Borrower`. The client stays connected."""
+        """See `Borrower`."""
         self.gate.log("WARN", self.id, rejection.message)
         self._state = State.READY
         self._reject_request(rejection)
@@ -258,6 +271,11 @@ class Session(ABC, Generic[_S]):
                 server.on_data = self._from_server
                 if server.take_buffered():  # the database is about to end it
                     server.close()
+            if self._is_cancelled and self._state is State.READY:
+                self._is_cancelled = False
+                if self._may_release():
+                    self._release()
+                self._reject_request(_CANCELLED)
             self._advance()
 
     def _pin(self, reason: str, statement: bytes = b"") -> None:

@@ -60,8 +60,8 @@ class ProxyProcess:
         while True:
             try:
                 _log.warning("a proxy has ended", exit_code=await self._run_once())
-            except OSError as error:
-                _log.error("a proxy cannot be started", why=str(error))
+            except Exception as error:  # noqa: BLE001 - nothing else would restart it
+                _log.error("a proxy cannot run", exc_info=error)
             await asyncio.sleep(_RESTART_S)
 
     async def _run_once(self) -> int | None:

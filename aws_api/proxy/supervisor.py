@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
@@ -139,6 +140,8 @@ class Supervisor:
             self._warn(
                 proxy_id, f"IAM authentication of {question.user!r} failed: {error.message!r}"
             )
+        except sqlite3.Error as error:  # IAM's records may be those of a linked fleet
+            answer.refusal = f"IAM cannot be read: {error}"
         return answer
 
     def _note(self, proxy_id: str, report: ProxyReport) -> None:

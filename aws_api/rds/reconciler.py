@@ -19,7 +19,7 @@ from aws_api.rds.context import RdsContext
 from aws_api.rds.operations import APPLYING
 from aws_api.rds.parameter_groups import apply_first_group
 from aws_api.rds.resources import Cluster, Inventory
-from aws_api.records import Backtrack, Private
+from aws_api.records import Backtrack, ClusterRoles, Private
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage, BorealError
 from boreal.observability import logs
@@ -174,6 +174,7 @@ async def _clean_up(context: RdsContext, inventory: Inventory) -> bool:
     records = context.records
     keys = {each.name for each in records.every(Private)}
     keys |= {each.cluster for each in records.every(Backtrack)}
+    keys |= {each.name for each in records.every(ClusterRoles)}
     keys &= set(context.deleted_keys)
     keys |= {each.name for each in records.every(Private) if each.delete_backups}
     if orphans := keys - context.creating - inventory.record_keys().keys():
@@ -185,6 +186,7 @@ async def _clean_up(context: RdsContext, inventory: Inventory) -> bool:
             if private.backup_uid:
                 backup_deletions.request(context, private.backup_uid)
             records.drop(Private(name=key))
+            records.drop(ClusterRoles(name=key))
             for each in records.every(Backtrack):
                 if each.cluster == key:
                     records.drop(each)

@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from aws_api.iam import principals
 from aws_api.rds.context import Parameters, RdsContext, Result
-from aws_api.rds.resources import DELETING
+from aws_api.rds.resources import DELETING, Cluster
+from aws_api.records import ClusterRoles
 from aws_api.wire.errors import AwsError
 from boreal.engines import POSTGRES
 
 LAMBDA, S3_EXPORT, S3_IMPORT = "Lambda", "s3Export", "s3Import"
 FEATURES: Final = (LAMBDA, S3_EXPORT, S3_IMPORT)
+
+
+def of_cluster(context: RdsContext, cluster: Cluster) -> Sequence[tuple[str, str]]:
+    """The ARN and the feature of each of its roles."""
+    found = context.records.get(ClusterRoles, cluster.key)
+    return found.roles if found else ()
 
 
 async def add(context: RdsContext, parameters: Parameters) -> Result:
@@ -26,18 +34,18 @@ async def add(context: RdsContext, parameters: Parameters) -> Result:
     if cluster.status == DELETING:
         raise AwsError("InvalidDBClusterStateFault", f"{cluster.name} is being deleted.")
     principals.of_service_role(context.identities(), arn)
-    roles = context.private(cluster.key).roles
+    roles = of_cluster(context, cluster)
     if any(its_feature == feature for _, its_feature in roles):
         message = f"{cluster.name} has a role for {feature} already. Remove that first."
         raise AwsError("DBClusterRoleAlreadyExistsFault", message)
-    context.change_private(cluster.key, roles=[*roles, (arn, feature)])
+    context.records.put(ClusterRoles(name=cluster.key, roles=[*roles, (arn, feature)]))
     return {}
 
 
 async def remove(context: RdsContext, parameters: Parameters) -> Result:
     """RemoveRoleFromDBCluster. Without a FeatureName the role loses all its features."""
     cluster = await context.cluster(parameters["DBClusterIdentifier"])
-    roles, named = context.private(cluster.key).roles, parameters.get("FeatureName")
+    roles, named = of_cluster(context, cluster), parameters.get("FeatureName")
     kept = [
         (arn, feature)
         for arn, feature in roles
@@ -45,5 +53,5 @@ async def remove(context: RdsContext, parameters: Parameters) -> Result:
     ]
     if len(kept) == len(roles):
         raise AwsError("DBClusterRoleNotFoundFault", f"{cluster.name} does not have that role.")
-    context.change_private(cluster.key, roles=kept)
+    context.records.put(ClusterRoles(name=cluster.key, roles=kept))
     return {}

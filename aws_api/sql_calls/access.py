@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hmac
 import re
 from dataclasses import dataclass
@@ -9,6 +10,7 @@ from typing import Final
 
 from aws_api.iam import principals
 from aws_api.iam.principals import Principal
+from aws_api.rds import roles
 from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import Cluster
 from boreal.errors import BadUsage, Refused
@@ -27,6 +29,8 @@ class Access:
 
     context: RdsContext
     cluster: Cluster
+    exports: asyncio.Semaphore
+    """Shared by all clusters: each export holds a part in memory."""
 
     def region(self, given: str) -> str:
         """By default the cluster's. It is signed, and chooses no host."""
@@ -36,7 +40,7 @@ class Access:
 
     def role(self, feature: str) -> Principal:
         """The role that AddRoleToDBCluster gave the cluster for a feature."""
-        for arn, its_feature in self.context.private(self.cluster.key).roles:
+        for arn, its_feature in roles.of_cluster(self.context, self.cluster):
             if its_feature == feature:
                 try:
                     return principals.of_service_role(self.context.identities(), arn)

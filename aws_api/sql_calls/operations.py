@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import json
 import re
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+import zlib
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import Any, Final
 
 from aws_api import names
@@ -16,12 +17,15 @@ from aws_api.rds.roles import LAMBDA, S3_EXPORT, S3_IMPORT
 from aws_api.sql_calls import frames
 from aws_api.sql_calls.access import Access, require
 from aws_api.sql_calls.frames import Backend
-from boreal.errors import BadUsage, BorealError, Failed
+from boreal.errors import BadUsage, BorealError, CorruptData, Failed
 
 _PART_BYTES: Final = 8 << 20
 """S3 takes 10,000 parts, so an export has at most 78 GiB."""
 _READ_BYTES: Final = 128 * 1024
 _S3_S: Final = 300.0
+_ABORT_S: Final = 3.0
+_GZIP: Final = zlib.MAX_WBITS | 16
+_KMS_KEY: Final = re.compile(r"[!-~]{0,2048}")
 _LAMBDA_S: Final = 910.0
 """A function runs for 15 minutes at most."""
 _MAX_KEY_BYTES: Final = 1024
@@ -55,65 +59,82 @@ async def import_object(access: Access, backend: Backend, arguments: Sequence[st
     require(access.owner_of(*keys) if any(keys) else access.role(S3_IMPORT), "s3:GetObject", arn)
     reading = access.context.emulator.stream("s3", access.region(region), "GetObject", named, _S3_S)
     async with reading as response:
-        while data := await response.content.read(_READ_BYTES):
+        pieces: AsyncIterable[bytes] = response.content.iter_chunked(_READ_BYTES)
+        is_compressed = response.headers.get("Content-Encoding", "").lower() == "gzip"
+        async for data in decompressed(pieces) if is_compressed else pieces:
             await backend.send(frames.DATA, data)
     await backend.send_fields(frames.RESULT)
+
+
+async def decompressed(pieces: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
+    """Of one or more gzip members. Raises CorruptData: aiohttp would accept a truncated one."""
+    member = zlib.decompressobj(_GZIP)
+    async for piece in pieces:
+        rest, is_full = piece, False
+        while rest or (is_full and not member.eof):
+            if member.eof:
+                member = zlib.decompressobj(_GZIP)
+            try:
+                data = member.decompress(rest, _READ_BYTES)
+            except zlib.error as error:
+                raise CorruptData(f"the object is not valid gzip: {error}") from error
+            rest = member.unused_data if member.eof else member.unconsumed_tail
+            is_full = len(data) == _READ_BYTES
+            yield data
+    if not member.eof:
+        raise CorruptData("the object is truncated: its gzip stream does not end")
 
 
 async def export_object(access: Access, backend: Backend, arguments: Sequence[str]) -> None:
     """The object appears whole or not at all."""
     bucket, path, region, _, kms_key = arguments
     (named, arn), region = _object(bucket, path), access.region(region)
+    if not _KMS_KEY.fullmatch(kms_key):
+        raise BadUsage(f"{kms_key[:80]!r} is not the id or ARN of a KMS key")
     require(access.role(S3_EXPORT), "s3:PutObject", arn)
 
     async def s3(operation: str, more: Mapping[str, Any]) -> Mapping[str, Any]:
         return await access.context.emulator.call("s3", region, operation, {**named, **more}, _S3_S)
 
     encryption = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": kms_key} if kms_key else {}
+    async with access.exports:
+        await backend.send_fields(frames.RESULT)
+        part = bytearray()
+        if await _fill(part, backend):
+            await s3("PutObject", {"Body": bytes(part), **encryption})
+        else:
+            upload = {"UploadId": (await s3("CreateMultipartUpload", encryption)).get("UploadId")}
+            await _upload_parts(lambda name, more: s3(name, {**upload, **more}), backend, part)
     await backend.send_fields(frames.RESULT)
-    part, is_last = await _next_part(backend)
-    if is_last:
-        await s3("PutObject", {"Body": part, **encryption})
-    else:
-        upload = {"UploadId": (await s3("CreateMultipartUpload", encryption)).get("UploadId")}
-        await _upload_parts(partial(_with, s3, upload), backend, part)
-    await backend.send_fields(frames.RESULT)
 
 
-async def _with(
-    s3: _S3, fixed: Mapping[str, Any], operation: str, more: Mapping[str, Any]
-) -> Mapping[str, Any]:
-    return await s3(operation, {**fixed, **more})
-
-
-async def _upload_parts(upload: _S3, backend: Backend, part: bytes) -> None:
+async def _upload_parts(upload: _S3, backend: Backend, part: bytearray) -> None:
     parts: list[dict[str, Any]] = []
     is_last = False
     try:
         while part:
             number = {"PartNumber": len(parts) + 1}
-            stored = await upload("UploadPart", {**number, "Body": part})
+            stored = await upload("UploadPart", {**number, "Body": bytes(part)})
             parts.append({**number, "ETag": stored.get("ETag")})
-            part, is_last = (b"", True) if is_last else await _next_part(backend)
+            part.clear()
+            is_last = is_last or await _fill(part, backend)
         completed = await upload("CompleteMultipartUpload", {"MultipartUpload": {"Parts": parts}})
         if "ETag" not in completed:  # S3 can report this call's failure with status 200
             raise EmulatorRefusal("S3 did not complete the upload")
     except BaseException:
-        with suppress(BorealError):
-            await upload("AbortMultipartUpload", {})
+        with suppress(BorealError, TimeoutError):
+            await asyncio.wait_for(upload("AbortMultipartUpload", {}), _ABORT_S)
         raise
 
 
-async def _next_part(backend: Backend) -> tuple[bytes, bool]:
-    """The data for one part, and whether it is the last."""
-    pieces, size = [], 0
-    while size < _PART_BYTES:
+async def _fill(part: bytearray, backend: Backend) -> bool:
+    """Receive the data for one part. Returns whether it is the last."""
+    while len(part) < _PART_BYTES:
         kind, data = await backend.receive()
         if kind == frames.END:
-            return b"".join(pieces), True
-        pieces.append(data)
-        size += len(data)
-    return b"".join(pieces), False
+            return True
+        part += data
+    return False
 
 
 async def invoke(access: Access, backend: Backend, arguments: Sequence[str]) -> None:

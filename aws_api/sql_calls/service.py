@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
-from functools import partial
+from contextlib import AsyncExitStack
 from typing import Final, NoReturn
 
 from grpc import aio
@@ -19,12 +18,16 @@ from aws_api.sql_calls.operations import OPERATIONS
 from aws_api.wire.errors import AwsError
 from boreal.engines import POSTGRES
 from boreal.errors import BorealError, Refused
+from boreal.observability import logs
 from boreal.rpc.generated.aws_tunnel_pb2 import TunnelBytes
 from boreal.rpc.generated.aws_tunnel_pb2_grpc import AwsTunnelStub
 
 _INSUFFICIENT_PRIVILEGE: Final = "42501"
 _INVALID_PARAMETER_VALUE: Final = "22023"
 _EXTERNAL_ROUTINE_EXCEPTION: Final = "38000"
+_CONCURRENT_EXPORTS: Final = 4
+
+_log = logs.Log()
 
 
 async def serve(context: RdsContext) -> NoReturn:
@@ -33,62 +36,75 @@ async def serve(context: RdsContext) -> NoReturn:
     def wanted(instance: Instance) -> bool:
         return instance.cluster.engine.catalog_name == POSTGRES
 
-    await for_each_agent(context, "serving aws_s3", wanted, partial(_accept, context))
+    async with asyncio.TaskGroup() as sessions:
+        await for_each_agent(context, "serving aws_s3", wanted, _Calls(context, sessions).accept)
 
 
-async def _accept(context: RdsContext, instance: Instance, channel: aio.Channel) -> None:
-    """Keep one `Accept` waiting, and serve each session in a task of its own."""
-    stub, serving = AwsTunnelStub(channel), set[asyncio.Task[None]]()
-    try:
+class _Calls:
+    """Each call has its own task and channel, so that it outlasts a late heartbeat of its agent."""
+
+    def __init__(self, context: RdsContext, sessions: asyncio.TaskGroup) -> None:
+        self._context = context
+        self._sessions = sessions
+        self._exports = asyncio.Semaphore(_CONCURRENT_EXPORTS)
+
+    async def accept(self, instance: Instance, _shared: aio.Channel) -> None:
+        """Keep one `Accept` waiting, until the agent stops."""
+        states = instance.cluster.state.instances
+        (address,) = (each.agent_address for each in states if each.name == instance.spec.name)
         while True:
-            call = stub.Accept()
+            async with AsyncExitStack() as opened:
+                channel = await opened.enter_async_context(
+                    self._context.control.open_channel(address)
+                )
+                call = AwsTunnelStub(channel).Accept()  # type: ignore[call-arg]  # it is written to
+                if not isinstance(first := await call.read(), TunnelBytes):
+                    return
+                serving = self._serve(instance, first.cluster, call, opened.pop_all())
+                self._sessions.create_task(serving)
+
+    async def _serve(
+        self,
+        instance: Instance,
+        cluster: str,
+        call: aio.StreamStreamCall[TunnelBytes, TunnelBytes],
+        opened: AsyncExitStack,
+    ) -> None:
+        backend, task = Backend(call), asyncio.current_task()
+
+        def stop(_: object) -> None:
+            """A cancelled statement ends the call, and with it the wait for the emulator."""
+            if task:
+                task.cancel()
+
+        call.add_done_callback(stop)
+        async with opened:
             try:
-                first = await call.read()
-            except asyncio.CancelledError:
-                call.cancel()
-                raise
-            if not isinstance(first, TunnelBytes):
-                return
-            task = asyncio.create_task(_serve_session(context, instance, first.cluster, call))
-            serving.add(task)
-            task.add_done_callback(serving.discard)
-    finally:
-        for task in serving:
-            task.cancel()
-        await asyncio.gather(*serving, return_exceptions=True)
+                if error := await self._perform(instance, cluster, backend):
+                    await backend.send_fields(frames.ERROR, _sqlstate(error), error.message)
+                await backend.finish()
+            except (aio.AioRpcError, asyncio.InvalidStateError) as lost:
+                _log.debug("a session has left", why=str(lost))
+            except Exception as fault:  # noqa: BLE001 - it must not end the other sessions' calls
+                _log.error("a call from SQL failed", exc_info=fault)
 
-
-async def _serve_session(
-    context: RdsContext,
-    instance: Instance,
-    cluster: str,
-    call: aio.StreamStreamCall[TunnelBytes, TunnelBytes],
-) -> None:
-    backend, task = Backend(call), asyncio.current_task()
-    # A cancelled statement ends the call, and with it the wait for the emulator.
-    call.add_done_callback(lambda _: task and task.cancel())
-    try:
-        with suppress(aio.AioRpcError, asyncio.InvalidStateError):  # the session has left
-            try:
-                await _perform(_access(context, instance, cluster), backend)
-            except (BorealError, AwsError) as error:
-                await backend.send_fields(frames.ERROR, _sqlstate(error), error.message)
-            await backend.finish()
-    finally:
-        call.cancel()
-
-
-async def _perform(access: Access, backend: Backend) -> None:
-    operation, *arguments, _ = (await backend.receive())[1].decode(errors="replace").split("\0")
-    await OPERATIONS[operation](access, backend, arguments)
-
-
-def _access(context: RdsContext, instance: Instance, name: str) -> Access:
-    """An address may have passed to another cluster's agent."""
-    found = context.watched.entries.get(name) if context.watched else None
-    if not isinstance(found, Cluster) or found.resource_id != instance.cluster.resource_id:
-        raise AccessDenied("the AWS API does not know this instance; try again")
-    return Access(context, found)
+    async def _perform(
+        self, instance: Instance, name: str, backend: Backend
+    ) -> BorealError | AwsError | None:
+        watched = self._context.watched
+        cluster = watched.entries.get(name) if watched else None
+        # An address may have passed to another cluster's agent.
+        if not isinstance(cluster, Cluster) or cluster.resource_id != instance.cluster.resource_id:
+            return AccessDenied("the AWS API does not know this instance; try again")
+        try:
+            _, request = await backend.receive()
+            operation, *arguments, _end = request.decode(errors="replace").split("\0")
+            await OPERATIONS[operation](
+                Access(self._context, cluster, self._exports), backend, arguments
+            )
+        except (BorealError, AwsError) as error:
+            return error
+        return None
 
 
 def _sqlstate(error: Exception) -> str:

@@ -21,8 +21,8 @@ _TRACKED: Final = frozenset(
 """The variables that AWS lets a client set without a pin."""
 
 _HINT: Final = re.compile(
-    rb"@|/\*!|set|use|kill|lock|flush|temporary|prepare|handler|xa|drop|_rows|row_count|_insert_id"
-    rb"|warnings|errors|diagnostics"
+    rb"@|/\*!|set|use|kill|lock|flush|temporary|prepare|handler|xa|drop|_rows|row_count|insert"
+    rb"|warnings|errors|diagnostics|replace|call|load"
 )
 """A quick test that is true of every statement with an effect."""
 _OTHER: Final = rb"|`[^`]*+`?|(?P<comment>(?:#|--(?=[\0- ]))[^\n]*+|/\*(?!!).*?(?:\*/|\Z))"
@@ -47,7 +47,9 @@ _PINS: Final = tuple(
         (rb"\blast_insert_id\s*+\(\s*+[^)]", "The client set LAST_INSERT_ID"),
     )
 )
-_SETS_VARIABLE: Final = re.compile(_START + rb"set\b|(?<![@\w'])@(?!@)")
+_SETS_VARIABLE: Final = re.compile(_START + rb"set\b|(?<![@'])@(?!@)")
+_NEXT_TRANSACTION: Final = re.compile(rb"@@transaction_(?:isolation|read_only)\s*+:?=")
+_MAY_INSERT: Final = re.compile(rb"\b(?:insert|replace|load|(call))\s")
 _READS_WARNINGS: Final = re.compile(
     rb"\bshow\s++(?:count\s*+\(\s*+\*\s*+\)\s*+)?(?:warnings|errors)\b"
     rb"|@@(?:session\.)?(?:warning|error)_count\b"
@@ -83,6 +85,9 @@ class Effect(NamedTuple):
     kills: int = 0
     kills_query_only: bool = False
     reads_insert_id: bool = False
+    may_insert: bool = False
+    calls: bool = False
+    """Whether it calls a procedure, whose inserts no response reports."""
     reads_warnings: bool = False
     reads_counts: bool = False
     """Whether it asks for the previous statement's number of rows."""
@@ -100,17 +105,24 @@ def effect_of(sql: bytes, *, backslash_escapes: bool = True, any_variable: bool 
     code = _LITERAL[backslash_escapes].sub(lambda each: b" " if each["comment"] else b"''", code)
     if found := _KILL.fullmatch(code):
         return Effect(kills=int(found[2]), kills_query_only=bool(found[1]))
+    if _NEXT_TRANSACTION.search(code):
+        return Effect(pin="The client set a characteristic of its next transaction")
     variables = _constant_variables(code)
     if variables and (any_variable or variables <= _TRACKED):
         return Effect(variables=variables)
     reason = next((text for pattern, text in _PINS if pattern.search(code)), "")
     if not (reason or any_variable) and _SETS_VARIABLE.search(code):
         reason = "The client used a user variable, or set a variable that the proxy does not track"
+    # Later statements read what those before them left, and a definition reads nothing.
+    first = b"" if code.lstrip().startswith(b"create") else code.partition(b";")[0]
+    inserts = _MAY_INSERT.findall(code)
     return Effect(
         pin=reason,
+        may_insert=bool(inserts),
+        calls=any(inserts),
         reads_insert_id=bool(_READS_INSERT_ID.search(code)),
-        reads_warnings=bool(_READS_WARNINGS.search(code)),
-        reads_counts=bool(_READS_COUNTS.search(code)),
+        reads_warnings=bool(_READS_WARNINGS.search(first)),
+        reads_counts=bool(_READS_COUNTS.search(first)),
     )
 
 

@@ -50,10 +50,11 @@ class Response:
         """Whether the server waits for the data of LOAD DATA LOCAL."""
         self.next_sequence = 0
         self._definition_lists = 0
-        self._is_continued = False
+        self._is_continued = self._may_open_cursor = False
 
-    def expect(self, command: int) -> None:
-        """Begin the response to a command."""
+    def expect(self, command: int, data: bytes = b"") -> None:
+        """Begin the response to a command, of whose arguments `data` is the beginning."""
+        self._may_open_cursor = command == wire.EXECUTE and data[4:5] not in {b"", b"\0"}
         self.phase = FIRST_PHASE[command]
         self.has_failed = self.has_warnings = False
         self.insert_id, self.next_sequence = 0, 1
@@ -87,10 +88,15 @@ class Response:
         if self.phase is Phase.DEFINITIONS:
             self._definition_lists -= 1
             self.phase = Phase.DEFINITIONS if self._definition_lists else Phase.NONE
-        elif self.phase is Phase.COLUMNS and not head[3] & wire.CURSOR_EXISTS:
+        elif self.phase is Phase.COLUMNS and not self._opens_cursor(head[3]):
             self.phase = Phase.ROWS
         else:
             self._end_result(status=head[3:5], warnings=head[1:3])
+
+    def _opens_cursor(self, status: int) -> bool:
+        """The cursors of stored programs set the flag too, and then rows follow."""
+        flags = status & (wire.CURSOR_EXISTS | wire.MORE_RESULTS)
+        return self._may_open_cursor and flags == wire.CURSOR_EXISTS
 
     def _end_result(self, *, status: bytes, warnings: bytes) -> None:
         self.status, self.has_warnings = int.from_bytes(status, "little"), warnings != b"\0\0"

@@ -17,7 +17,9 @@ from db_proxy.session import MAX_STATEMENT_BYTES, TOO_LONG, Session
 _WARNINGS_S: Final = 0.05
 """A connection is kept this long after a warning, since drivers then send SHOW WARNINGS."""
 _EXAMINED_BYTES: Final = MAX_STATEMENT_BYTES + 1
-_SESSION_STATUS: Final = wire.IN_TRANSACTION | wire.AUTOCOMMIT | wire.NO_BACKSLASH_ESCAPES
+_MODES: Final = wire.AUTOCOMMIT | wire.NO_BACKSLASH_ESCAPES
+_SESSION_STATUS: Final = wire.IN_TRANSACTION | _MODES
+_UNKNOWN_DATABASE: Final = 1049
 _PINNING_COMMANDS: Final = {
     wire.PREPARE: pinning.Effect(pin="The client prepared a statement"),
     wire.SET_OPTION: pinning.Effect(pin="The client changed the option for several statements"),
@@ -26,7 +28,7 @@ _NO_SUCH_THREAD: Final = ErrorCode("", 1094)
 _NOT_KEPT: Final = Rejection(
     NOT_SUPPORTED,
     "The previous statement's database connection has served another client since. Through RDS "
-    "Proxy, ask for its warnings or row counts within a transaction.",
+    "Proxy, ask for its warnings, counts or ids within a transaction.",
 )
 
 
@@ -51,7 +53,10 @@ class MysqlSession(Session[MysqlServer]):
         """Of the command whose response is under way."""
         self._awaits_end = False
         """Whether a response is under way, be it only the rest of its last packet."""
-        self._insert_id = 0
+        self._insert_id: int | None = 0
+        """LAST_INSERT_ID(), as far as responses tell; None after a procedure."""
+        self._modes = status
+        """The `_MODES` that the settings give a connection."""
         self._server_has_insert_id = False
         self._holding: asyncio.TimerHandle | None = None
 
@@ -76,7 +81,13 @@ class MysqlSession(Session[MysqlServer]):
             self._client.write(wire.packet(sequence, wire.error_payload(rejection)))
 
     def _reject_request(self, rejection: Rejection) -> None:
-        self._own_reply = wire.error_payload(rejection)
+        length = int.from_bytes(self._input[:3], "little")
+        if rejection.error.number == _UNKNOWN_DATABASE and self.key.database:
+            self.key = self.key._replace(database=b"")  # it was dropped; the request is tried again
+        elif len(self._input) > 4 + length:
+            self.fail(rejection)
+        else:
+            self._own_reply = wire.error_payload(rejection)
 
     # --- requests ----------------------------------------------------------------------------
 
@@ -143,7 +154,7 @@ class MysqlSession(Session[MysqlServer]):
         if effect.pin:
             self._pin(effect.pin, data)
         self._stop_holding()
-        self._response.expect(command)
+        self._response.expect(command, data)
         self._awaits_end = self._response.phase is not Phase.NONE
         self._effect, self._statement, self._continues = effect, data, True
         self.gate.queries += command in {wire.QUERY, wire.EXECUTE}
@@ -179,7 +190,7 @@ class MysqlSession(Session[MysqlServer]):
     def _reset(self) -> None:
         was_in_transaction = self._response.status & wire.IN_TRANSACTION
         self._response, self.settings = Response(self._initial_status), ()
-        self._insert_id, self._last_server = 0, None
+        self._insert_id, self._last_server, self._modes = 0, None, self._initial_status
         self._stop_holding()
         if self._server:
             self._server.is_reusable &= not was_in_transaction
@@ -187,21 +198,32 @@ class MysqlSession(Session[MysqlServer]):
 
     def _restores_state(self, server: MysqlServer, effect: pinning.Effect) -> bool:
         """Whether the proxy first runs a statement that brings back what this one reads."""
-        if (effect.reads_warnings or effect.reads_counts) and not self._continues:
-            if effect.reads_counts or self._response.has_warnings or self._response.has_failed:
-                self._own_reply, self._last_server = wire.error_payload(_NOT_KEPT), None
-                return False
+        reads_previous = effect.reads_warnings or effect.reads_counts
+        lacks_insert_id = not self._server_has_insert_id
+        if self._cannot_answer(effect):
+            self._own_reply = wire.error_payload(_NOT_KEPT)
+            self._last_server = self._last_server if self._continues else None
+        elif reads_previous and not self._continues:
             self._continues = True
-            self._prepare(partial(server.run, b"do 0"))  # clears another client's
-            return True
-        needs_insert_id = effect.reads_insert_id or (
-            (effect.pin or self.is_pinned) and not (effect.reads_warnings or effect.reads_counts)
-        )
-        if self._server_has_insert_id or not needs_insert_id:
-            return False
-        self._server_has_insert_id = True
-        self._prepare(partial(server.run, b"set last_insert_id = %d" % self._insert_id))
-        return True
+            self._prepare(partial(server.run, b"do 0"))  # clears another client's warnings
+        elif lacks_insert_id and not reads_previous and self._needs_insert_id(effect):
+            self._server_has_insert_id = True
+            self._prepare(partial(server.run, b"set last_insert_id = %d" % (self._insert_id or 0)))
+        return not self._is_ready()
+
+    def _needs_insert_id(self, effect: pinning.Effect) -> bool:
+        """After a statement that may insert, the proxy could not tell whose value it is."""
+        return effect.reads_insert_id or effect.may_insert or bool(effect.pin) or self.is_pinned
+
+    def _cannot_answer(self, effect: pinning.Effect) -> bool:
+        """Whether it reads something that is lost, and that no statement brings back."""
+        if effect.reads_insert_id and not self._server_has_insert_id:
+            is_lost = self._insert_id is None and not effect.may_insert
+            if is_lost or effect.reads_warnings or effect.reads_counts:
+                return True
+        had_warnings = self._response.has_warnings or self._response.has_failed
+        reads_lost = effect.reads_counts or (effect.reads_warnings and had_warnings)
+        return reads_lost and not self._continues
 
     async def _kill(self, effect: pinning.Effect) -> None:
         """KILL with the id from a greeting, which is the proxy's and not the database's."""
@@ -241,8 +263,8 @@ class MysqlSession(Session[MysqlServer]):
 
     def _end_response(self, server: MysqlServer) -> None:
         response, effect = self._response, self._effect
-        if response.insert_id:
-            self._insert_id, self._server_has_insert_id = response.insert_id, True
+        if effect.calls or response.insert_id:
+            self._insert_id = None if effect.calls else response.insert_id
         if self.is_pinned:
             return
         if response.has_failed or response.has_warnings:
@@ -256,11 +278,19 @@ class MysqlSession(Session[MysqlServer]):
         elif effect.variables:
             changed = pinning.with_setting(self.settings, effect.variables, self._statement)
             self.settings = server.settings = changed
+            self._modes = response.status & _MODES
             if len(changed) > pinning.MAX_SETTINGS:
                 self._pin("The client has set too many variables")
+        self._check_modes()
+
+    def _check_modes(self) -> None:
+        """Another client's commits must not depend on what a procedure has set."""
+        if self._response.status & _MODES != self._modes:
+            self._pin("A statement changed autocommit or the SQL mode")
 
     async def _refresh_status(self, server: MysqlServer) -> None:
         self._response.status = await server.status()
+        self._check_modes()
 
     def _stop_holding(self) -> None:
         if self._holding:

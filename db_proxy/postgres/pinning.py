@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 
 _HINT: Final = re.compile(
     rb"set|prepare|execute|d(?:eallocate|iscard|eclare)|l(?:isten|oad|astval)|temp|nextval|currval"
-    rb"|advisory"
+    rb"|advisory|insert|merge|copy|call|do\s"
 )
-"""A quick test that is true of every statement that pins."""
+"""A quick test that is true of every statement that pins, or that may use a column's sequence."""
 _LITERAL_OR_COMMENT: Final = re.compile(
     rb""""(?:[^"]++|"")*+"?|(?P<comment>--[^\r\n]*+|/\*)
     |(?P<string>(?<![\w$\x80-\xff])e'|')
@@ -28,8 +28,9 @@ _COMMENT_MARK: Final = re.compile(rb"/\*|\*/")
 
 _COMMAND: Final = re.compile(
     rb"""(?:\A|;)\s*+(?:
-    (?P<command>set(?!\s++(?:local|transaction|constraints)\b)|reset|listen|load|declare|discard)\b
-    |(?P<prepared>prepare(?!\s++transaction\s*+'')|execute|deallocate)\b(?:\s++prepare\b(?=\s*+[\w"]))?
+    (?P<command>set(?!\s++(?:local|transaction|constraints)\s++[^.=])|reset|listen|load|declare|discard)\b
+    |(?:(?:explain|create\s++(?:\w++\s++){0,2}?table)\b[^;]*?\b(?=execute\s))?
+     (?P<prepared>prepare(?!\s++transaction\s*+'')|execute|deallocate)\b(?:\s++prepare\b(?=\s*+[\w"]))?
      \s*+(?P<name>"(?:[^"]++|"")++"|[\w$\x80-\xff]++)?)""",
     re.VERBOSE | re.IGNORECASE,
 )
@@ -40,7 +41,7 @@ _FUNCTION: Final = re.compile(
 )
 _TEMPORARY: Final = re.compile(
     rb"""\bpg_temp\b|\b(?:create|replace|into)\s++(?:(?:local|global)\s++)?temp(?:orary)?\s++
-    (?!values\b|select\b|default\b|as\b)[\w"]""",
+    (?!values\b|select\b|default\b|as\b|with\b|overriding\b)[\w"]""",
     re.VERBOSE | re.IGNORECASE,
 )
 
@@ -53,11 +54,10 @@ class Effect(NamedTuple):
     names: tuple[bytes, ...] = ()
     """The prepared statements that it names."""
     deallocates_all: bool = False
-    reads_sequences: bool = False
-    """Whether it asks for values that earlier statements took from sequences."""
 
 
 NONE: Final = Effect()
+"""Only of text that cannot take a value from a sequence, except within a function."""
 
 
 def effect_of(sql: bytes, *, standard_strings: bool = True) -> Effect:
@@ -75,13 +75,12 @@ def effect_of(sql: bytes, *, standard_strings: bool = True) -> Effect:
     elif _TEMPORARY.search(code):
         reason = "The client created a temporary object"
     else:
-        return NONE
+        return Effect()
     names = [each["name"] for each in commands if each["name"]]
     return Effect(
         pin=reason,
         names=tuple(_identifier(each) for each in names if each.lower() != b"all"),
         deallocates_all=bool(re.search(rb"(?i)\b(discard|deallocate(\s+prepare)?)\s+all\b", code)),
-        reads_sequences=not {"currval", "lastval"}.isdisjoint(functions),
     )
 
 

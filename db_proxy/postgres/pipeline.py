@@ -28,7 +28,8 @@ _CHANGED_ERROR: Final = wire.error_message(
 _WATCHED: Final = frozenset(
     (wire.READY, wire.ERROR, wire.PARSE_COMPLETE, wire.CLOSE_COMPLETE, wire.COPY_IN)
 )
-_WHILE_DESCRIBING: Final = _WATCHED | {wire.PARAMETER_TYPES, wire.ROW_DESCRIPTION, wire.NO_DATA}
+_WITH_TAGS: Final = _WATCHED | {wire.COMMAND_COMPLETE}
+_WHILE_DESCRIBING: Final = _WITH_TAGS | {wire.PARAMETER_TYPES, wire.ROW_DESCRIPTION, wire.NO_DATA}
 
 
 class Statement(NamedTuple):
@@ -37,7 +38,7 @@ class Statement(NamedTuple):
     parse: bytes
     """The whole Parse message."""
     types: bytes = b""
-    """Of its parameters and columns; empty if it was not described. DDL can change them."""
+    """Of its columns, after a mark; empty if it was not described. DDL can change them."""
 
 
 class _Kind(Enum):
@@ -64,8 +65,13 @@ class _Owed:
     """Whether it changes the client's record as well as the connection's."""
 
 
+_BATCH_ENDS: Final = (_Kind.QUERY, _Kind.SYNC)
 _QUERY: Final = _Owed(_Kind.QUERY)
 _SYNC: Final = _Owed(_Kind.SYNC)
+_SYNC_BEFORE_COPY_END: Final = _Owed(_Kind.SYNC)
+_DISCARD: Final = _Owed(_Kind.QUERY, is_hidden=True)
+_DISCARD_SEQUENCES: Final = wire.message(wire.QUERY, b"discard sequences\0")
+_UNKNOWN: Final = Statement(b"")
 
 
 class Pipeline:
@@ -74,7 +80,7 @@ class Pipeline:
     def __init__(self) -> None:
         self.on_server: dict[bytes, Statement] = {}
         """The record of the borrowed connection."""
-        self.watched = _WATCHED
+        self.watched = self._usually_watched = _WATCHED
         """The responses that `respond` must see."""
         self.is_pinned = False
         """If so, a name leaves both records once they agree: SQL may change what it means."""
@@ -99,8 +105,8 @@ class Pipeline:
 
     @property
     def awaits_server(self) -> bool:
-        """Whether the server is at work."""
-        return bool(self._owed) and not self.is_copying
+        """Whether the server is at work on a complete batch."""
+        return not self.is_copying and any(each.kind in _BATCH_ENDS for each in self._owed)
 
     @property
     def is_full(self) -> bool:
@@ -114,9 +120,22 @@ class Pipeline:
     def must_wait(self, name: bytes) -> bool:
         """Whether what the name means depends on a response that is on its way."""
         last = self._unconfirmed.get(name)
+        if self._usually_watched is _WITH_TAGS and name in self._own and self.awaits_server:
+            return True
         if last is None:
             return False
         return last.batch != self._batch or (last.kind is _Kind.DESCRIBE and not last.is_for_client)
+
+    def foreign_names(self) -> tuple[bytes, ...]:
+        """The connection's statements that are not the client's."""
+        return tuple(name for name, its in self.on_server.items() if its != self._own.get(name))
+
+    def discard_sequences(self) -> bytes:
+        """Returns a query of the proxy's own, for a connection that owes nothing."""
+        self._owed.append(_DISCARD)
+        self.on_server.pop(UNNAMED, None)
+        self.watched = _WITH_TAGS
+        return _DISCARD_SEQUENCES
 
     def query(self) -> bytes:
         """A simple query or a function call."""
@@ -129,8 +148,11 @@ class Pipeline:
 
     def sync(self) -> None:
         """A Sync."""
-        self._is_skipping = False
-        self._end_batch(_SYNC)
+        if self.is_copying:
+            self.has_lost_count = True
+        else:
+            self._is_skipping = False
+            self._end_batch(_SYNC)
 
     def execute(self) -> None:
         """An Execute, or a Describe of a portal."""
@@ -138,6 +160,8 @@ class Pipeline:
 
     def end_copy(self) -> None:
         """A CopyDone or CopyFail."""
+        if self._owed and self._owed[-1] is _SYNC and not self.is_copying:
+            self._owed[-1] = _SYNC_BEFORE_COPY_END
         self.is_copying, self._copy_has_ended = False, True
 
     def parse(self, name: bytes, message: bytes) -> tuple[bytes, bytes]:
@@ -182,9 +206,9 @@ class Pipeline:
         return restoring + wire.message(wire.SYNC)
 
     def deallocate_all(self) -> None:
-        """SQL that drops all prepared statements."""
-        self._own.clear()
-        self._own_bytes = 0
+        """SQL that drops all prepared statements, whenever it succeeds."""
+        self._usually_watched = _WITH_TAGS
+        self.watched |= _WITH_TAGS
 
     def _restore(self, name: bytes, *, forgets: bool = True) -> bytes:
         """The messages that give the connection the client's statement of that name, or none."""
@@ -227,17 +251,19 @@ class Pipeline:
     def respond(self, kind: int, body: bytes) -> bytes | None:
         """Take a `watched` response. Returns what the client gets instead, or None."""
         if kind == wire.READY:
-            self.status = body
-            owed = self._take(_Kind.QUERY, _Kind.SYNC)
-            if owed is _QUERY:
+            self.status, self.is_copying = body, False
+            owed = self._take(_BATCH_ENDS)
+            if owed is _QUERY and (UNNAMED in self.on_server or UNNAMED in self._own):
                 self._forget(UNNAMED)
+        elif kind == wire.COMMAND_COMPLETE:
+            return self._note_tag(body)
         elif kind == wire.ERROR:
             return self._fail()
         elif kind == wire.COPY_IN:
             self._begin_copy()
             return None
         elif kind in {wire.PARSE_COMPLETE, wire.CLOSE_COMPLETE}:
-            owed = self._take(_Kind.PARSE if kind == wire.PARSE_COMPLETE else _Kind.CLOSE)
+            owed = self._take((_Kind.PARSE if kind == wire.PARSE_COMPLETE else _Kind.CLOSE,))
             if owed and owed.name is not None:
                 self._record(owed, owed.name, Statement(owed.data) if owed.data else None)
             if self._owed and self._owed[0].kind is _Kind.DESCRIBE:
@@ -247,7 +273,7 @@ class Pipeline:
             return b""
         return b"" if owed and owed.is_hidden else None
 
-    def _take(self, *kinds: _Kind) -> _Owed | None:
+    def _take(self, kinds: tuple[_Kind, ...]) -> _Owed | None:
         """The next owed response of these kinds. Only after `has_lost_count` are others first."""
         while self._owed:
             if (owed := self._pop()).kind in kinds:
@@ -260,24 +286,37 @@ class Pipeline:
             del self._unconfirmed[owed.name]
         return owed
 
+    def _note_tag(self, tag: bytes) -> bytes | None:
+        if self._owed and self._owed[0] is _DISCARD:
+            self.watched = self._usually_watched
+            return b""
+        if tag in {b"DEALLOCATE ALL\0", b"DISCARD ALL\0"}:
+            for name in [*self._own, *self.on_server]:
+                self._forget(name)
+        return None
+
     def _note_types(self, kind: int, body: bytes) -> None:
         if kind == wire.PARAMETER_TYPES:
             self._owed[0].data = body
             return
-        owed, self.watched = self._pop(), _WATCHED
+        owed, self.watched = self._pop(), self._usually_watched
         if owed.name and (parsed := self.on_server.get(owed.name)):
-            self._record(owed, owed.name, Statement(parsed.parse, owed.data + _columns(body)))
+            # PostgreSQL keeps the parameter types that it inferred first.
+            end = parsed.parse.index(b"\0", parsed.parse.index(b"\0", 5) + 1) + 1
+            typed = wire.message(wire.PARSE, parsed.parse[5:end] + owed.data)
+            self._record(owed, owed.name, Statement(typed, b"(" + _columns(body)))
         if not owed.is_for_client:
             self._just_described = owed.name
 
     def _fail(self) -> bytes | None:
-        self.is_copying, self.watched = False, _WATCHED
+        self.is_copying, self.watched = False, self._usually_watched
         first = self._owed[0] if self._owed else None
-        if first is _QUERY:
-            return None
+        if first and first.kind is _Kind.QUERY:
+            return b"" if first.is_hidden else None
         while self._owed and self._owed[0].kind is not _Kind.SYNC:
             if (owed := self._pop()).name == UNNAMED and owed.kind is _Kind.PARSE:
-                self._forget(UNNAMED)  # a Parse drops the one before it, even if it fails
+                self._forget(UNNAMED)  # a Parse that fails drops the one before it
+                self.on_server[UNNAMED] = _UNKNOWN  # one that is skipped does not
         if not self._owed:
             self._is_skipping = self._is_in_batch = True
         if first and first.kind is _Kind.FAILURE:
@@ -290,9 +329,9 @@ class Pipeline:
         self.is_copying = is_simple or not self._copy_has_ended
         if not is_simple:
             self.has_lost_count = True
-            if self.is_copying:
-                self._owed = deque(each for each in self._owed if each is not _SYNC)
-                self._is_in_batch = True
+            ignored = _SYNC if self.is_copying else _SYNC_BEFORE_COPY_END
+            self._owed = deque(each for each in self._owed if each is not ignored)
+            self._is_in_batch |= self.is_copying
 
     def _record(self, owed: _Owed, name: bytes, statement: Statement | None) -> None:
         if owed.is_for_client:

@@ -30,6 +30,9 @@ class PostgresServer(Server):
         """What the server has reported, as of the end of the InitQuery."""
         self.statements: dict[bytes, Statement] = {}
         """Those that clients have prepared on it, by name."""
+        self.has_standard_strings = True
+        self.has_sequences = self.has_foreign_sequences = False
+        """Whether it may hold values for `lastval`, and whether those are another client's."""
         self._cancel_key = b""
 
     async def log_in(self, password: str) -> None:
@@ -47,6 +50,7 @@ class PostgresServer(Server):
                 await self.run(query, self.parameters)
             except Rejection as error:
                 raise Rejection(error.error, f"The InitQuery failed: {error.message}") from error
+        self.has_standard_strings = self.parameters.get(b"standard_conforming_strings") != b"off"
 
     async def _authenticate(self, password: str) -> None:
         scram = passwords.ScramClient(password, secrets.token_hex(12).encode())

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import secrets
-from functools import partial
 from typing import Final
 
 from db_proxy.connection import Connection, Key
@@ -26,13 +25,14 @@ _LIMITS: Final = {
     **dict.fromkeys((wire.SYNC, wire.FLUSH, wire.COPY_DONE, wire.TERMINATE), (4, 4)),
 }
 """By type: a message's greatest length, and how much of it is examined. The rest is streamed."""
+_WITH_SQL: Final = frozenset((wire.QUERY, wire.PARSE))
 _NEED_NO_CONNECTION: Final = frozenset(
     (wire.SYNC, wire.FLUSH, wire.COPY_DATA, wire.COPY_DONE, wire.COPY_FAIL)
 )
 _MAX_WATCHED_BYTES: Final = 512 * 1024
 """Only an error can be longer. It is then passed on unread."""
+_UNCOUNTED: Final = "The client ran COPY FROM in the extended query protocol"
 _READY: Final = wire.message(wire.READY, wire.IDLE)
-_TOO_LONG: Final = pinning.Effect(pin=TOO_LONG)
 
 
 class PostgresSession(Session[PostgresServer]):
@@ -50,12 +50,12 @@ class PostgresSession(Session[PostgresServer]):
         """Of a message that is incomplete, and not passed on yet."""
         self._rejects_until = 0
         """After an error of the proxy's own: the type of the request's last message."""
-        self._has_sent = False
-        """Whether the borrowed connection has got a message of the client."""
+        self._may_use_sequences = False
+        """Whether the client has ever sent a statement that may take a value from one."""
 
     def _attached(self, server: PostgresServer) -> None:
         self._pipeline.on_server = server.statements
-        self._has_sent = False
+        server.has_foreign_sequences |= server.has_sequences and not self._continues
         if len(server.statements) > MAX_STATEMENTS:
             server.is_reusable = False
 
@@ -71,36 +71,53 @@ class PostgresSession(Session[PostgresServer]):
             self._client.write(wire.error_message(rejection, "FATAL"))
 
     def _reject_request(self, rejection: Rejection) -> None:
-        kind = self._input[0]
-        self._rejects_until = kind if kind in {wire.QUERY, wire.FUNCTION_CALL} else wire.SYNC
+        data, at = self._input, 0
+        last = data[0] if data[0] in {wire.QUERY, wire.FUNCTION_CALL} else wire.SYNC
+        while at + 5 <= len(data):
+            kind, length = wire.HEADER.unpack_from(data, at)
+            at += 1 + length
+            if kind == last and at < len(data):
+                self.fail(rejection)
+                return
+        self._rejects_until = last
         self._client.write(wire.error_message(rejection, "ERROR"))
 
     # --- requests ----------------------------------------------------------------------------
 
     def _forward_requests(self) -> None:
+        try:
+            is_leaving = self._take_messages()
+        finally:  # what the pipeline was told of must be sent
+            if self._output and self._server:
+                self._server.write(b"".join(self._output))
+                self._output.clear()
+        if is_leaving:
+            self.close()
+
+    def _take_messages(self) -> bool:
+        """Returns whether the client has said that it leaves."""
         data, size = self._input, len(self._input)
-        at = min(self._request_rest, size)
-        self._request_rest -= at
-        if at and self._server:
-            self._output.append(data[:at])
-        is_leaving = False
+        if at := self._request_rest and min(self._request_rest, size):
+            self._request_rest -= at
+            if self._server:
+                self._output.append(data[:at])
         while at + 5 <= size:
             kind, length = wire.HEADER.unpack_from(data, at)
             most, examined = _LIMITS.get(kind, (0, 0))
             if not 4 <= length <= most:
                 raise malformed(f"invalid frontend message of type {kind} and length {length}")
-            if (is_leaving := kind == wire.TERMINATE) or at + 1 + min(length, examined) > size:
-                break
+            if kind == wire.TERMINATE:
+                return True
             end = at + 1 + length
+            if end > size and at + 1 + examined > size:
+                break
             if not self._take(kind, data[at:end], is_long=length > _SQL_BYTES):
                 break
-            self._request_rest, at = max(0, end - size), min(end, size)
+            if end > size:
+                self._request_rest, end = end - size, size
+            at = end
         self._input = data[at:]
-        if self._output and self._server:
-            self._server.write(b"".join(self._output))
-            self._output.clear()
-        if is_leaving:
-            self.close()
+        return False
 
     def _take(self, kind: int, message: bytes, *, is_long: bool) -> bool:
         """Process a message, or its beginning. False if that has to wait."""
@@ -111,11 +128,14 @@ class PostgresSession(Session[PostgresServer]):
             return True
         if (server := self._borrow()) is None:
             return False
-        if kind in {wire.QUERY, wire.PARSE}:
+        if server.has_foreign_sequences:  # or `lastval` would return another client's value
+            server.has_foreign_sequences = server.has_sequences = False
+            self._output.append(self._pipeline.discard_sequences())
+        if kind in _WITH_SQL:
             is_taken = self._take_sql(server, kind, message, is_long=is_long)
         elif is_taken := self._announce(kind, message):
             self._output.append(message)
-        self._has_sent |= is_taken
+        server.has_sequences |= self._may_use_sequences
         return is_taken
 
     def _take_sql(
@@ -125,11 +145,14 @@ class PostgresSession(Session[PostgresServer]):
         if kind == wire.PARSE:
             name, sql = _name(sql)
             sql = sql.partition(b"\0")[0]
-        is_standard = server.parameters.get(b"standard_conforming_strings") != b"off"
-        effect = _TOO_LONG if is_long else pinning.effect_of(sql, standard_strings=is_standard)
+        if is_long:  # it may name any statement
+            effect = pinning.Effect(pin=TOO_LONG, names=pipeline.foreign_names())
+        else:
+            effect = pinning.effect_of(sql, standard_strings=server.has_standard_strings)
+        self._may_use_sequences |= effect is not pinning.NONE
         if name and pipeline.must_wait(name):
             return False
-        if effect.pin and not self._take_effect(server, effect, sql):
+        if effect.pin and not self._take_effect(effect, sql):
             return False
         if kind == wire.QUERY:
             self.gate.queries += 1
@@ -141,11 +164,7 @@ class PostgresSession(Session[PostgresServer]):
         self._output += (before, message, after)
         return True
 
-    def _take_effect(self, server: PostgresServer, effect: pinning.Effect, sql: bytes) -> bool:
-        if effect.reads_sequences and not (self._continues or self._has_sent):
-            self._continues = True  # an error is better than another client's value
-            self._prepare(partial(server.run, b"discard sequences"))
-            return False
+    def _take_effect(self, effect: pinning.Effect, sql: bytes) -> bool:
         if any(map(self._pipeline.must_wait, effect.names)):
             return False
         self._pin(effect.pin, sql)
@@ -163,6 +182,8 @@ class PostgresSession(Session[PostgresServer]):
             return self._use(_name(message[6:])[0])
         if kind == wire.SYNC:
             pipeline.sync()
+            if pipeline.has_lost_count:
+                self._pin(_UNCOUNTED)
         elif kind in {wire.EXECUTE, wire.DESCRIBE}:
             self.gate.queries += kind == wire.EXECUTE
             pipeline.execute()
@@ -213,7 +234,7 @@ class PostgresSession(Session[PostgresServer]):
         last = data[start : min(at, size)]
         self._client.write(b"".join([*pieces, last]) if pieces else last)
         if pipeline.has_lost_count:
-            self._pin("The client ran COPY FROM in the extended query protocol")
+            self._pin(_UNCOUNTED)
 
 
 def _name(data: bytes) -> tuple[bytes, bytes]:

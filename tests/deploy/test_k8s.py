@@ -237,7 +237,7 @@ def test_processes_take_their_command_lines(
         assert options["tls_dir"] == mounted / "etc/boreal/tls"
         # Every port it listens on is one of the container's, and the other way round.
         ports = {value for name, value in options.items() if name.endswith("port") and value}
-        for name in ("instance", "custom"):
+        for name in ("instance", "custom", "proxy"):
             numbered = parse_port_range(options.get(f"{name}_ports", ""), name, MAX_INSTANCES)
             assert all(pod.ports[f"{name}-{n}"] == port for n, port in enumerate(numbered, 1))
             ports.update(numbered)

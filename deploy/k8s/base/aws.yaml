@@ -86,6 +86,10 @@ spec:
               containerPort: 7300
             - name: metrics
               containerPort: 9101
+            - {name: proxy-1, containerPort: 5471}
+            - {name: proxy-2, containerPort: 5472}
+            - {name: proxy-3, containerPort: 5473}
+            - {name: proxy-4, containerPort: 5474}
           readinessProbe:
             httpGet: {path: /ready, port: metrics}
             periodSeconds: 2

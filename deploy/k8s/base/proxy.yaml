@@ -7,8 +7,8 @@ metadata:
 spec:
   selector: {app.kubernetes.io/name: boreal, app.kubernetes.io/component: aws}
   ports:
-    - {name: postgres, port: 5432, targetPort: 5471}
-    - {name: mysql, port: 3306, targetPort: 5471}
+    - {name: postgres, port: 5432, targetPort: proxy-1}
+    - {name: mysql, port: 3306, targetPort: proxy-1}
 ---
 apiVersion: v1
 kind: Service
@@ -18,8 +18,8 @@ metadata:
 spec:
   selector: {app.kubernetes.io/name: boreal, app.kubernetes.io/component: aws}
   ports:
-    - {name: postgres, port: 5432, targetPort: 5472}
-    - {name: mysql, port: 3306, targetPort: 5472}
+    - {name: postgres, port: 5432, targetPort: proxy-2}
+    - {name: mysql, port: 3306, targetPort: proxy-2}
 ---
 apiVersion: v1
 kind: Service
@@ -29,8 +29,8 @@ metadata:
 spec:
   selector: {app.kubernetes.io/name: boreal, app.kubernetes.io/component: aws}
   ports:
-    - {name: postgres, port: 5432, targetPort: 5473}
-    - {name: mysql, port: 3306, targetPort: 5473}
+    - {name: postgres, port: 5432, targetPort: proxy-3}
+    - {name: mysql, port: 3306, targetPort: proxy-3}
 ---
 apiVersion: v1
 kind: Service
@@ -40,5 +40,5 @@ metadata:
 spec:
   selector: {app.kubernetes.io/name: boreal, app.kubernetes.io/component: aws}
   ports:
-    - {name: postgres, port: 5432, targetPort: 5474}
-    - {name: mysql, port: 3306, targetPort: 5474}
+    - {name: postgres, port: 5432, targetPort: proxy-4}
+    - {name: mysql, port: 3306, targetPort: proxy-4}

@@ -109,6 +109,27 @@ def test_a_client_reads_the_results_of_its_own_last_statement(proxy, one_connect
         assert one(first, "select row_count()") == 2
 
 
+def test_procedures_and_batches_give_their_own_results(cluster, proxy, one_connection):
+    cluster.run(
+        "create procedure inserts() begin insert into items () values (); do 0; end",
+        "create procedure no_autocommit() set autocommit = 0",
+        "create procedure walks() begin declare c cursor for select 1; open c; select '', 2; end",
+    )
+    with connect(proxy) as other, connect(proxy, client_flag=CLIENT.MULTI_STATEMENTS) as client:
+        assert rows(client, "call walks()") == [("", 2)]
+        rows(other, "insert into items () values ()")
+        rows(client, "insert into items (n) values (40)")
+        assert one(client, "select last_insert_id()") == 0
+        rows(client, "call inserts()")
+        assert one(client, "select last_insert_id()") == 41
+        with connect(proxy) as changing:
+            rows(changing, "call no_autocommit()")
+        assert one(other, "select @@autocommit") == 1
+        with client.cursor() as cursor:
+            cursor.execute("delete from items; select row_count()")
+            assert (cursor.nextset(), cursor.fetchall()) == (True, ((3,),))
+
+
 def test_a_transaction_keeps_its_connection_also_after_an_error(proxy, one_connection):
     proxy.set_pool(ConnectionBorrowTimeout=0)
     flags = {"client_flag": CLIENT.MULTI_STATEMENTS}

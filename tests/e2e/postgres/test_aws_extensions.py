@@ -67,7 +67,10 @@ def others(cluster):
         for feature in ("s3Import", "s3Export", "Lambda"):
             rds.add_role_to_db_cluster(**named, FeatureName=feature)
         stack.callback(rds.remove_role_from_db_cluster, **named)
-        cluster.query("create extension aws_s3 cascade; create extension aws_lambda")
+        cluster.query(
+            "drop extension if exists aws_commons cascade; create extension aws_s3 cascade;"
+            " create extension aws_lambda"
+        )
         stack.callback(cluster.query, "drop extension aws_commons cascade")
         others.role = role
         yield others
@@ -108,10 +111,19 @@ def test_an_export_is_imported_again(cluster, others, session):
 
 def test_gzip_columns_and_keys_of_a_user(others, session):
     others.put("closed/z", gzip.compress(b"x|1\n"), ContentEncoding="gzip")
-    load = "select aws_s3.table_import_from_s3('loaded', 'label, n', $$delimiter '|'$$, %s, %s, %s, %s, %s)"
+    load = (
+        "select aws_s3.table_import_from_s3('loaded', 'label, n', $$delimiter '|'$$,"
+        " %s, %s, %s, %s, %s)"
+    )
     place, key = ("data", "/closed/z", "us-west-2"), others.account.root_key
     one(session, load, *place, key["AccessKeyId"], key["SecretAccessKey"])
     assert one(session, "table loaded") == (1, "x")
+    lines = gzip.compress(b"".join(b"%d\tlabel\n" % n for n in range(100_000)))
+    others.put("open/two", lines + lines, ContentEncoding="gzip")
+    assert one(session, IMPORT, "loaded", "", "", "open/two")[0].startswith("200000 rows")
+    others.put("open/cut", lines[:-4], ContentEncoding="gzip")
+    with pytest.raises(psycopg.Error, match="truncated"):
+        one(session, IMPORT, "loaded", "", "", "open/cut")
     with pytest.raises(errors.InsufficientPrivilege, match="not those of a user"):
         one(session, load, *place, key["AccessKeyId"], "other")
 
@@ -193,7 +205,10 @@ def test_a_function_is_invoked_and_a_wait_can_be_cancelled(others, session):
     )
     invoke = 'select status_code, payload from aws_lambda.invoke(%s, \'{"a": "ü"}\'::jsonb)'
     assert one(session, invoke, "echo") == (200, {"a": "ü"})
-    by_arn = "select status_code from aws_lambda.invoke(aws_commons.create_lambda_function_arn('echo'), '1'::json, 'Event')"
+    by_arn = (
+        "select status_code from aws_lambda.invoke("
+        "aws_commons.create_lambda_function_arn('echo'), '1'::json, 'Event')"
+    )
     assert one(session, by_arn) == (202,)
     for name, error in (("other", "not authorized"), ("//host/x", "not the name")):
         with pytest.raises(psycopg.Error, match=error):

@@ -84,7 +84,7 @@ def test_the_master_user_creates_them(cluster: LocalCluster) -> None:
         created, closed = create_all(connection)
         refused(connection, *(f"create extension {name}" for name in closed))
     assert closed == {"adminpack"}
-    assert len(created) == 47  # make setup fetches contrib
+    assert len(created) == 50  # make setup fetches contrib
 
 
 def test_what_reaches_further_stays_refused(cluster: LocalCluster) -> None:

@@ -44,7 +44,7 @@ def shared_proxy(cluster, account):
     logins = {**PASSWORDS, "boreal": cluster.config.fleet.master_password}
     with running_proxy(account, "POSTGRESQL", logins) as proxy:
         yield proxy
-    cluster.query("drop table if exists items, serials, shapes; drop role alice, bob")
+    cluster.query("drop table if exists items, serials, shapes, widened; drop role alice, bob")
 
 
 @pytest.fixture
@@ -125,7 +125,7 @@ def test_no_client_reads_the_sequence_value_of_another(cluster, proxy, one_conne
         for client in (first, second):
             client.execute("insert into serials default values")
         with pytest.raises(errors.ObjectNotInPrerequisiteState):
-            first.execute("select lastval()")
+            first.execute("begin; select lastval()")
 
 
 def _psycopg_results(address):
@@ -201,7 +201,13 @@ def _random_batch(rng, who, *, may_pin):
         [b"select %d" % (who * 10 + rng.randrange(2))] * 4 + [b"select 7", b"nonsense"]
     )
     if rng.random() < 0.15:
-        pinning = [b"deallocate " + name, b"execute " + name, b"prepare %b as select 9" % name]
+        pinning = [
+            b"deallocate " + name,
+            b"execute " + name,
+            b"prepare %b as select 9" % name,
+            b"explain (costs off, verbose) execute " + name,
+            b"discard all",
+        ]
         simple = [sql, b"begin", b"rollback", *([*pinning, b"deallocate all"] if may_pin else [])]
         return raw.query(rng.choice(simple))
     steps = []
@@ -240,13 +246,48 @@ def test_random_pipelines_get_the_same_responses_as_directly(cluster, proxy, one
             assert answers[0] == answers[1], data
 
 
+def test_what_follows_a_rejected_begin_is_not_run(cluster, proxy, one_connection):
+    with closing(RawClient(dsn(proxy))) as client, connect(proxy, sslmode="disable") as pinned:
+        pinned.execute("listen nothing")
+        proxy.set_pool(ConnectionBorrowTimeout=0)
+        client.socket.sendall(raw.query(b"begin") + raw.query(b"insert into items values (1)"))
+        assert b"FATAL" in client.socket.recv(1000)
+        assert client.socket.recv(1) == b""
+
+
+def test_a_user_that_cannot_connect_keeps_nobody_else_waiting(cluster, proxy):
+    proxy.set_pool(MaxConnectionsPercent=50)
+    cluster.query("alter role bob connection limit 0")
+    with ThreadPoolExecutor(10) as threads:
+        waiting = [
+            threads.submit(connect, proxy, "bob", options="-c work_mem=6MB") for _ in range(10)
+        ]
+        for n in range(5):
+            connect(proxy, options=f"-c work_mem={n + 1}MB").close()
+        cluster.query("alter role bob connection limit -1")
+        for each in waiting:
+            each.result().close()
+
+
+def test_a_parameter_keeps_its_type(cluster, proxy, one_connection):
+    cluster.query("create table widened (n int); grant all on widened to alice")
+    with closing(RawClient(dsn(proxy))) as client, closing(RawClient(dsn(proxy))) as other:
+        for each, sql in ((client, b"delete from widened where n = $1"), (other, b"select 1")):
+            each.socket.sendall(raw.parse(b"a", sql) + raw.SYNC)
+            each.responses(1)
+        cluster.query("alter table widened alter n type bigint")
+        client.socket.sendall(raw.describe(b"a") + raw.SYNC)
+        assert client.responses(1)[0] == ("t", b"\0\1\0\0\0\x17")
+
+
 def test_copy_in_the_extended_protocol(proxy):
     with closing(RawClient(dsn(proxy))) as client:
         start = raw.parse(b"", b"copy items (n) from stdin") + raw.bind(b"") + raw.EXECUTE
         client.socket.sendall(start + raw.SYNC + b"d\0\0\0\x065\nc\0\0\0\x04" + raw.SYNC)
         assert client.responses(1)[-2:] == [("C", b"COPY 1\0"), ("Z", b"I")]
-        client.socket.sendall(raw.parse(b"a", b"select 1") + raw.SYNC + raw.bind(b"a") + raw.SYNC)
-        assert [kind for kind, _ in client.responses(2)] == ["1", "Z", "2", "Z"]
+        steps = (raw.parse(b"a", b"nonsense"), raw.parse(b"a", b"select 1"), raw.bind(b"a"))
+        client.socket.sendall(b"".join(each + raw.SYNC for each in steps))
+        assert "".join(kind for kind, _ in client.responses(3)) == "EZ1Z2Z"
 
 
 def test_a_cancel_request_stops_a_statement_or_its_wait(cluster, proxy, one_connection):

@@ -24,6 +24,8 @@ from boreal.errors import BadUsage, ProcessFailed
 from tests.support.file_damage import DAMAGES
 from tests.support.services import needs_root
 
+AWS = ("aws_commons", "aws_lambda", "aws_s3")
+
 
 @pytest.fixture
 def open_directory() -> Iterator[Path]:
@@ -66,7 +68,7 @@ def test_it_is_run_through_links_where_the_account_can_follow_them(open_director
     (home / "bin" / "postgres").chmod(0o755)
     found = find_binaries(open_directory / "ours", str(home))
     assert (found.account, found.origin) == (Account.unprivileged(), str(home))
-    assert (found.version, found.extensions) == ("16.99", ("vector",))
+    assert (found.version, found.extensions) == ("16.99", (*AWS, "vector"))
     assert found.home.is_relative_to(open_directory / "ours")
     assert (found.home / "lib" / "libpq.so.5").readlink() == home / "lib" / "libpq.so.5"
     # postgres finds its files relative to its real path, so it must be a copy.
@@ -104,7 +106,7 @@ def test_it_is_made_once_and_again_when_the_installation_changes(open_directory:
     (home / "share" / "postgresql" / "extension" / "postgis.control").touch()
     second = find_binaries(open_directory / "ours", str(home))
     assert second.home != first.home
-    assert second.extensions == ("postgis", "vector")
+    assert second.extensions == (*AWS, "postgis", "vector")
 
 
 @pytest.mark.parametrize("damage", DAMAGES)

@@ -11,6 +11,7 @@
 #include "access/sysattr.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "access/xlog.h"
 #include "commands/copy.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
@@ -21,7 +22,7 @@
 #include "utils/rls.h"
 #include "utils/snapmgr.h"
 
-enum { BATCH_BYTES = 128 * 1024 };
+enum { BATCH_BYTES = 128 * 1024, PAUSE_MS = 10, MAX_PAUSES = 100 };
 
 typedef struct Copy
 {
@@ -76,10 +77,19 @@ check_may_import(const Copy *copy)
 static void
 check_disk_space(void)
 {
-	bool (*is_disk_full)(void) = (bool (*)(void)) dlsym(RTLD_DEFAULT, "boreal_disk_full");
+	bool (*is_full)(void) = (bool (*)(void)) dlsym(RTLD_DEFAULT, "boreal_disk_full");
+	bool (*outruns)(uint64) = (bool (*)(uint64)) dlsym(RTLD_DEFAULT, "boreal_wal_outruns_disk");
 
-	if (is_disk_full && is_disk_full())
-		ereport(ERROR, (errcode(ERRCODE_DISK_FULL), errmsg("the storage nodes' disks are full")));
+	if (!is_full)
+		return;
+	for (int pauses = 0; pauses < MAX_PAUSES && !is_full() && outruns(XactLastRecEnd); pauses++)
+	{
+		pg_usleep(PAUSE_MS * 1000L);
+		CHECK_FOR_INTERRUPTS();
+	}
+	if (is_full())
+		ereport(ERROR, (errcode(ERRCODE_DISK_FULL),
+						errmsg("cannot write: the storage nodes' disks are full")));
 }
 
 /* Only the result frame ends the data, so a broken connection never looks like a short file. */

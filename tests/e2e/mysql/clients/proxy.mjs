@@ -8,7 +8,7 @@ const found = [];
 
 await first.query({
   sql: "load data local infile 'rows' into table items (label)",
-  infileStreamFactory: () => Readable.from(["a\nb\n".repeat(5000)]),
+  infileStreamFactory: () => Readable.from([Buffer.from("a\nb\n".repeat(5000))]),
 });
 const counts = [1, 2, 3].map((n) => second.query("select count(*), ? from items; select 2", [n]));
 found.push((await Promise.all(counts)).map(([rows]) => rows));

@@ -79,7 +79,8 @@ def test_each_rds_parameter_that_names_a_resource_is_known():
         members = model.operation_model(operation).input_shape.members
         unknown |= {each for each in members if re.search("(Identifier|GroupName|Arn)$", each)}
     assert unknown - rds_rules.KINDS.keys() == {
-        "MonitoringRoleArn",  # iam:PassRole
+        *("MonitoringRoleArn", "RoleArn"),  # iam:PassRole
+        "TargetGroupName",  # a proxy has one
         *("SourceArn", "TargetArn"),  # CreateIntegration has its own rule
         *("DbClusterIdentifier", "TargetDbClusterIdentifier"),  # members in any region
         # These select among what the call may see anyway, or name no resource of RDS.
