@@ -45,12 +45,13 @@ from boreal.waiting import wait_until
 
 _CONNECTIONS = 20
 _MAX_CONNECTIONS = 200
+_POOLS = ("proxy", "pgbouncer")
 _LOADS = {
-    "select": ("--client=16",),
-    "select, 200 clients": ("--client=200",),
-    "connect": ("--client=8", "--connect"),
+    "select": (("--client=16",), (*_POOLS, "endpoint")),
+    "select, 200 clients": (("--client=200",), _POOLS),
+    "connect": (("--client=8", "--connect"), (*_POOLS, "endpoint", "md5")),
 }
-_TOO_MANY_FOR_ENDPOINT = "select, 200 clients"
+"""pgbench's options, and the targets. `md5` is a proxy whose clients need not compute SCRAM."""
 _GRACE_S = 120
 _PGBOUNCER = """\
 [databases]
@@ -73,15 +74,16 @@ client_tls_key_file = {directory}/server.key
 """
 
 
-def _create_proxy(client: AwsClient, target: Target) -> Target:
+def _create_proxy(client: AwsClient, target: Target, role: str, method: str) -> Target:
     login = json.dumps({"username": target.user, "password": target.password})
-    secret = client.call("secretsmanager", "create_secret", Name="bench", SecretString=login)
-    rds = partial(client.call, "rds", DBProxyName="bench")
+    name = method.replace("_", "-")
+    secret = client.call("secretsmanager", "create_secret", Name=name, SecretString=login)
+    rds = partial(client.call, "rds", DBProxyName=name)
     made = rds(
         "create_db_proxy",
         EngineFamily="POSTGRESQL",
-        Auth=[{"SecretArn": secret["ARN"]}],
-        RoleArn=create_role(client, "secretsmanager:GetSecretValue"),
+        Auth=[{"SecretArn": secret["ARN"], "ClientPasswordAuthType": method}],
+        RoleArn=role,
         VpcSubnetIds=["any"],
     )
     percent = 100 * _CONNECTIONS // _MAX_CONNECTIONS
@@ -126,19 +128,14 @@ def _rates(
 ) -> dict[str, dict[str, float]]:
     """Transactions a second, by load and by target."""
     found: dict[str, dict[str, list[float]]] = {name: {} for name in _LOADS}
-    for name, options in [*_LOADS.items()] * plan["rounds"]:
-        arguments = (
-            "--no-vacuum",
-            "--select-only",
-            "--jobs=2",
-            f"--time={plan['seconds']}",
-            *options,
-        )
-        for side, target in targets.items():
-            if (name, side) != (_TOO_MANY_FOR_ENDPOINT, "endpoint"):
-                dsn = f"dbname={target.database} sslmode={plan['sslmode']}"
-                output = load.pgbench(engine, target, (*arguments, dsn), plan["seconds"] + _GRACE_S)
-                found[name].setdefault(side, []).append(load.parse_summary(output).tps)
+    for name, (options, sides) in [*_LOADS.items()] * plan["rounds"]:
+        arguments = ("--no-vacuum", "--select-only", "--jobs=2", f"--time={plan['seconds']}")
+        for side in sides:
+            dsn = f"dbname={targets[side].database} sslmode={plan['sslmode']}"
+            output = load.pgbench(
+                engine, targets[side], (*arguments, *options, dsn), plan["seconds"] + _GRACE_S
+            )
+            found[name].setdefault(side, []).append(load.parse_summary(output).tps)
         log(f"{name}: " + ", ".join(f"{side} {its[-1]:.0f}" for side, its in found[name].items()))
     return {name: {side: median(x) for side, x in sides.items()} for name, sides in found.items()}
 
@@ -169,13 +166,18 @@ def main(directory: Path, results: Path, **plan: Any) -> None:
     with command_errors(), ExitStack() as stack:
         engine, boreal, metadata = stack.enter_context(fresh_cluster(directory, options))
         load.fill(engine, boreal.target, 2, _GRACE_S)
-        proxy = _create_proxy(stack.enter_context(aws_client(boreal)), boreal.target)
+        client = stack.enter_context(aws_client(boreal))
+        role = create_role(client, "secretsmanager:GetSecretValue")
+        proxy = _create_proxy(client, boreal.target, role, "POSTGRES_SCRAM_SHA_256")
+        (child,) = psutil.Process(boreal.pids()["aws"]).children()
+        with_md5 = _create_proxy(client, boreal.target, role, "POSTGRES_MD5")
         bouncer, process = stack.enter_context(_pgbouncer(engine, boreal, plan["sslmode"]))
         boreal.settle()
         rates = _rates(
-            engine, {"proxy": proxy, "pgbouncer": bouncer, "endpoint": boreal.target}, plan
+            engine,
+            {"proxy": proxy, "pgbouncer": bouncer, "endpoint": boreal.target, "md5": with_md5},
+            plan,
         )
-        (child,) = psutil.Process(boreal.pids()["aws"]).children()
         measure = partial(_memory_mib, clients=plan["clients"], sslmode=plan["sslmode"])
         memory = {"proxy": measure(proxy, child), "pgbouncer": measure(bouncer, process)}
         found = {**metadata, "plan": plan, "tps": rates, "memory_mib": memory}

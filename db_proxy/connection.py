@@ -41,7 +41,7 @@ class Connection(asyncio.Protocol):
         self.is_closed = False
         self.is_congested = False
         """Whether the peer is behind in reading what was written."""
-        self._is_reading = True
+        self.is_reading = True
         self._buffered = b""
         self._arrival: asyncio.Future[None] | None = None
 
@@ -92,8 +92,8 @@ class Connection(asyncio.Protocol):
 
     def set_reading(self, *, wanted: bool) -> None:
         """Pause or resume reading."""
-        if wanted != self._is_reading and not self._transport.is_closing():
-            self._is_reading = wanted
+        if wanted != self.is_reading and not self._transport.is_closing():
+            self.is_reading = wanted
             (self._transport.resume_reading if wanted else self._transport.pause_reading)()
 
     def close(self) -> None:

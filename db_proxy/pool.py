@@ -80,6 +80,8 @@ class Pool:
         self.connect = connect
         self.max_connections = 0
         """The database's setting; 0 until a connection has told."""
+        self.allowed = 1
+        """The limit of `size`."""
         self.size = self.borrows = 0
         self.waited_s = 0.0
         self._limits = Limits()
@@ -92,11 +94,6 @@ class Pool:
         self._loop = asyncio.get_running_loop()
 
     @property
-    def allowed(self) -> int:
-        """The limit of `size`."""
-        return max(1, self._share(self._limits.percent))
-
-    @property
     def borrowed(self) -> int:
         """The number of connections that are not idle."""
         return self.size - len(self._idle)
@@ -107,7 +104,13 @@ class Pool:
     def set_limits(self, limits: Limits) -> None:
         """Apply them. Connections beyond a lower limit are closed as they are returned."""
         self._limits = limits
+        self.set_max_connections(self.max_connections)
         self.expire()
+
+    def set_max_connections(self, setting: int) -> None:
+        """Note the database's setting."""
+        self.max_connections = setting
+        self.allowed = max(1, self._share(self._limits.percent))
 
     def any_server(self, key: Key) -> Server | None:
         """An open connection with that key, idle or not."""
@@ -280,7 +283,7 @@ class Pool:
         partition.retry_at = 0.0
         self._last_failure = ""
         if not server.is_closed:
-            self.max_connections = server.max_connections
+            self.set_max_connections(server.max_connections)
             self.size += 1
             partition.servers.add(server)
             self.release(server)

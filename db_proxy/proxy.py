@@ -237,7 +237,7 @@ class Proxy:
             else:
                 server.quit()
                 for pool in self._pools.values():
-                    pool.max_connections = pool.max_connections or server.max_connections
+                    pool.set_max_connections(pool.max_connections or server.max_connections)
                 return ProxyReport.AVAILABLE, ""
         return (ProxyReport.AVAILABLE, "") if config.tokens_by_default else health
 

@@ -42,6 +42,10 @@ class State(Enum):
     CLOSED = auto()
 
 
+_READY: Final = State.READY
+"""Python 3.11 takes as long to look up an enum's member as to call a function."""
+
+
 class Session(ABC, Generic[_S]):
     """The part that both protocols share. It is a `Borrower`.
 
@@ -59,7 +63,7 @@ class Session(ABC, Generic[_S]):
         self._last_server: _S | None = None
         self._continues = False
         """Whether the borrowed connection ran this session's last statement, and none since."""
-        self._state = State.READY
+        self._state = _READY
         self._input = b""
         self._active_at = gate.shared.now
         self._preparing: asyncio.Task[None] | None = None
@@ -127,21 +131,22 @@ class Session(ABC, Generic[_S]):
         """Do whatever has become possible."""
         server, client = self._server, self._client
         is_blocked = client.is_congested or (server is not None and server.is_congested)
-        if self._input and self._state is State.READY and not is_blocked:
+        if self._input and self._state is _READY and not is_blocked:
             try:
                 self._forward_requests()
             except Rejection as rejection:
                 self.fail(rejection)
-        if self._server and self._state is State.READY and self._may_release():
+        if self._server and self._state is _READY and self._may_release():
             self._release()
-        client.set_reading(wanted=len(self._input) < BUFFER_BYTES)
+        if (has_room := len(self._input) < BUFFER_BYTES) != client.is_reading:
+            client.set_reading(wanted=has_room)
 
     def check_idle(self) -> None:
         """End the session if its client has neither sent nor read for too long."""
         shared = self.gate.shared
         if shared.now - self._active_at <= shared.config.idle_client_timeout_s:
             return
-        is_served = self._state is not State.READY or self._awaits_database()
+        is_served = self._state is not _READY or self._awaits_database()
         if is_served and not self._client.is_congested:
             self._active_at = shared.now
         else:
@@ -165,10 +170,10 @@ class Session(ABC, Generic[_S]):
         if self._preparing:
             self._preparing.cancel()
         if server := self._server:
-            if state is State.READY and self._is_between_transactions():
+            if state is _READY and self._is_between_transactions():
                 server.is_reusable &= not self.is_pinned
                 self._release()
-            elif state is State.READY and self._awaits_database():
+            elif state is _READY and self._awaits_database():
                 server.is_reusable = False
                 server.set_reading(wanted=True)
                 self.gate.pool.abandon(server)
@@ -200,18 +205,18 @@ class Session(ABC, Generic[_S]):
                 self._attach(cast("_S", server))
             else:
                 self._state = State.WAITING
-        return self._server if self._state is State.READY else None
+        return self._server if self._state is _READY else None
 
     def granted(self, server: Server) -> None:
         """See `Borrower`."""
-        self._state = State.READY
+        self._state = _READY
         self._attach(cast("_S", server))
         self._advance()
 
     def denied(self, rejection: Rejection) -> None:
         """See `Borrower`."""
         self.gate.log("WARN", self.id, rejection.message)
-        self._state = State.READY
+        self._state = _READY
         self._reject_request(rejection)
         self._advance()
 
@@ -228,13 +233,14 @@ class Session(ABC, Generic[_S]):
     def _release(self) -> None:
         server, self._server = self._server, None
         if server:
-            server.set_reading(wanted=True)
+            if not server.is_reading:
+                server.set_reading(wanted=True)
             self.gate.pool.release(server)
 
     def _from_server(self, data: bytes) -> None:
         self._active_at = self.gate.shared.now
         self._forward_responses(data)
-        if self._client.is_congested and self._server and self._state is State.READY:
+        if self._client.is_congested and self._server and self._state is _READY:
             self._server.set_reading(wanted=False)
         self._advance()
 
@@ -246,7 +252,7 @@ class Session(ABC, Generic[_S]):
             self.fail(Rejection(CONNECTION_LOST, _LOST))
 
     def _is_ready(self) -> bool:
-        return self._state is State.READY
+        return self._state is _READY
 
     def _prepare(self, work: Callable[[], Awaitable[object]]) -> None:
         """Suspend the session for work of the proxy's own. No response may be under way."""
@@ -266,12 +272,12 @@ class Session(ABC, Generic[_S]):
             if server:
                 server.close()
         if self._state is State.PREPARING:
-            self._state, self._preparing = State.READY, None
+            self._state, self._preparing = _READY, None
             if server:
                 server.on_data = self._from_server
                 if server.take_buffered():  # the database is about to end it
                     server.close()
-            if self._is_cancelled and self._state is State.READY:
+            if self._is_cancelled and self._state is _READY:
                 self._is_cancelled = False
                 if self._may_release():
                     self._release()

@@ -9,6 +9,7 @@ import re
 from typing import Final, NamedTuple
 
 from db_proxy.connection import Settings
+from db_proxy.keywords import Keywords
 
 MAX_SETTINGS: Final = 32
 _TRACKED: Final = frozenset(
@@ -20,11 +21,11 @@ _TRACKED: Final = frozenset(
 )
 """The variables that AWS lets a client set without a pin."""
 
-_HINT: Final = re.compile(
-    rb"@|/\*!|set|use|kill|lock|flush|temporary|prepare|handler|xa|drop|_rows|row_count|insert"
-    rb"|warnings|errors|diagnostics|replace|call|load"
+_HINTS: Final = Keywords(
+    b"""set use kill lock flush temporary prepare handler xa drop rows row warnings errors
+    diagnostics insert replace call load"""
 )
-"""A quick test that is true of every statement with an effect."""
+"""One is in every statement with an effect, unless that has `@` or an executable comment."""
 _OTHER: Final = rb"|`[^`]*+`?|(?P<comment>(?:#|--(?=[\0- ]))[^\n]*+|/\*(?!!).*?(?:\*/|\Z))"
 _LITERAL: Final = {
     True: re.compile(rb"""'(?:[^'\\]++|\\.?)*+'?|"(?:[^"\\]++|\\.?)*+"?""" + _OTHER, re.DOTALL),
@@ -98,11 +99,13 @@ NONE: Final = Effect()
 
 def effect_of(sql: bytes, *, backslash_escapes: bool = True, any_variable: bool = False) -> Effect:
     """`any_variable` is the pinning filter EXCLUDE_VARIABLE_SETS."""
-    if not _HINT.search(code := sql.lower()):
+    if not (_HINTS.occur_in(sql) or b"@" in sql or b"/*!" in sql):
         return NONE
     if found := _USE.fullmatch(sql):
         return Effect(database=found[1] or found[2])
-    code = _LITERAL[backslash_escapes].sub(lambda each: b" " if each["comment"] else b"''", code)
+    code = _LITERAL[backslash_escapes].sub(
+        lambda each: b" " if each["comment"] else b"''", sql.lower()
+    )
     if found := _KILL.fullmatch(code):
         return Effect(kills=int(found[2]), kills_query_only=bool(found[1]))
     if _NEXT_TRANSACTION.search(code):

@@ -9,11 +9,13 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-_HINT: Final = re.compile(
-    rb"set|prepare|execute|d(?:eallocate|iscard|eclare)|l(?:isten|oad|astval)|temp|nextval|currval"
-    rb"|advisory|insert|merge|copy|call|do\s"
+from db_proxy.keywords import Keywords
+
+_HINTS: Final = Keywords(
+    b"""set reset prepare execute deallocate discard declare listen load temp temporary advisory
+    nextval setval currval lastval insert merge copy call do"""
 )
-"""A quick test that is true of every statement that pins, or that may use a column's sequence."""
+"""One is in every statement that pins, or that may use a column's sequence."""
 _LITERAL_OR_COMMENT: Final = re.compile(
     rb""""(?:[^"]++|"")*+"?|(?P<comment>--[^\r\n]*+|/\*)
     |(?P<string>(?<![\w$\x80-\xff])e'|')
@@ -62,7 +64,7 @@ NONE: Final = Effect()
 
 def effect_of(sql: bytes, *, standard_strings: bool = True) -> Effect:
     """`standard_strings` is `standard_conforming_strings`."""
-    if not _HINT.search(sql.lower()):
+    if not _HINTS.occur_in(sql):
         return NONE
     code = b"".join(_code(sql, standard_strings)) if _PLAIN.search(sql) else sql
     commands = list(_COMMAND.finditer(code))

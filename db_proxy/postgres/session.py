@@ -230,9 +230,8 @@ class PostgresSession(Session[PostgresServer]):
                     at = size = end
                     break
             at = end
-        self._response_rest, self._response_start = max(0, at - size), data[at:size]
-        last = data[start : min(at, size)]
-        self._client.write(b"".join([*pieces, last]) if pieces else last)
+        self._response_rest, self._response_start = at - size if at > size else 0, data[at:size]
+        self._client.write(b"".join([*pieces, data[start:at]]) if pieces else data[:at])
         if pipeline.has_lost_count:
             self._pin(_UNCOUNTED)
 
