@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from functools import partial
+from operator import truediv
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -125,8 +126,8 @@ def _pgbouncer(
 
 def _rates(
     engine: PostgresBinaries, targets: Mapping[str, Target], plan: Mapping[str, Any]
-) -> dict[str, dict[str, float]]:
-    """Transactions a second, by load and by target."""
+) -> dict[str, dict[str, list[float]]]:
+    """Transactions a second in each round, by load and by target."""
     found: dict[str, dict[str, list[float]]] = {name: {} for name in _LOADS}
     for name, (options, sides) in [*_LOADS.items()] * plan["rounds"]:
         arguments = ("--no-vacuum", "--select-only", "--jobs=2", f"--time={plan['seconds']}")
@@ -137,7 +138,16 @@ def _rates(
             )
             found[name].setdefault(side, []).append(load.parse_summary(output).tps)
         log(f"{name}: " + ", ".join(f"{side} {its[-1]:.0f}" for side, its in found[name].items()))
-    return {name: {side: median(x) for side, x in sides.items()} for name, sides in found.items()}
+    return found
+
+
+def _compared(sides: Mapping[str, list[float]]) -> Iterator[str]:
+    """The proxy's rate, and the ratios of the same round."""
+    yield f"{median(sides['proxy']):.0f} a second"
+    for ours, theirs in (("proxy", "pgbouncer"), ("proxy", "endpoint"), ("md5", "endpoint")):
+        if ours in sides and theirs in sides:
+            ratios = sorted(map(truediv, sides[ours], sides[theirs]))
+            yield f"{ours} {median(ratios):.2f} × {theirs} ({ratios[0]:.2f} to {ratios[-1]:.2f})"
 
 
 def _memory_mib(target: Target, process: psutil.Process, clients: int, sslmode: str) -> float:
@@ -153,8 +163,8 @@ def _memory_mib(target: Target, process: psutil.Process, clients: int, sslmode: 
 
 
 @click.command(context_settings={"show_default": True})
-@click.option("--seconds", default=5, type=click.IntRange(1), help="Of each turn.")
-@click.option("--rounds", default=3, type=click.IntRange(1))
+@click.option("--seconds", default=3, type=click.IntRange(1), help="Of each turn.")
+@click.option("--rounds", default=5, type=click.IntRange(1))
 @click.option("--clients", default=5000, type=click.IntRange(1), help="For the memory.")
 @click.option("--sslmode", default="disable", type=click.Choice(("disable", "require")))
 @dir_option
@@ -183,10 +193,7 @@ def main(directory: Path, results: Path, **plan: Any) -> None:
         found = {**metadata, "plan": plan, "tps": rates, "memory_mib": memory}
         path = write_result(results, "proxy", found)
     for name, sides in rates.items():
-        ratios = (
-            f"{sides['proxy'] / tps:.2f} × {side}" for side, tps in sides.items() if side != "proxy"
-        )
-        print(f"{name}: {sides['proxy']:.0f} a second, {', '.join(ratios)}")
+        print(f"{name}: {', '.join(_compared(sides))}")
     print(
         f"{plan['clients']} clients: "
         + ", ".join(f"{x} {mib:.0f} MiB" for x, mib in memory.items())

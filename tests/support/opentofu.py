@@ -57,6 +57,8 @@ def opentofu(configuration, exports, home, **variables):
 
     try:
         asyncio.run(_fetch(prefix))
+        # Modules name the provider without a registry, which then is OpenTofu's.
+        (prefix / "plugins" / "registry.opentofu.org").symlink_to("registry.terraform.io")
         run("init", f"-plugin-dir={prefix / 'plugins'}")
         yield run
     finally:

@@ -11,6 +11,7 @@ from lab.result import VerdictStatus
 
 _EVERY_S = 7
 _EXPERIMENT = """\
+cluster: {{readers: 1}}
 duration: {duration}s
 workloads:
   ledger: {{clients: 8, rate: 60}}
