@@ -38,6 +38,9 @@ class Session(ABC):
 
     deadline_s = float("inf")
     """On time.monotonic. Once it has passed, no reply is waited for."""
+    last_instance = ""
+    """`instance`, as last asked. Through a proxy, a session can outlast its instance."""
+    last_timeline = 0
 
     @property
     def left_s(self) -> float:

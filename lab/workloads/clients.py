@@ -116,12 +116,13 @@ class Clients:
 
         The first operation includes the time to connect, which began at `asked_s`.
         """
-        instance = session.instance()
+        session.last_instance = session.instance()
         while not self._stopping.is_set():
             session.deadline_s = time.monotonic() + self._timeout_s
             try:
                 steps = self._transaction(session, client, random)
             except TransactionError as end:
+                instance = session.last_instance
                 self._record(client, asked_s, end.outcome, end.steps, instance, end.error)
                 if end.outcome is Outcome.UNKNOWN:
                     return next(self._workload.client_numbers)
@@ -129,7 +130,7 @@ class Clients:
                     return client
                 session.rollback()
             else:
-                self._record(client, asked_s, Outcome.OK, steps, instance)
+                self._record(client, asked_s, Outcome.OK, steps, session.last_instance)
             self._pace(asked_s)
             if dsn != self._dsn():
                 break

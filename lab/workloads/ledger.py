@@ -69,7 +69,10 @@ class Ledger(Workload):
                 return "newest", client, self._run(session, _NEWEST, client)[0][0]
             case ("insert", client, number):
                 self._run(session, "insert into {} values (%s, %s)", client, number)
-                return "insert", client, number, *session.log_position()
+                timeline, lsn = session.log_position()
+                if timeline != session.last_timeline:
+                    session.last_timeline, session.last_instance = timeline, session.instance()
+                return "insert", client, number, timeline, lsn
         return step
 
     def _state(self, session: Session) -> Sequence[Step]:

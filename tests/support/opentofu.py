@@ -58,7 +58,8 @@ def opentofu(configuration, exports, home, **variables):
     try:
         asyncio.run(_fetch(prefix))
         # Modules name the provider without a registry, which then is OpenTofu's.
-        (prefix / "plugins" / "registry.opentofu.org").symlink_to("registry.terraform.io")
+        plugins, own = prefix / "plugins" / "registry.terraform.io", "registry.opentofu.org"
+        shutil.copytree(plugins, plugins.with_name(own), copy_function=os.link)
         run("init", f"-plugin-dir={prefix / 'plugins'}")
         yield run
     finally:
