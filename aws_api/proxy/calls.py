@@ -79,19 +79,19 @@ def _checked(
     by_default = options["DefaultAuthScheme"] == "IAM_AUTH"
     if not (auth or by_default):
         raise _invalid("Give Auth a secret, or set DefaultAuthScheme to IAM_AUTH.")
-    uses_tokens = by_default or any(each["IAMAuth"] == "REQUIRED" for each in auth)
+    uses_tokens = by_default or any(each.get("IAMAuth") == "REQUIRED" for each in auth)
     if (uses_tokens or options["RequireTLS"]) and not supervisor.tls_directory():
         raise _invalid("This fleet runs without TLS, which RequireTLS and IAM logins need.")
     return {**options, "DBProxyName": title, "Auth": auth}
 
 
 def _checked_auth(family: str, given: Parameters) -> dict[str, Any]:
+    """AuthScheme and IAMAuth get no default: Terraform would plan to remove it, for ever."""
     methods = _METHODS[family]
-    auth = {"AuthScheme": "SECRETS", "IAMAuth": "DISABLED", "ClientPasswordAuthType": methods[0]}
-    auth |= given
+    auth = {"ClientPasswordAuthType": methods[0], **given}
     if ":secretsmanager:" not in auth.get("SecretArn", ""):
         raise _invalid("Each member of Auth needs the SecretArn of a secret in Secrets Manager.")
-    if auth["IAMAuth"] == "ENABLED":
+    if auth.get("IAMAuth") == "ENABLED":
         raise _invalid("IAMAuth is REQUIRED or DISABLED. ENABLED is only for SQL Server.")
     if auth["ClientPasswordAuthType"] not in methods:
         raise _invalid(f"The ClientPasswordAuthType for {family} is {' or '.join(methods)}.")

@@ -125,6 +125,6 @@ def _login(
         user=user,
         password=password,
         pending_password=next_password if next_user == user and next_password.isprintable() else "",
-        needs_token=auth["IAMAuth"] == "REQUIRED",
+        needs_token=auth.get("IAMAuth") == "REQUIRED",
         method=auth["ClientPasswordAuthType"],
     )

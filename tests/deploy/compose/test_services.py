@@ -107,6 +107,12 @@ def test_a_proxy_serves_this_machine(running: Running) -> None:
             assert cluster.query("select pg_is_in_recovery()", dsn) == [(is_reader,)]
 
 
+def test_sql_reaches_the_aws_api(running: Running) -> None:
+    export = "select aws_s3.query_export_to_s3('select 1', 'bucket', 'file')"
+    with pytest.raises(psycopg.errors.InsufficientPrivilege, match="no role for s3Export"):
+        running.cluster.query(f"create extension aws_s3 cascade; {export}")
+
+
 @pytest.mark.long
 def test_it_is_monitored(running: Running) -> None:
     cluster = running.cluster

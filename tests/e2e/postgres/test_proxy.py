@@ -17,8 +17,10 @@ import asyncpg
 import psutil
 import psycopg
 import pytest
+from botocore.exceptions import ClientError
 from psycopg import errors
 
+from boreal.local.ports import free_ports, is_free
 from tests.e2e.postgres import raw_client as raw
 from tests.e2e.postgres.raw_client import RawClient
 from tests.support import npm
@@ -412,6 +414,43 @@ def test_tokens_name_the_proxy_and_can_reach_the_database_too(cluster, account, 
     iam.delete_user_policy(**named, PolicyName="p")
     iam.delete_access_key(**named, AccessKeyId=key["AccessKeyId"])
     iam.delete_user(**named)
+
+
+def test_the_calls_refuse_what_aws_refuses_and_a_target_can_be_replaced(proxy):
+    rds, named, main = proxy.rds, {"DBProxyName": "pool"}, {"DBClusterIdentifiers": ["main"]}
+    (described,) = rds.describe_db_proxies(DBProxyName="POOL")["DBProxies"]
+    new = {key: described[key] for key in ("EngineFamily", "RoleArn", "VpcSubnetIds")}
+    for code, call, parameters in (
+        ("DBProxyAlreadyExistsFault", rds.create_db_proxy, {**named, **new, "Auth": proxy.auth}),
+        ("InvalidParameterValue", rds.create_db_proxy, {"DBProxyName": "no-auth", **new}),
+        ("InvalidParameterValue", proxy.modify, {"IdleClientTimeout": 0}),
+        ("InvalidParameterValue", proxy.set_pool, {"MaxIdleConnectionsPercent": 2}),
+        ("DBProxyTargetAlreadyRegisteredFault", rds.register_db_proxy_targets, {**named, **main}),
+        (
+            "DBProxyEndpointNotFoundFault",
+            rds.delete_db_proxy_endpoint,
+            {"DBProxyEndpointName": "default"},
+        ),
+    ):
+        with pytest.raises(ClientError, match=code):
+            call(**parameters)
+
+    tags = [{"Key": "boreal:port", "Value": str(port := free_ports(1)[0])}]
+    rds.create_db_proxy_endpoint(**named, DBProxyEndpointName="a", VpcSubnetIds=["x"], Tags=tags)
+    renamed = rds.modify_db_proxy_endpoint(DBProxyEndpointName="a", NewDBProxyEndpointName="b")
+    endpoint = renamed["DBProxyEndpoint"]
+    assert (
+        rds.list_tags_for_resource(ResourceName=endpoint["DBProxyEndpointArn"])["TagList"] == tags
+    )
+    at = {"host": endpoint["Endpoint"], "port": port}
+    with connect(proxy, **at) as client:
+        rds.deregister_db_proxy_targets(**named, **main)
+        with pytest.raises(psycopg.OperationalError, match="has no target"):
+            client.execute("select 1")
+        rds.register_db_proxy_targets(**named, **main)
+        assert one(client, "select 1") == 1
+    rds.delete_db_proxy_endpoint(DBProxyEndpointName="b")
+    until(lambda: is_free(port, at["host"]), "the endpoint's port to be closed")
 
 
 def test_an_idle_client_is_closed_but_not_one_that_waits_for_the_database(proxy):
