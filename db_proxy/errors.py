@@ -41,6 +41,10 @@ class Unavailable(Rejection):
     """The database takes no connection now, but may in a moment."""
 
 
+class DatabaseFull(Unavailable):
+    """The instance has no connection left, for any user."""
+
+
 def malformed(what: str) -> Rejection:
     """The error for bytes that are not the protocol."""
     return Rejection(PROTOCOL_VIOLATION, what)

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from db_proxy.connection import Key, Server
-from db_proxy.errors import NO_CONNECTION, Rejection, Unavailable
+from db_proxy.errors import NO_CONNECTION, DatabaseFull, Rejection, Unavailable
 
 IDLE_S: Final = 60.0
 """An unused connection is closed after this long, so that its cluster can pause."""
@@ -19,6 +19,8 @@ _MAX_OPENING: Final = 8
 _OPEN_S: Final = 10.0
 """A request waits at least this long for a connection that is being opened."""
 _RETRY_S: Final = 0.05
+_FULL_S: Final = 2.0
+"""After the database had no connection left, the pool does not grow for this long."""
 _UNFAIR_S: Final = 0.2
 """Requests for which a returned connection fits may overtake others by this much. Strict order
 would replace a connection at every change of user."""
@@ -90,6 +92,7 @@ class Pool:
         self._waiting: OrderedDict[Borrower, float] = OrderedDict()
         self._opening: set[asyncio.Task[None]] = set()
         self._last_failure = ""
+        self._full_until = 0.0
         self._is_granting = False
         self._loop = asyncio.get_running_loop()
 
@@ -211,6 +214,8 @@ class Pool:
     def expire(self) -> None:
         """Call it often: it ends the waits and the idle connections that have lasted too long."""
         now, limits = self._loop.time(), self._limits
+        if now > self._full_until:
+            self.set_max_connections(self.max_connections)
         for server, since in list(self._idle.items()):
             is_surplus = len(self._idle) > self._share(limits.idle_percent)
             if now - since < (_SURPLUS_IDLE_S if is_surplus else IDLE_S):
@@ -275,6 +280,9 @@ class Pool:
             self._last_failure = rejection.message.rstrip(".")
             partition.retry_at = self._loop.time() + _RETRY_S
             self._loop.call_later(2 * _RETRY_S, self._grow)
+            if isinstance(rejection, DatabaseFull):  # other users must take turns from here on
+                self.allowed = max(1, min(self.allowed, self.size))
+                self._full_until = self._loop.time() + _FULL_S
             return
         except Rejection as rejection:
             if partition.waiting:

@@ -102,6 +102,9 @@ class Session(ABC, Generic[_S]):
     def _attached(self, server: _S) -> None:
         """Called for each borrowed connection."""
 
+    def _will_get_response(self) -> bool:
+        return self._awaits_database()
+
     def _may_release(self) -> bool:
         return not self.is_pinned and self._is_between_transactions()
 
@@ -173,7 +176,7 @@ class Session(ABC, Generic[_S]):
             if state is _READY and self._is_between_transactions():
                 server.is_reusable &= not self.is_pinned
                 self._release()
-            elif state is _READY and self._awaits_database():
+            elif state is _READY and self._will_get_response():
                 server.is_reusable = False
                 server.set_reading(wanted=True)
                 self.gate.pool.abandon(server)

@@ -8,7 +8,7 @@ import json
 import re
 import zlib
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Any, Final
 
 from aws_api import names
@@ -97,10 +97,12 @@ async def export_object(access: Access, backend: Backend, arguments: Sequence[st
         return await access.context.emulator.call("s3", region, operation, {**named, **more}, _S3_S)
 
     encryption = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": kms_key} if kms_key else {}
-    async with access.exports:
-        await backend.send_fields(frames.RESULT)
-        part = bytearray()
-        if await _fill(part, backend):
+    await backend.send_fields(frames.RESULT)
+    part = bytearray()
+    # Until its first rows a query may wait for a lock, whose holder may want to export too.
+    is_whole = await _fill(part, backend, _READ_BYTES)
+    async with nullcontext() if is_whole else access.exports:
+        if is_whole or await _fill(part, backend):
             await s3("PutObject", {"Body": bytes(part), **encryption})
         else:
             upload = {"UploadId": (await s3("CreateMultipartUpload", encryption)).get("UploadId")}
@@ -127,9 +129,9 @@ async def _upload_parts(upload: _S3, backend: Backend, part: bytearray) -> None:
         raise
 
 
-async def _fill(part: bytearray, backend: Backend) -> bool:
+async def _fill(part: bytearray, backend: Backend, size: int = _PART_BYTES) -> bool:
     """Receive the data for one part. Returns whether it is the last."""
-    while len(part) < _PART_BYTES:
+    while len(part) < size:
         kind, data = await backend.receive()
         if kind == frames.END:
             return True

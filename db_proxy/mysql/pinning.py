@@ -86,6 +86,7 @@ class Effect(NamedTuple):
     kills: int = 0
     kills_query_only: bool = False
     reads_insert_id: bool = False
+    """Before it may have inserted anything itself."""
     may_insert: bool = False
     calls: bool = False
     """Whether it calls a procedure, whose inserts no response reports."""
@@ -123,7 +124,7 @@ def effect_of(sql: bytes, *, backslash_escapes: bool = True, any_variable: bool 
         pin=reason,
         may_insert=bool(inserts),
         calls=any(inserts),
-        reads_insert_id=bool(_READS_INSERT_ID.search(code)),
+        reads_insert_id=bool(_READS_INSERT_ID.search(first if inserts else code)),
         reads_warnings=bool(_READS_WARNINGS.search(first)),
         reads_counts=bool(_READS_COUNTS.search(first)),
     )

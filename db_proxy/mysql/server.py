@@ -9,7 +9,14 @@ from typing import Final, cast
 
 from boreal.names import MAX_INSTANCES
 from db_proxy.connection import Destination, Key, RawSocket, Server, Settings
-from db_proxy.errors import NO_CONNECTION, Rejection, Unavailable, WrongPassword, malformed
+from db_proxy.errors import (
+    NO_CONNECTION,
+    DatabaseFull,
+    Rejection,
+    Unavailable,
+    WrongPassword,
+    malformed,
+)
 from db_proxy.mysql import wire
 from db_proxy.mysql.response import Phase, Response
 
@@ -18,9 +25,14 @@ _ABOUT: Final = b"select concat_ws(' ', @@max_connections, @@innodb_read_only, @
 _SET_COLLATION: Final = (
     b"set character_set_client = %d, character_set_results = %d, collation_connection = %d"
 )
-_ACCESS_DENIED: Final = 1045
-_TRANSIENT: Final = (1040, 1053, 1203, 1226, 3032, 3168)
-"""Too many connections, in three kinds; a server that stops, is offline or starts."""
+_TRANSIENT: Final = (1053, 1203, 1226, 3032, 3168)
+"""A server that stops, is offline or starts; a user with too many connections."""
+_REFUSALS: Final = {
+    1040: DatabaseFull,
+    1045: WrongPassword,
+    **dict.fromkeys(_TRANSIENT, Unavailable),
+}
+"""The kinds of a login's errors, by number."""
 _PUBLIC_KEY_REQUEST: Final = b"\2"
 
 
@@ -168,7 +180,7 @@ async def connect(key: Key, destination: Destination, password: str) -> MysqlSer
         _, greeting = await wire.read_packet(raw.read, _MAX_PACKET_BYTES)
         if greeting[:1] == bytes([wire.ERROR]):
             refusal = wire.parse_error(greeting)
-            raise Unavailable(refusal.error, refusal.message)
+            raise _REFUSALS.get(refusal.error.number, Unavailable)(refusal.error, refusal.message)
         if key.tls:
             await raw.write(wire.packet(1, _login_head(key)))
         tls = destination.tls if key.tls else None
@@ -177,8 +189,7 @@ async def connect(key: Key, destination: Destination, password: str) -> MysqlSer
         await server.log_in(password)
     except BaseException as error:
         server.close()
-        if isinstance(error, Rejection) and error.error.number in {_ACCESS_DENIED, *_TRANSIENT}:
-            kind = WrongPassword if error.error.number == _ACCESS_DENIED else Unavailable
+        if isinstance(error, Rejection) and (kind := _REFUSALS.get(error.error.number)):
             raise kind(error.error, error.message) from error
         raise
     return server

@@ -57,11 +57,12 @@ class MysqlSession(Session[MysqlServer]):
         """LAST_INSERT_ID(), as far as responses tell; None after a procedure."""
         self._modes = status
         """The `_MODES` that the settings give a connection."""
-        self._server_has_insert_id = False
+        self._server_has_insert_id = self._has_lost_insert_id = False
         self._holding: asyncio.TimerHandle | None = None
 
     def _attached(self, server: MysqlServer) -> None:  # noqa: ARG002
         self._server_has_insert_id &= self._continues
+        self._has_lost_insert_id |= self._insert_id is None and not self._server_has_insert_id
 
     def _is_between_transactions(self) -> bool:
         is_busy = self._request_rest or self._request_is_continued or self._awaits_end
@@ -84,7 +85,7 @@ class MysqlSession(Session[MysqlServer]):
         length = int.from_bytes(self._input[:3], "little")
         if rejection.error.number == _UNKNOWN_DATABASE and self.key.database:
             self.key = self.key._replace(database=b"")  # it was dropped; the request is tried again
-        elif len(self._input) > 4 + length:
+        elif len(self._input) > 4 + length or not self._client.is_reading:
             self.fail(rejection)
         else:
             self._own_reply = wire.error_payload(rejection)
@@ -191,6 +192,7 @@ class MysqlSession(Session[MysqlServer]):
         was_in_transaction = self._response.status & wire.IN_TRANSACTION
         self._response, self.settings = Response(self._initial_status), ()
         self._insert_id, self._last_server, self._modes = 0, None, self._initial_status
+        self._has_lost_insert_id = self._server_has_insert_id = False
         self._stop_holding()
         if self._server:
             self._server.is_reusable &= not was_in_transaction
@@ -217,10 +219,10 @@ class MysqlSession(Session[MysqlServer]):
 
     def _cannot_answer(self, effect: pinning.Effect) -> bool:
         """Whether it reads something that is lost, and that no statement brings back."""
+        if effect.reads_insert_id and self._has_lost_insert_id:
+            return True
         if effect.reads_insert_id and not self._server_has_insert_id:
-            is_lost = self._insert_id is None and not effect.may_insert
-            if is_lost or effect.reads_warnings or effect.reads_counts:
-                return True
+            return effect.reads_warnings or effect.reads_counts  # restoring it would reset those
         had_warnings = self._response.has_warnings or self._response.has_failed
         reads_lost = effect.reads_counts or (effect.reads_warnings and had_warnings)
         return reads_lost and not self._continues
@@ -265,6 +267,7 @@ class MysqlSession(Session[MysqlServer]):
         response, effect = self._response, self._effect
         if effect.calls or response.insert_id:
             self._insert_id = None if effect.calls else response.insert_id
+            self._has_lost_insert_id = False
         if self.is_pinned:
             return
         if response.has_failed or response.has_warnings:

@@ -13,7 +13,7 @@ from db_proxy.keywords import Keywords
 
 _HINTS: Final = Keywords(
     b"""set reset prepare execute deallocate discard declare listen load temp temporary advisory
-    nextval setval currval lastval insert merge copy call do"""
+    nextval setval currval lastval insert delete truncate merge copy call do"""
 )
 """One is in every statement that pins, or that may use a column's sequence."""
 _LITERAL_OR_COMMENT: Final = re.compile(

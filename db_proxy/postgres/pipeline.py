@@ -327,6 +327,7 @@ class Pipeline:
         """During COPY the server ignores Syncs, unless it fails before it has read them."""
         is_simple = bool(self._owed) and self._owed[0] is _QUERY
         self.is_copying = is_simple or not self._copy_has_ended
+        self.has_lost_count |= any(each is _SYNC_BEFORE_COPY_END for each in self._owed)
         if not is_simple:
             self.has_lost_count = True
             ignored = _SYNC if self.is_copying else _SYNC_BEFORE_COPY_END

@@ -8,7 +8,14 @@ from contextlib import closing
 from typing import Final
 
 from db_proxy.connection import Destination, Key, RawSocket, Server, Settings
-from db_proxy.errors import NO_CONNECTION, Rejection, Unavailable, WrongPassword, malformed
+from db_proxy.errors import (
+    NO_CONNECTION,
+    DatabaseFull,
+    Rejection,
+    Unavailable,
+    WrongPassword,
+    malformed,
+)
 from db_proxy.postgres import passwords, wire
 from db_proxy.postgres.pipeline import Statement
 
@@ -147,7 +154,8 @@ async def connect(key: Key, destination: Destination, password: str) -> Postgres
     except BaseException as error:
         server.close()
         if isinstance(error, Rejection) and _is_transient(error):
-            raise Unavailable(error.error, error.message) from error
+            is_full = error.error.sqlstate == "53300" and "connections for" not in error.message
+            raise (DatabaseFull if is_full else Unavailable)(error.error, error.message) from error
         raise
     return server
 

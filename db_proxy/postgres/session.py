@@ -66,6 +66,9 @@ class PostgresSession(Session[PostgresServer]):
     def _awaits_database(self) -> bool:
         return self._pipeline.awaits_server and not self._request_rest
 
+    def _will_get_response(self) -> bool:
+        return self._awaits_database() and not self._pipeline.has_lost_count
+
     def _send_fatal(self, rejection: Rejection) -> None:
         if not self._response_rest:
             self._client.write(wire.error_message(rejection, "FATAL"))
@@ -73,14 +76,16 @@ class PostgresSession(Session[PostgresServer]):
     def _reject_request(self, rejection: Rejection) -> None:
         data, at = self._input, 0
         last = data[0] if data[0] in {wire.QUERY, wire.FUNCTION_CALL} else wire.SYNC
+        is_followed = not self._client.is_reading  # there is more than it has buffered
         while at + 5 <= len(data):
             kind, length = wire.HEADER.unpack_from(data, at)
             at += 1 + length
-            if kind == last and at < len(data):
-                self.fail(rejection)
-                return
-        self._rejects_until = last
-        self._client.write(wire.error_message(rejection, "ERROR"))
+            is_followed |= kind == last and at < len(data)
+        if is_followed:
+            self.fail(rejection)
+        else:
+            self._rejects_until = last
+            self._client.write(wire.error_message(rejection, "ERROR"))
 
     # --- requests ----------------------------------------------------------------------------
 
@@ -149,7 +154,7 @@ class PostgresSession(Session[PostgresServer]):
             effect = pinning.Effect(pin=TOO_LONG, names=pipeline.foreign_names())
         else:
             effect = pinning.effect_of(sql, standard_strings=server.has_standard_strings)
-        self._may_use_sequences |= effect is not pinning.NONE
+        self._may_use_sequences |= effect is not pinning.NONE or b"(" in sql
         if name and pipeline.must_wait(name):
             return False
         if effect.pin and not self._take_effect(effect, sql):

@@ -122,6 +122,9 @@ def test_procedures_and_batches_give_their_own_results(cluster, proxy, one_conne
         assert one(client, "select last_insert_id()") == 0
         rows(client, "call inserts()")
         assert one(client, "select last_insert_id()") == 41
+        rows(other, "do 1")
+        with pytest.raises(pymysql.Error, match="has served another client"):
+            rows(client, "insert into items (label) values (last_insert_id())")
         with connect(proxy) as changing:
             rows(changing, "call no_autocommit()")
         assert one(other, "select @@autocommit") == 1
@@ -138,7 +141,7 @@ def test_a_transaction_keeps_its_connection_also_after_an_error(proxy, one_conne
             with pytest.raises(pymysql.IntegrityError), client.cursor() as cursor:
                 cursor.execute("begin; insert into items (n) values (1), (1)")
             rows(client, "insert into items (n) values (2)")
-            for size in (1, 17 << 20):
+            for size in (1, 40_000):
                 with pytest.raises(pymysql.OperationalError, match="Timed-out waiting to acquire"):
                     rows(other, "select %s", ["x" * size])
             proxy.set_pool(ConnectionBorrowTimeout=120)
