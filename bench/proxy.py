@@ -48,9 +48,10 @@ _CONNECTIONS = 20
 _MAX_CONNECTIONS = 200
 _POOLS = ("proxy", "pgbouncer")
 _LOADS = {
-    "select": (("--client=16",), (*_POOLS, "endpoint")),
-    "select, 200 clients": (("--client=200",), _POOLS),
-    "connect": (("--client=8", "--connect"), (*_POOLS, "endpoint", "md5")),
+    # A time limit would include the logins of 200 clients, which take seconds.
+    "select": (("--client=16", "--time={seconds}"), (*_POOLS, "endpoint")),
+    "select, 200 clients": (("--client=200", "--transactions=100"), _POOLS),
+    "connect": (("--client=8", "--connect", "--time={seconds}"), (*_POOLS, "endpoint", "md5")),
 }
 """pgbench's options, and the targets. `md5` is a proxy whose clients need not compute SCRAM."""
 _GRACE_S = 120
@@ -130,11 +131,16 @@ def _rates(
     """Transactions a second in each round, by load and by target."""
     found: dict[str, dict[str, list[float]]] = {name: {} for name in _LOADS}
     for name, (options, sides) in [*_LOADS.items()] * plan["rounds"]:
-        arguments = ("--no-vacuum", "--select-only", "--jobs=2", f"--time={plan['seconds']}")
+        arguments = (
+            "--no-vacuum",
+            "--select-only",
+            "--jobs=2",
+            *(x.format(**plan) for x in options),
+        )
         for side in sides:
             dsn = f"dbname={targets[side].database} sslmode={plan['sslmode']}"
             output = load.pgbench(
-                engine, targets[side], (*arguments, *options, dsn), plan["seconds"] + _GRACE_S
+                engine, targets[side], (*arguments, dsn), plan["seconds"] + _GRACE_S
             )
             found[name].setdefault(side, []).append(load.parse_summary(output).tps)
         log(f"{name}: " + ", ".join(f"{side} {its[-1]:.0f}" for side, its in found[name].items()))
