@@ -4,7 +4,7 @@ The AWS API runs one such process for each proxy (`aws_api.proxy`). It connects 
 endpoints, which wait for a writer and end a deposed writer's sessions, so it does no routing.
 
     proxy        the configuration, the listeners and the health check
-    gate         what a login needs of the proxy; `credentials` has the passwords and tokens
+    endpoint     what logins and sessions share; `credentials` has the passwords and tokens
     session      a client after its login: when it borrows a connection and when it returns it
     pool         the connections to one endpoint of the cluster, and who waits for them
     connection   sockets, with flow control

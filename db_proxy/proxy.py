@@ -25,8 +25,8 @@ from boreal.rpc.generated.proxy_pb2 import (
 )
 from db_proxy.connection import Destination, Key, RawSocket, Server
 from db_proxy.credentials import Ask, Credentials
+from db_proxy.endpoint import Endpoint, Shared
 from db_proxy.errors import NO_CONNECTION, Rejection, Unavailable, WrongPassword
-from db_proxy.gate import Gate, Shared
 from db_proxy.mysql import login as mysql_login
 from db_proxy.mysql import server as mysql_server
 from db_proxy.mysql.wire import UTF8MB4
@@ -49,7 +49,7 @@ _log = logs.Log()
 
 
 class _Engine(NamedTuple):
-    serve: Callable[[Gate, RawSocket], Awaitable[None]]
+    serve: Callable[[Endpoint, RawSocket], Awaitable[None]]
     connect: Callable[[Key, Destination, str], Awaitable[Server]]
 
 
@@ -61,7 +61,7 @@ _ENGINES: Final = {
 
 @dataclass(slots=True)
 class _Listener:
-    gate: Gate
+    endpoint: Endpoint
     accepting: asyncio.Task[NoReturn]
     error: str = ""
 
@@ -113,46 +113,50 @@ class Proxy:
         for gone in [self._listeners.pop(each) for each in self._listeners.keys() - wanted.keys()]:
             gone.accepting.cancel()
         for each in wanted.keys() - self._listeners.keys():
-            gate = Gate(id=each, shared=self._shared, pool=self._pools[wanted[each].read_only])
-            accepting = asyncio.create_task(self._listen(gate, wanted[each]))
-            self._listeners[each] = _Listener(gate, accepting)
+            endpoint = Endpoint(
+                id=each, shared=self._shared, pool=self._pools[wanted[each].read_only]
+            )
+            accepting = asyncio.create_task(self._listen(endpoint, wanted[each]))
+            self._listeners[each] = _Listener(endpoint, accepting)
 
     # --- clients -----------------------------------------------------------------------------
 
-    async def _listen(self, gate: Gate, at: ProxyListener) -> NoReturn:
-        listener = self._listeners[gate.id]
+    async def _listen(self, endpoint: Endpoint, at: ProxyListener) -> NoReturn:
+        listener = self._listeners[endpoint.id]
         while True:
             try:
                 with socket.create_server((at.host, at.port), backlog=_BACKLOG) as sock:
                     sock.setblocking(False)
                     listener.error = ""
-                    await self._accept(gate, sock)
+                    await self._accept(endpoint, sock)
             except OSError as error:
                 text = f"The proxy cannot listen on {at.host}:{at.port}: {error.strerror}."
                 if text != listener.error:
-                    self._shared.log("ERROR", text, gate.id)
+                    self._shared.log("ERROR", text, endpoint.id)
                 listener.error = text
             await asyncio.sleep(_TICK_S)
 
-    async def _accept(self, gate: Gate, sock: socket.socket) -> NoReturn:
+    async def _accept(self, endpoint: Endpoint, sock: socket.socket) -> NoReturn:
         while True:
             while len(self._logins) >= _MAX_LOGINS or len(self._shared.sessions) >= MAX_CLIENTS:
                 await asyncio.sleep(_TICK_S)
             try:
                 client, _ = await self._loop.sock_accept(sock)
             except OSError as error:  # most likely out of descriptors
-                self._shared.log("ERROR", f"A client was not accepted: {error.strerror}.", gate.id)
+                self._shared.log(
+                    "ERROR", f"A client was not accepted: {error.strerror}.", endpoint.id
+                )
                 await asyncio.sleep(_TICK_S)
                 continue
-            gate.accepted += 1
-            task = asyncio.create_task(self._log_in(gate, client))
+            endpoint.accepted += 1
+            task = asyncio.create_task(self._log_in(endpoint, client))
             self._logins.add(task)
             task.add_done_callback(self._logins.discard)
 
-    async def _log_in(self, gate: Gate, client: socket.socket) -> None:
+    async def _log_in(self, endpoint: Endpoint, client: socket.socket) -> None:
         try:
             with closing(RawSocket(client)) as raw:
-                await self._engine.serve(gate, raw)
+                await self._engine.serve(endpoint, raw)
         except OSError as error:  # it has left, or is too slow
             _log.debug("a login was not completed", why=repr(error))
 
@@ -255,7 +259,7 @@ class Proxy:
                     for pool in self._pools.values():
                         pool.expire()
                     for session in list(shared.sessions.values()):
-                        if session.gate.id in self._listeners:
+                        if session.endpoint.id in self._listeners:
                             session.check_idle()
                         else:
                             session.fail(Rejection(NO_CONNECTION, "The endpoint was deleted."))
@@ -275,8 +279,8 @@ class Proxy:
     def report(self) -> ProxyReport:
         """The present state, and the events since the last report."""
         shared, sessions = self._shared, self._shared.sessions.values()
-        clients = Counter(each.gate.id for each in sessions)
-        pinned = Counter(each.gate.pool for each in sessions if each.is_pinned)
+        clients = Counter(each.endpoint.id for each in sessions)
+        pinned = Counter(each.endpoint.pool for each in sessions if each.is_pinned)
         writer, readers = (_pool_report(each, pinned[each]) for each in self._pools.values())
         events = [shared.events.popleft() for _ in range(len(shared.events))]
         return ProxyReport(
@@ -304,14 +308,14 @@ def _pool_report(pool: Pool, pinned: int) -> PoolReport:
 
 
 def _listener_report(listener: _Listener, clients: int) -> ListenerReport:
-    gate = listener.gate
+    endpoint = listener.endpoint
     return ListenerReport(
-        id=gate.id,
+        id=endpoint.id,
         error=listener.error,
         clients=clients,
-        accepted=gate.accepted,
-        failed_logins=gate.failed_logins,
-        queries=gate.queries,
+        accepted=endpoint.accepted,
+        failed_logins=endpoint.failed_logins,
+        queries=endpoint.queries,
     )
 
 

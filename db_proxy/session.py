@@ -11,8 +11,8 @@ from typing import Final, Generic, TypeVar, cast
 
 from db_proxy.connection import BUFFER_BYTES, Connection, Key, Server, Settings
 from db_proxy.credentials import text_of
+from db_proxy.endpoint import Endpoint
 from db_proxy.errors import CANCELLED, CONNECTION_LOST, IDLE_TIMEOUT, Rejection
-from db_proxy.gate import Gate
 
 MAX_STATEMENT_BYTES: Final = 16 * 1024
 """A longer statement is not scanned, and pins its session, as on AWS."""
@@ -52,8 +52,8 @@ class Session(ABC, Generic[_S]):
     Invariant: a pinned session has a connection, which no other session ever gets.
     """
 
-    def __init__(self, gate: Gate, session_id: int, client: Connection, key: Key) -> None:
-        self.gate = gate
+    def __init__(self, endpoint: Endpoint, session_id: int, client: Connection, key: Key) -> None:
+        self.endpoint = endpoint
         self.id = session_id
         self.key = key
         self.settings: Settings = ()
@@ -65,7 +65,7 @@ class Session(ABC, Generic[_S]):
         """Whether the borrowed connection ran this session's last statement, and none since."""
         self._state = _READY
         self._input = b""
-        self._active_at = gate.shared.now
+        self._active_at = endpoint.shared.now
         self._preparing: asyncio.Task[None] | None = None
         self._is_cancelled = False
         """Whether to reject the next request once PREPARING has ended."""
@@ -114,18 +114,18 @@ class Session(ABC, Generic[_S]):
         """Take over the client's connection."""
         client = self._client
         if not client.is_closed:
-            self.gate.shared.sessions[self.id] = self
+            self.endpoint.shared.sessions[self.id] = self
             client.on_data, client.on_lost = self._from_client, self.close
             client.on_drained = self._client_drained
             self._from_client(client.take_buffered())
 
     def _from_client(self, data: bytes) -> None:
         self._input += data
-        self._active_at = self.gate.shared.now
+        self._active_at = self.endpoint.shared.now
         self._advance()
 
     def _client_drained(self) -> None:
-        self._active_at = self.gate.shared.now
+        self._active_at = self.endpoint.shared.now
         if self._server:
             self._server.set_reading(wanted=True)
         self._advance()
@@ -146,7 +146,7 @@ class Session(ABC, Generic[_S]):
 
     def check_idle(self) -> None:
         """End the session if its client has neither sent nor read for too long."""
-        shared = self.gate.shared
+        shared = self.endpoint.shared
         if shared.now - self._active_at <= shared.config.idle_client_timeout_s:
             return
         is_served = self._state is not _READY or self._awaits_database()
@@ -159,7 +159,9 @@ class Session(ABC, Generic[_S]):
     def fail(self, rejection: Rejection) -> None:
         """End the session with an error."""
         if self._state is not State.CLOSED:
-            self.gate.log("WARN", self.id, f"The connection closed. Reason: {rejection.message}")
+            self.endpoint.log(
+                "WARN", self.id, f"The connection closed. Reason: {rejection.message}"
+            )
             self._send_fatal(rejection)
             self.close()
 
@@ -168,8 +170,8 @@ class Session(ABC, Generic[_S]):
         state, self._state = self._state, State.CLOSED
         if state is State.CLOSED:
             return
-        del self.gate.shared.sessions[self.id]
-        self.gate.pool.withdraw(self)
+        del self.endpoint.shared.sessions[self.id]
+        self.endpoint.pool.withdraw(self)
         if self._preparing:
             self._preparing.cancel()
         if server := self._server:
@@ -179,7 +181,7 @@ class Session(ABC, Generic[_S]):
             elif state is _READY and self._will_get_response():
                 server.is_reusable = False
                 server.set_reading(wanted=True)
-                self.gate.pool.abandon(server)
+                self.endpoint.pool.abandon(server)
             else:
                 server.close()
         self._client.close()
@@ -187,7 +189,7 @@ class Session(ABC, Generic[_S]):
     async def cancel(self) -> None:
         """Cancel the running statement, or its wait for a connection."""
         if self._state is State.WAITING:
-            self.gate.pool.withdraw(self)
+            self.endpoint.pool.withdraw(self)
             self.denied(_CANCELLED)
         elif self._state is State.PREPARING:
             self._is_cancelled = bool(self._input)
@@ -195,16 +197,18 @@ class Session(ABC, Generic[_S]):
             server.is_reusable = False  # the request may arrive late, and must hit no other client
             try:
                 async with asyncio.timeout(_CANCEL_S):
-                    await server.cancel(self.gate.pool.connect)
+                    await server.cancel(self.endpoint.pool.connect)
             except (Rejection, OSError) as error:
-                self.gate.log("WARN", self.id, f"The statement could not be canceled: {error!r}")
+                self.endpoint.log(
+                    "WARN", self.id, f"The statement could not be canceled: {error!r}"
+                )
 
     # --- the database connection -------------------------------------------------------------
 
     def _borrow(self) -> _S | None:
         """The session's connection. If None, `_forward_requests` is called again later."""
         if self._server is None:
-            if server := self.gate.pool.borrow(self, self._last_server):
+            if server := self.endpoint.pool.borrow(self, self._last_server):
                 self._attach(cast("_S", server))
             else:
                 self._state = State.WAITING
@@ -218,7 +222,7 @@ class Session(ABC, Generic[_S]):
 
     def denied(self, rejection: Rejection) -> None:
         """See `Borrower`."""
-        self.gate.log("WARN", self.id, rejection.message)
+        self.endpoint.log("WARN", self.id, rejection.message)
         self._state = _READY
         self._reject_request(rejection)
         self._advance()
@@ -238,10 +242,10 @@ class Session(ABC, Generic[_S]):
         if server:
             if not server.is_reading:
                 server.set_reading(wanted=True)
-            self.gate.pool.release(server)
+            self.endpoint.pool.release(server)
 
     def _from_server(self, data: bytes) -> None:
-        self._active_at = self.gate.shared.now
+        self._active_at = self.endpoint.shared.now
         self._forward_responses(data)
         if self._client.is_congested and self._server and self._state is _READY:
             self._server.set_reading(wanted=False)
@@ -250,7 +254,7 @@ class Session(ABC, Generic[_S]):
     def _server_lost(self) -> None:
         server, self._server = self._server, None
         if server:
-            self.gate.pool.forget(server)
+            self.endpoint.pool.forget(server)
         if self.is_pinned or not self._is_between_transactions():
             self.fail(Rejection(CONNECTION_LOST, _LOST))
 
@@ -296,6 +300,6 @@ class Session(ABC, Generic[_S]):
             "The client session was pinned to its database connection for the remainder of the "
             f"session. Reason: {reason}."
         )
-        if statement and self.gate.shared.config.debug_logging:
+        if statement and self.endpoint.shared.config.debug_logging:
             text += f" Statement: {text_of(statement[:_LOGGED_BYTES].rstrip(bytes(1)))!r}"
-        self.gate.log("WARN", self.id, text)
+        self.endpoint.log("WARN", self.id, text)

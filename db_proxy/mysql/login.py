@@ -12,8 +12,8 @@ from typing import Final, cast
 from boreal.rpc.generated.proxy_pb2 import ProxyLogin
 from db_proxy.connection import Connection, Key, RawSocket, Read
 from db_proxy.credentials import wrong_password
+from db_proxy.endpoint import LOGIN_S, Endpoint
 from db_proxy.errors import NOT_SUPPORTED, Rejection, malformed
-from db_proxy.gate import LOGIN_S, Gate
 from db_proxy.mysql import wire
 from db_proxy.mysql.server import MysqlServer
 from db_proxy.mysql.session import MysqlSession
@@ -35,11 +35,11 @@ class _Request:
 class _Login:
     """One login. Both sides number their packets in one sequence."""
 
-    def __init__(self, gate: Gate, raw: RawSocket) -> None:
-        self._gate = gate
+    def __init__(self, endpoint: Endpoint, raw: RawSocket) -> None:
+        self._endpoint = endpoint
         self._raw = raw
         self._client: Connection | None = None
-        self._id = gate.shared.new_session_id()
+        self._id = endpoint.shared.new_session_id()
         self._nonce = secrets.token_urlsafe(15).encode()
         self._sequence = 1
 
@@ -48,14 +48,14 @@ class _Login:
             async with asyncio.timeout(LOGIN_S):
                 client, request = await self._greet()
                 key = request.key
-                login = self._gate.shared.credentials.login_of(key.user, tls=key.tls)
+                login = self._endpoint.shared.credentials.login_of(key.user, tls=key.tls)
                 await self._authenticate(client, login, request)
-            server = cast("MysqlServer", await self._gate.example_server(key, client))
+            server = cast("MysqlServer", await self._endpoint.example_server(key, client))
             self._send(client, wire.ok(server.initial_status))
-            MysqlSession(self._gate, self._id, client, key, server.initial_status).start()
+            MysqlSession(self._endpoint, self._id, client, key, server.initial_status).start()
             self._client = None
         except Rejection as rejection:
-            self._gate.note_failed_login(self._id, rejection)
+            self._endpoint.note_failed_login(self._id, rejection)
             self._client = self._client or await self._raw.into_client(None)
             self._send(self._client, wire.error_payload(rejection))
         finally:
@@ -63,7 +63,7 @@ class _Login:
                 self._client.close()
 
     async def _greet(self) -> tuple[Connection, _Request]:
-        shared = self._gate.shared
+        shared = self._endpoint.shared
         offered = wire.BASIC | wire.PASSED_ON | wire.WITH_DATABASE | (wire.TLS if shared.tls else 0)
         fixed = struct.pack(
             "<I8sxHBHHB10x",
@@ -86,7 +86,7 @@ class _Login:
             self._send(client, b"%c%b\0%b\0" % (wire.EOF, plugin, self._nonce))
             proof = await self._receive(client.read)
         if login.needs_token:
-            await self._gate.shared.credentials.check_token(login, proof.removesuffix(b"\0"))
+            await self._endpoint.shared.credentials.check_token(login, proof.removesuffix(b"\0"))
         elif not hmac.compare_digest(proof, wire.scramble(plugin, login.password, self._nonce)):
             raise wrong_password(login)
         elif plugin == wire.CACHING_SHA2:
@@ -101,9 +101,9 @@ class _Login:
         self._sequence += 1
 
 
-async def serve(gate: Gate, raw: RawSocket) -> None:
+async def serve(endpoint: Endpoint, raw: RawSocket) -> None:
     """Log a client in and start its session. Raises OSError."""
-    await _Login(gate, raw).run()
+    await _Login(endpoint, raw).run()
 
 
 def _parse_request(payload: bytes, *, tls: bool) -> _Request:

@@ -7,8 +7,8 @@ from functools import partial
 from typing import Final
 
 from db_proxy.connection import Connection, Key
+from db_proxy.endpoint import SESSION_IDS, Endpoint
 from db_proxy.errors import CONNECTION_LOST, NOT_SUPPORTED, ErrorCode, Rejection, malformed
-from db_proxy.gate import SESSION_IDS, Gate
 from db_proxy.mysql import pinning, wire
 from db_proxy.mysql.response import FIRST_PHASE, HEAD_BYTES, Phase, Response
 from db_proxy.mysql.server import MysqlServer
@@ -36,9 +36,9 @@ class MysqlSession(Session[MysqlServer]):
     """A command is passed on, or answered by the proxy and dropped."""
 
     def __init__(
-        self, gate: Gate, session_id: int, client: Connection, key: Key, status: int
+        self, endpoint: Endpoint, session_id: int, client: Connection, key: Key, status: int
     ) -> None:
-        super().__init__(gate, session_id, client, key)
+        super().__init__(endpoint, session_id, client, key)
         self._initial_status = status
         self._response = Response(status)
         self._request_rest = self._response_rest = 0
@@ -158,7 +158,7 @@ class MysqlSession(Session[MysqlServer]):
         self._response.expect(command, data)
         self._awaits_end = self._response.phase is not Phase.NONE
         self._effect, self._statement, self._continues = effect, data, True
-        self.gate.queries += command in {wire.QUERY, wire.EXECUTE}
+        self.endpoint.queries += command in {wire.QUERY, wire.EXECUTE}
 
     def _effect_of(self, command: int, data: bytes, length: int) -> pinning.Effect:
         if length > _EXAMINED_BYTES:
@@ -167,7 +167,7 @@ class MysqlSession(Session[MysqlServer]):
             return pinning.effect_of(
                 data,
                 backslash_escapes=not self._response.status & wire.NO_BACKSLASH_ESCAPES,
-                any_variable=self.gate.shared.config.exclude_variable_sets,
+                any_variable=self.endpoint.shared.config.exclude_variable_sets,
             )
         if command == wire.INIT_DB:
             is_plain = data.isascii() and b"\0" not in data
@@ -229,7 +229,7 @@ class MysqlSession(Session[MysqlServer]):
 
     async def _kill(self, effect: pinning.Effect) -> None:
         """KILL with the id from a greeting, which is the proxy's and not the database's."""
-        target = self.gate.shared.sessions.get(effect.kills)
+        target = self.endpoint.shared.sessions.get(effect.kills)
         reply = wire.ok(self._response.status & _SESSION_STATUS)
         if target is None or target.key.user != self.key.user:
             unknown = Rejection(_NO_SUCH_THREAD, f"Unknown thread id: {effect.kills}")
@@ -277,7 +277,7 @@ class MysqlSession(Session[MysqlServer]):
             self._prepare(partial(self._refresh_status, server))
         elif effect.database:
             self.key = self.key._replace(database=effect.database)
-            self.gate.pool.rekey(server, self.key)
+            self.endpoint.pool.rekey(server, self.key)
         elif effect.variables:
             changed = pinning.with_setting(self.settings, effect.variables, self._statement)
             self.settings = server.settings = changed

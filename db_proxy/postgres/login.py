@@ -11,8 +11,8 @@ from typing import Final, cast
 from boreal.rpc.generated.proxy_pb2 import ProxyLogin
 from db_proxy.connection import Connection, Key, RawSocket, Read
 from db_proxy.credentials import wrong_password
+from db_proxy.endpoint import LOGIN_S, Endpoint
 from db_proxy.errors import NOT_SUPPORTED, Rejection, malformed
-from db_proxy.gate import LOGIN_S, Gate
 from db_proxy.postgres import passwords, wire
 from db_proxy.postgres.server import PostgresServer, application_name
 from db_proxy.postgres.session import PostgresSession
@@ -23,27 +23,29 @@ _APPLICATION: Final = b"application_name"
 _FALSE: Final = (b"false", b"off", b"no", b"0")
 
 
-async def serve(gate: Gate, raw: RawSocket) -> None:
+async def serve(endpoint: Endpoint, raw: RawSocket) -> None:
     """Log a client in and start its session, or pass on its cancel request. Raises OSError."""
-    session_id, client = gate.shared.new_session_id(), None
+    session_id, client = endpoint.shared.new_session_id(), None
     deadline = asyncio.get_running_loop().time() + LOGIN_S
     try:
         async with asyncio.timeout_at(deadline):
-            code, body = await _decline_encryption(raw, offers_tls=gate.shared.tls is not None)
+            code, body = await _decline_encryption(raw, offers_tls=endpoint.shared.tls is not None)
             if tls := code == wire.SSL_REQUEST:
                 await raw.write(b"S")
-            client = await raw.into_client(gate.shared.tls if tls else None)
+            client = await raw.into_client(endpoint.shared.tls if tls else None)
             if tls:
                 code, body = await _read_startup(client.read)
             if code == wire.CANCEL_REQUEST:
-                return await _cancel(gate, body)
+                return await _cancel(endpoint, body)
             parameters = _parameters(client, code, body)
             user = parameters.pop(b"user")
-            await _authenticate(gate, client, gate.shared.credentials.login_of(user, tls=tls))
-        await _start_session(gate, session_id, client, Key(user, user, tls), parameters)
+            await _authenticate(
+                endpoint, client, endpoint.shared.credentials.login_of(user, tls=tls)
+            )
+        await _start_session(endpoint, session_id, client, Key(user, user, tls), parameters)
         client = None
     except Rejection as rejection:
-        gate.note_failed_login(session_id, rejection)
+        endpoint.note_failed_login(session_id, rejection)
         client = client or await raw.into_client(None)
         client.write(wire.error_message(rejection, "FATAL"))
     finally:
@@ -70,8 +72,8 @@ async def _decline_encryption(raw: RawSocket, *, offers_tls: bool) -> tuple[int,
     raise malformed("repeated request for encryption")
 
 
-async def _cancel(gate: Gate, body: bytes) -> None:
-    session = gate.shared.sessions.get(int.from_bytes(body[:4]))
+async def _cancel(endpoint: Endpoint, body: bytes) -> None:
+    session = endpoint.shared.sessions.get(int.from_bytes(body[:4]))
     if isinstance(session, PostgresSession) and hmac.compare_digest(session.secret, body[4:]):
         await session.cancel()
 
@@ -103,10 +105,10 @@ async def _ask(client: Connection, step: int, data: bytes = b"") -> bytes:
     return body
 
 
-async def _authenticate(gate: Gate, client: Connection, login: ProxyLogin) -> None:
+async def _authenticate(endpoint: Endpoint, client: Connection, login: ProxyLogin) -> None:
     if login.needs_token:
         token = await _ask(client, wire.CLEARTEXT)
-        await gate.shared.credentials.check_token(login, token.removesuffix(b"\0"))
+        await endpoint.shared.credentials.check_token(login, token.removesuffix(b"\0"))
     elif login.method == "POSTGRES_MD5":
         salt = secrets.token_bytes(4)
         expected = passwords.md5_response(login.user.encode(), login.password, salt)
@@ -130,12 +132,16 @@ async def _check_scram(client: Connection, login: ProxyLogin) -> None:
 
 
 async def _start_session(
-    gate: Gate, session_id: int, client: Connection, key: Key, parameters: dict[bytes, bytes]
+    endpoint: Endpoint,
+    session_id: int,
+    client: Connection,
+    key: Key,
+    parameters: dict[bytes, bytes],
 ) -> None:
     database, name = parameters.pop(b"database", b""), parameters.pop(_APPLICATION, None)
     key = key._replace(database=database or key.user, options=tuple(sorted(parameters.items())))
-    reported = cast("PostgresServer", await gate.example_server(key, client)).parameters
-    session = PostgresSession(gate, session_id, client, key)
+    reported = cast("PostgresServer", await endpoint.example_server(key, client)).parameters
+    session = PostgresSession(endpoint, session_id, client, key)
     if name:
         session.settings = application_name(name)
         reported = {**reported, _APPLICATION: name}

@@ -6,8 +6,8 @@ import secrets
 from typing import Final
 
 from db_proxy.connection import Connection, Key
+from db_proxy.endpoint import Endpoint
 from db_proxy.errors import Rejection, malformed
-from db_proxy.gate import Gate
 from db_proxy.postgres import pinning, wire
 from db_proxy.postgres.pipeline import MAX_STATEMENTS, Pipeline
 from db_proxy.postgres.server import PostgresServer
@@ -38,8 +38,8 @@ _READY: Final = wire.message(wire.READY, wire.IDLE)
 class PostgresSession(Session[PostgresServer]):
     """A message is sent if the session has a connection when it begins, and else dropped."""
 
-    def __init__(self, gate: Gate, session_id: int, client: Connection, key: Key) -> None:
-        super().__init__(gate, session_id, client, key)
+    def __init__(self, endpoint: Endpoint, session_id: int, client: Connection, key: Key) -> None:
+        super().__init__(endpoint, session_id, client, key)
         self.secret = secrets.token_bytes(4)
         """A cancel request must have it."""
         self._pipeline = Pipeline()
@@ -160,7 +160,7 @@ class PostgresSession(Session[PostgresServer]):
         if effect.pin and not self._take_effect(effect, sql):
             return False
         if kind == wire.QUERY:
-            self.gate.queries += 1
+            self.endpoint.queries += 1
             self._output += (pipeline.query(), message)
             return True
         if name and not self.is_pinned and pipeline.is_full:
@@ -190,7 +190,7 @@ class PostgresSession(Session[PostgresServer]):
             if pipeline.has_lost_count:
                 self._pin(_UNCOUNTED)
         elif kind in {wire.EXECUTE, wire.DESCRIBE}:
-            self.gate.queries += kind == wire.EXECUTE
+            self.endpoint.queries += kind == wire.EXECUTE
             pipeline.execute()
         elif kind == wire.CLOSE:
             pipeline.close(_name(message[6:])[0] if is_statement else None)

@@ -58,7 +58,7 @@ class Shared:
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Gate:
+class Endpoint:
     """One endpoint: its pool and its counters."""
 
     id: str
