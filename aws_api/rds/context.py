@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict, deque
-from collections.abc import Callable, Collection, Coroutine, Mapping
+from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -26,7 +26,7 @@ from aws_api.rds.resources import (
     from_backup,
     from_entry,
 )
-from aws_api.records import BackupDeletion, Private, Records
+from aws_api.records import BackupDeletion, ClusterRoles, Private, Records
 from aws_api.redshift.warehouse import Warehouse
 from aws_api.regions.account import Account
 from aws_api.regions.peers import Peers
@@ -284,6 +284,11 @@ class RdsContext:
     def private(self, key: str) -> Private:
         """The private state of a cluster or snapshot; empty if it has none."""
         return self.records.get(Private, key) or Private(name=key)
+
+    def roles_of(self, cluster: Cluster) -> Sequence[tuple[str, str]]:
+        """The ARN and the feature of each of a cluster's IAM roles."""
+        found = self.records.get(ClusterRoles, cluster.key)
+        return found.roles if found else ()
 
     def change_private(self, key: str, **changes: Any) -> None:
         """Change some of its fields."""

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from aws_api import names, tags
 from aws_api.engines.interface import Family
-from aws_api.rds import auto_upgrade, monitoring, restore_windows, roles, storage_types
+from aws_api.rds import auto_upgrade, monitoring, restore_windows, storage_types
 from aws_api.rds.attributes import fields_of
 from aws_api.rds.context import RdsContext
 from aws_api.rds.global_database.lookup import member_fields
@@ -83,7 +83,7 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         "DBClusterMembers": [_member(each, pending) for each in record.instances],
         "AssociatedRoles": [
             {"RoleArn": arn, "FeatureName": feature, "Status": "ACTIVE"}
-            for arn, feature in roles.of_cluster(context, record)
+            for arn, feature in context.roles_of(record)
         ],
         "HostedZoneId": "Z0LOCALHOST",
         **await _restorable_times(context, record),

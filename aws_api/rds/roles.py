@@ -2,24 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 from aws_api.iam import principals
 from aws_api.rds.context import Parameters, RdsContext, Result
-from aws_api.rds.resources import DELETING, Cluster
+from aws_api.rds.resources import DELETING
 from aws_api.records import ClusterRoles
 from aws_api.wire.errors import AwsError
 from boreal.engines import POSTGRES
 
 LAMBDA, S3_EXPORT, S3_IMPORT = "Lambda", "s3Export", "s3Import"
 FEATURES: Final = (LAMBDA, S3_EXPORT, S3_IMPORT)
-
-
-def of_cluster(context: RdsContext, cluster: Cluster) -> Sequence[tuple[str, str]]:
-    """The ARN and the feature of each of its roles."""
-    found = context.records.get(ClusterRoles, cluster.key)
-    return found.roles if found else ()
 
 
 async def add(context: RdsContext, parameters: Parameters) -> Result:
@@ -34,7 +27,7 @@ async def add(context: RdsContext, parameters: Parameters) -> Result:
     if cluster.status == DELETING:
         raise AwsError("InvalidDBClusterStateFault", f"{cluster.name} is being deleted.")
     principals.of_service_role(context.identities(), arn)
-    roles = of_cluster(context, cluster)
+    roles = context.roles_of(cluster)
     if any(its_feature == feature for _, its_feature in roles):
         message = f"{cluster.name} has a role for {feature} already. Remove that first."
         raise AwsError("DBClusterRoleAlreadyExistsFault", message)
@@ -45,7 +38,7 @@ async def add(context: RdsContext, parameters: Parameters) -> Result:
 async def remove(context: RdsContext, parameters: Parameters) -> Result:
     """RemoveRoleFromDBCluster. Without a FeatureName the role loses all its features."""
     cluster = await context.cluster(parameters["DBClusterIdentifier"])
-    roles, named = of_cluster(context, cluster), parameters.get("FeatureName")
+    roles, named = context.roles_of(cluster), parameters.get("FeatureName")
     kept = [
         (arn, feature)
         for arn, feature in roles

@@ -10,7 +10,6 @@ from typing import Final
 
 from aws_api.iam import principals
 from aws_api.iam.principals import Principal
-from aws_api.rds import roles
 from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import Cluster
 from boreal.errors import BadUsage, Refused
@@ -40,7 +39,7 @@ class Access:
 
     def role(self, feature: str) -> Principal:
         """The role that AddRoleToDBCluster gave the cluster for a feature."""
-        for arn, its_feature in roles.of_cluster(self.context, self.cluster):
+        for arn, its_feature in self.context.roles_of(self.cluster):
             if its_feature == feature:
                 try:
                     return principals.of_service_role(self.context.identities(), arn)
