@@ -177,4 +177,4 @@ def test_storage_has_the_same_pages(cluster: LocalCluster) -> None:
 def test_status_says_what_runs(cluster: LocalCluster) -> None:
     for row in cluster.status()["compute"]:
         assert row["postgres"]["origin"] == "bundled"
-        assert (len(row["postgres"]["extensions"]), row["missing_extensions"]) == (48, [])
+        assert (len(row["postgres"]["extensions"]), row["missing_extensions"]) == (51, [])
