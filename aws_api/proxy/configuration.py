@@ -1,4 +1,4 @@
-"""What a proxy's process is told: its records, its secrets and its target, as they are now."""
+"""Builds the configuration of a proxy's process from its records, secrets and target."""
 
 from __future__ import annotations
 

@@ -79,7 +79,7 @@ async def _cancel(endpoint: Endpoint, body: bytes) -> None:
 
 
 def _parameters(client: Connection, code: int, body: bytes) -> dict[bytes, bytes]:
-    """Those of the startup packet. A client that asks for a later protocol is told to use 3.0."""
+    """Parse the startup packet. A later protocol version is negotiated down to 3.0."""
     if code >> 16 != 3:
         raise Rejection(NOT_SUPPORTED, "unsupported frontend protocol: the proxy supports 3.0")
     words = body.split(b"\0")
