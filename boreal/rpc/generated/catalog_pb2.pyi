@@ -1037,6 +1037,7 @@ class BlueGreen(_message.Message):
     TAGS_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_FIELD_NUMBER: _builtins.int
     START_LSN_FIELD_NUMBER: _builtins.int
+    NOT_COMPARED_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     stage: Global___BlueGreen.Stage.ValueType
     step: _builtins.str
@@ -1074,6 +1075,10 @@ class BlueGreen(_message.Message):
 
     @_builtins.property
     def attributes(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    @_builtins.property
+    def not_compared(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """by the last switchover: tables and columns, with the reason"""
+
     def __init__(
         self,
         *,
@@ -1092,10 +1097,11 @@ class BlueGreen(_message.Message):
         tags: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         start_lsn: _builtins.int = ...,
+        not_compared: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["former", b"former", "green", b"green", "target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "created_unix_ms", b"created_unix_ms", "error", b"error", "former", b"former", "former_volume_id", b"former_volume_id", "green", b"green", "id", b"id", "settings", b"settings", "stage", b"stage", "start_lsn", b"start_lsn", "step", b"step", "switchover_unix_ms", b"switchover_unix_ms", "tags", b"tags", "target", b"target", "timeout_s", b"timeout_s"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "created_unix_ms", b"created_unix_ms", "error", b"error", "former", b"former", "former_volume_id", b"former_volume_id", "green", b"green", "id", b"id", "not_compared", b"not_compared", "settings", b"settings", "stage", b"stage", "start_lsn", b"start_lsn", "step", b"step", "switchover_unix_ms", b"switchover_unix_ms", "tags", b"tags", "target", b"target", "timeout_s", b"timeout_s"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1745,19 +1751,23 @@ class BlueGreenState(_message.Message):
 
     LAG_BYTES_FIELD_NUMBER: _builtins.int
     PROBLEM_FIELD_NUMBER: _builtins.int
+    COMPARISON_FIELD_NUMBER: _builtins.int
     lag_bytes: _builtins.int
     """PostgreSQL only"""
     problem: _builtins.str
     """what blocks a switchover at this moment"""
+    comparison: _builtins.str
+    """the progress of a switchover's comparison of the tables, for people"""
     def __init__(
         self,
         *,
         lag_bytes: _builtins.int | None = ...,
         problem: _builtins.str = ...,
+        comparison: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "lag_bytes", b"lag_bytes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "lag_bytes", b"lag_bytes", "problem", b"problem"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "comparison", b"comparison", "lag_bytes", b"lag_bytes", "problem", b"problem"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__lag_bytes: _TypeAlias = _typing.Literal["lag_bytes"]  # noqa: Y015
     _WhichOneofArgType__lag_bytes: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes"]  # noqa: Y015

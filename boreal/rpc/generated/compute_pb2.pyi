@@ -118,7 +118,7 @@ class BlueGreenRequest(_message.Message):
         WATCH: BlueGreenRequest._Action.ValueType  # 2
         """whether all changes so far can be replicated; answers with `lag_bytes`"""
         READ: BlueGreenRequest._Action.ValueType  # 3
-        """As WATCH; answers with `contents`. They are final if the writer was ordered to DRAIN."""
+        """As WATCH; completes the `contents` of COMPARE. They are final if the writer was ordered to DRAIN."""
         SUBSCRIBE: BlueGreenRequest._Action.ValueType  # 4
         """At green:
         follow blue from `start_lsn`, at which it was cloned
@@ -128,7 +128,13 @@ class BlueGreenRequest(_message.Message):
         CATCH_UP: BlueGreenRequest._Action.ValueType  # 6
         """reach the position of `contents`"""
         TAKE_OVER: BlueGreenRequest._Action.ValueType  # 7
-        """As CATCH_UP; then compare the tables, and set the sequences. Answers with `durable_lsn`."""
+        """As CATCH_UP; then compare the tables of `contents`, and set the counters. Answers with
+        `durable_lsn`. Failed unless this writer has finished COMPARE for the same `switchover`.
+        """
+        COMPARE: BlueGreenRequest._Action.ValueType  # 8
+        """Compare every table with blue's, in the background. Answers with `comparison` within a second,
+        and with `contents` once that is finished. Failed if a table differs. STATUS cancels it.
+        """
 
     class Action(_Action, metaclass=_ActionEnumTypeWrapper): ...
     CHECK: BlueGreenRequest.Action.ValueType  # 0
@@ -140,7 +146,7 @@ class BlueGreenRequest(_message.Message):
     WATCH: BlueGreenRequest.Action.ValueType  # 2
     """whether all changes so far can be replicated; answers with `lag_bytes`"""
     READ: BlueGreenRequest.Action.ValueType  # 3
-    """As WATCH; answers with `contents`. They are final if the writer was ordered to DRAIN."""
+    """As WATCH; completes the `contents` of COMPARE. They are final if the writer was ordered to DRAIN."""
     SUBSCRIBE: BlueGreenRequest.Action.ValueType  # 4
     """At green:
     follow blue from `start_lsn`, at which it was cloned
@@ -150,7 +156,13 @@ class BlueGreenRequest(_message.Message):
     CATCH_UP: BlueGreenRequest.Action.ValueType  # 6
     """reach the position of `contents`"""
     TAKE_OVER: BlueGreenRequest.Action.ValueType  # 7
-    """As CATCH_UP; then compare the tables, and set the sequences. Answers with `durable_lsn`."""
+    """As CATCH_UP; then compare the tables of `contents`, and set the counters. Answers with
+    `durable_lsn`. Failed unless this writer has finished COMPARE for the same `switchover`.
+    """
+    COMPARE: BlueGreenRequest.Action.ValueType  # 8
+    """Compare every table with blue's, in the background. Answers with `comparison` within a second,
+    and with `contents` once that is finished. Failed if a table differs. STATUS cancels it.
+    """
 
     ACTION_FIELD_NUMBER: _builtins.int
     ID_FIELD_NUMBER: _builtins.int
@@ -159,6 +171,7 @@ class BlueGreenRequest(_message.Message):
     START_LSN_FIELD_NUMBER: _builtins.int
     CONTENTS_FIELD_NUMBER: _builtins.int
     DRAINED_FIELD_NUMBER: _builtins.int
+    SWITCHOVER_FIELD_NUMBER: _builtins.int
     action: Global___BlueGreenRequest.Action.ValueType
     id: _builtins.str
     """as ClusterIdentity.blue_green"""
@@ -168,6 +181,8 @@ class BlueGreenRequest(_message.Message):
     start_lsn: _builtins.int
     drained: _builtins.bool
     """READ waits until the writer has no clients any more"""
+    switchover: _builtins.int
+    """identifies the attempt: BlueGreen.switchover_unix_ms"""
     @_builtins.property
     def contents(self) -> Global___BlueContents: ...
     def __init__(
@@ -180,10 +195,11 @@ class BlueGreenRequest(_message.Message):
         start_lsn: _builtins.int = ...,
         contents: Global___BlueContents | None = ...,
         drained: _builtins.bool = ...,
+        switchover: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["contents", b"contents"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "contents", b"contents", "drained", b"drained", "endpoint", b"endpoint", "id", b"id", "password", b"password", "start_lsn", b"start_lsn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "contents", b"contents", "drained", b"drained", "endpoint", b"endpoint", "id", b"id", "password", b"password", "start_lsn", b"start_lsn", "switchover", b"switchover"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -198,6 +214,7 @@ class BlueGreenResponse(_message.Message):
     PROBLEM_FIELD_NUMBER: _builtins.int
     CONTENTS_FIELD_NUMBER: _builtins.int
     DURABLE_LSN_FIELD_NUMBER: _builtins.int
+    COMPARISON_FIELD_NUMBER: _builtins.int
     password: _builtins.str
     lag_bytes: _builtins.int
     problem: _builtins.str
@@ -206,6 +223,8 @@ class BlueGreenResponse(_message.Message):
     """a record end after all that TAKE_OVER did; 0: unknown"""
     @_builtins.property
     def contents(self) -> Global___BlueContents: ...
+    @_builtins.property
+    def comparison(self) -> Global___TableComparison: ...
     def __init__(
         self,
         *,
@@ -214,16 +233,46 @@ class BlueGreenResponse(_message.Message):
         problem: _builtins.str = ...,
         contents: Global___BlueContents | None = ...,
         durable_lsn: _builtins.int = ...,
+        comparison: Global___TableComparison | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "contents", b"contents", "lag_bytes", b"lag_bytes"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "comparison", b"comparison", "contents", b"contents", "lag_bytes", b"lag_bytes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "contents", b"contents", "durable_lsn", b"durable_lsn", "lag_bytes", b"lag_bytes", "password", b"password", "problem", b"problem"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "comparison", b"comparison", "contents", b"contents", "durable_lsn", b"durable_lsn", "lag_bytes", b"lag_bytes", "password", b"password", "problem", b"problem"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__lag_bytes: _TypeAlias = _typing.Literal["lag_bytes"]  # noqa: Y015
     _WhichOneofArgType__lag_bytes: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__lag_bytes) -> _WhichOneofReturnType__lag_bytes | None: ...
 
 Global___BlueGreenResponse: _TypeAlias = BlueGreenResponse  # noqa: Y015
+
+@_typing.final
+class TableComparison(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FINISHED_FIELD_NUMBER: _builtins.int
+    PROGRESS_FIELD_NUMBER: _builtins.int
+    NOT_COMPARED_FIELD_NUMBER: _builtins.int
+    finished: _builtins.bool
+    progress: _builtins.str
+    """for people"""
+    @_builtins.property
+    def not_compared(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """tables and columns, each with the reason"""
+
+    def __init__(
+        self,
+        *,
+        finished: _builtins.bool = ...,
+        progress: _builtins.str = ...,
+        not_compared: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["finished", b"finished", "not_compared", b"not_compared", "progress", b"progress"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TableComparison: _TypeAlias = TableComparison  # noqa: Y015
 
 @_typing.final
 class BlueContents(_message.Message):
