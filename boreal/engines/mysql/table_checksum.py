@@ -28,11 +28,16 @@ _AS_TEXT: Final = {
 """Any other type is hashed first, so that no row's text exceeds max_allowed_packet."""
 
 
-def row_hash(columns: Iterable[tuple[str, str]]) -> str:
-    """An expression for a 60-bit hash of these columns, each a row of `COLUMNS`."""
+def row_text(columns: Iterable[tuple[str, str]]) -> str:
+    """An expression for a short text of these columns, each a row of `COLUMNS`."""
     texts = (_AS_TEXT.get(kind, "MD5({})").format(quote_name(name)) for name, kind in columns)
     values = "".join(f", IFNULL(CAST({text} AS BINARY), 'null')" for text in texts)
-    return f"CAST(CONV(LEFT(MD5(CONCAT_WS(',', ''{values})), 15), 16, 10) AS UNSIGNED)"
+    return f"CONCAT_WS(',', ''{values})"
+
+
+def row_hash(columns: Iterable[tuple[str, str]]) -> str:
+    """An expression for a 60-bit hash of `row_text`."""
+    return f"CAST(CONV(LEFT(MD5({row_text(columns)}), 15), 16, 10) AS UNSIGNED)"
 
 
 def checksum_query(table: TableName, columns: Iterable[tuple[str, str]]) -> str:

@@ -27,17 +27,18 @@ PLATFORM: Final = (
 """Two servers that answer this query differently need the portable checksum."""
 
 
-def checksum_query(columns: Sequence[str], rows: str, *, portable: bool = False) -> str:
-    """A query for one row: the number of rows, and the sum of their 64-bit hashes.
+def row_hash(columns: Sequence[str], *, portable: bool = False) -> str:
+    """An expression for a 64-bit hash of `columns`, which are quoted names or expressions.
 
-    `columns` are quoted names or expressions, such as `t.*`, and `rows` is a FROM clause, such as
-    `from only public.orders t`. The portable checksum is slower, and needs text that is convertible
-    to UTF-8.
+    The portable hash is slower, and needs text that is convertible to UTF-8.
     """
     text = f"row({', '.join(columns)})::text"
     if portable:
-        digits = f"left(encode(sha256(convert_to({text}, 'UTF8')), 'hex'), 16)"
-        hashed = f"('x' || {digits})::bit(64)::bigint"
-    else:
-        hashed = f'hashtextextended({text} collate "C", 0)'
-    return f"select count(*), coalesce(sum({hashed}), 0) {rows}"
+        digits = f"left(encode(sha256(convert_to({text}, 'UTF8'::name)), 'hex'::text), 16)"
+        return f"('x'::text || {digits})::bit(64)::bigint"
+    return f'hashtextextended({text} collate "C", 0::bigint)'
+
+
+def checksum_query(columns: Sequence[str], rows: str, *, portable: bool = False) -> str:
+    """A query for the number of rows and the sum of their hashes. `rows` is a FROM clause."""
+    return f"select count(*), coalesce(sum({row_hash(columns, portable=portable)}), 0) {rows}"

@@ -19,7 +19,7 @@ from boreal.client.catalog import is_serving
 from boreal.client.control import connect
 from boreal.local.processes import LocalProcesses
 from boreal.types import format_lsn
-from boreal_cli.reader_rows.run import ReaderComparison, instance_logins
+from boreal_cli.reader_rows import ReaderComparison, instance_logins
 from compute_node.config import ADMIN
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import NODES

@@ -11,6 +11,7 @@ import aiomysql
 import pymysql
 from pymysql.constants.CR import CR_SERVER_LOST
 
+from boreal.engines.mysql.compared_server import QuietCursor
 from compute_node.config import ADMIN
 
 Row = tuple[Any, ...]
@@ -62,7 +63,7 @@ class Session:
             autocommit=True,
             charset="utf8mb4",
             init_command=_SESSION_SETTINGS,
-            cursorclass=_Cursor,
+            cursorclass=QuietCursor,
         )
 
     def close(self) -> None:
@@ -70,10 +71,3 @@ class Session:
         if self._connection is not None:
             self._connection.close()
             self._connection = None
-
-
-class _Cursor(aiomysql.Cursor):  # type: ignore[misc]
-    """Ignores the server's warnings, which aiomysql would fetch and print."""
-
-    async def _show_warnings(self, _connection: object) -> None:
-        return

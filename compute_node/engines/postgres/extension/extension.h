@@ -39,6 +39,7 @@ extern void init_index_prefetch(void);
 extern void init_event_triggers(void);
 extern void init_replication(void);
 extern void init_subscriptions(void);
+extern void init_cutover(void);
 extern void init_hot_pages(void);
 extern void init_buffer_release(void);
 extern void init_redo_skip(void);

@@ -1,4 +1,4 @@
-"""Compares each reader in turn, and prints what differs or was left out."""
+"""The part of `boreal verify` that compares the rows of each reader with the writer's."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from rich.console import Console
 from rich.text import Text
 
 from boreal.client.control import ControlClient, Place, command_identity
+from boreal.comparison.server import Pair, Table
+from boreal.comparison.table import Verdict, catch_up, compare_table
 from boreal.engines import MYSQL
 from boreal.errors import BadUsage, BorealError, Failed, Refused, Unreachable
 from boreal.local.cluster import ClusterConfig, where_option
-from boreal.names import HOST
+from boreal.names import HOST, MASTER_USER
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.identity import AUTHORITY_FILE
 from boreal_cli.login import Login
-from boreal_cli.reader_rows.comparison import Verdict, catch_up, compare_table
-from boreal_cli.reader_rows.instance import Instance, Table
 from boreal_cli.remote.addresses import cluster_address, entry_of, instance_address
 
 _WATCH_S: Final = 2.0
@@ -108,22 +108,19 @@ class ReaderComparison:
                 raise Unreachable(f"{name} does not serve, or has another role now")
 
     async def _compare_reader(self, name: str) -> None:
-        writer, reader = self._open(self._writer), self._open(name)
+        pair = self._open(self._logins[self._writer], self._logins[name])
         try:
-            await catch_up(reader, await writer.position())
-            for table in sorted(await writer.tables() | await reader.tables()):
-                await self._compare_table(writer, reader, name, table)
+            await catch_up(pair)
+            for table in sorted(await pair.source.tables() | await pair.replica.tables()):
+                await self._compare_table(pair, name, table)
             self._totals.readers.append(name)
         finally:
-            await writer.close()
-            await reader.close()
+            await pair.aclose()
 
-    async def _compare_table(
-        self, writer: Instance, reader: Instance, name: str, table: Table
-    ) -> None:
-        subject = f"{name}: {'.'.join(table)}"
+    async def _compare_table(self, pair: Pair, name: str, table: Table) -> None:
+        subject = f"{name}: {table}"
         try:
-            match await compare_table(writer, reader, table):
+            match (await compare_table(pair, table)).verdict:
                 case Verdict.EQUAL:
                     self._totals.equal += 1
                 case Verdict.CHANGING:
@@ -142,21 +139,28 @@ class ReaderComparison:
         except Failed as error:
             self._fail(f"{subject} was not compared: {error.message}")
 
-    def _open(self, name: str) -> Instance:
-        """Only the engine's own driver is imported."""
-        login = self._logins[name]
-        if login.engine != MYSQL:
-            from boreal_cli.reader_rows.postgres import PostgresInstance
+    def _open(self, *logins: Login) -> Pair:
+        """From the writer's and a reader's login. Only the engine's own driver is imported."""
+        if logins[0].engine != MYSQL:
+            from boreal.engines.postgres.compared_server import PostgresServer, connector
 
-            return PostgresInstance(login.dsn)
-        from boreal_cli.reader_rows.mysql import MysqlInstance
+            options = {"application_name": "boreal_verify", "client_encoding": "SQL_ASCII"}
+            primary, standby = (
+                PostgresServer(connector(each.dsn, **options), row_versions=True) for each in logins
+            )
+            return Pair(source=primary, replica=standby, has_applied=standby.has_replayed)
+        from boreal.engines.mysql.compared_server import MysqlServer
 
         tls = None
         if identity := command_identity(self._place):
             tls = ssl.create_default_context(cafile=identity.directory / AUTHORITY_FILE)
             # Only the fleet's authority is trusted. Its older certificates lack instance endpoints.
             tls.check_hostname = False
-        return MysqlInstance(login, tls)
+        writer, reader = (
+            MysqlServer(MASTER_USER, each.password, host=each.host, port=each.port, ssl=tls)
+            for each in logins
+        )
+        return Pair(source=writer, replica=reader, has_applied=reader.has_executed)
 
     def _restart(self, name: str) -> str:
         if isinstance(self._place, ClusterConfig):

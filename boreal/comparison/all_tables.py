@@ -1,0 +1,67 @@
+"""Compares many tables before a cut-over, with progress, and names what it leaves out."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+
+from boreal.comparison.server import Definitions, Pair, Table
+from boreal.comparison.table import Result, catch_up, compare_table
+from boreal.errors import Failed, Refused, Unreachable
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Progress:
+    """The table that is being compared, and how much came before it."""
+
+    table: Table
+    number: int
+    tables: int
+    done_bytes: int
+    total_bytes: int
+
+    def __str__(self) -> str:
+        done = f"{self.done_bytes / 1e6:,.0f} of {self.total_bytes / 1e6:,.0f} MB done"
+        return f"comparing table {self.number:,} of {self.tables:,}, {self.table} ({done})"
+
+
+async def compare_tables(
+    pair: Pair, sizes_bytes: Mapping[Table, int], show: Callable[[Progress], None]
+) -> dict[Table, Result]:
+    """Compare each table as of some time after this call.
+
+    Raises Failed if one cannot be read, Unreachable, or UnknownOutcome if the replica stays behind.
+    """
+    await catch_up(pair)
+    results, done_bytes, total_bytes = {}, 0, sum(sizes_bytes.values())
+    for number, table in enumerate(sorted(sizes_bytes), 1):
+        show(
+            Progress(
+                table=table,
+                number=number,
+                tables=len(sizes_bytes),
+                done_bytes=done_bytes,
+                total_bytes=total_bytes,
+            )
+        )
+        try:
+            results[table] = await compare_table(pair, table)
+        except Unreachable:
+            raise
+        except (Refused, Failed) as error:
+            raise Failed(f"{table} cannot be compared: {error.message}") from None
+        done_bytes += sizes_bytes[table]
+    return results
+
+
+def not_compared(table: Table, found: Definitions, source: str, replica: str) -> Iterator[str]:
+    """What the comparison of a table left out. `source` and `replica` name the servers."""
+    ours, theirs = found.source, found.replica
+    columns = {
+        f"only {source} stores": [name for name in ours.columns if name not in theirs.columns],
+        f"only {replica} stores": [name for name in theirs.columns if name not in ours.columns],
+        "virtual columns": list(dict.fromkeys((*ours.virtual, *theirs.virtual))),
+    }
+    yield from (f"{table}: {why} {', '.join(names)}" for why, names in columns.items() if names)
+    if ours.condition:
+        yield f"{table}: the rows that its extension supplies"

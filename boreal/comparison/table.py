@@ -1,0 +1,130 @@
+"""Compares one table on a source and on its replica while clients write to it.
+
+Rows are divided into buckets by their key. The two snapshots of a round are moments apart, so a
+bucket differs if one of its rows changed in between. A wrong row makes its bucket differ in every
+round. So a bucket that is equal once is right, and the next round reads only the others.
+
+Buckets that keep differing have wrong rows, or rows that change all the time. To tell which, the
+table's writers are held back until both servers have a snapshot of the same position.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Collection
+from contextlib import AsyncExitStack, suppress
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from boreal.comparison.server import Checksums, Definition, Definitions, Pair, Server, Table
+from boreal.errors import NotNow, Refused, UnknownOutcome, Unreachable
+from boreal.load_aware_timeout import LoadAwareTimeout
+
+_ROUNDS: Final = 8
+_CATCH_UP_S: Final = 90.0
+"""Longer than a reader stays behind before it starts over."""
+_BLOCKED_S: Final = 1.0
+"""How long writers are held back for the replica to catch up."""
+_POLL_S: Final = 0.005
+_DEFINITION: Final = -1
+"""The bucket of the table itself, which differs if the table is missing or has other columns."""
+
+
+class Verdict(Enum):
+    """Whether a table's rows are equal."""
+
+    EQUAL = auto()
+    DIFFERENT = auto()
+    CHANGING = auto()
+    """It stayed locked, or it changed in every round and its writers could not be held back."""
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """The outcome for one table."""
+
+    verdict: Verdict
+    definitions: Definitions | None
+    """Those of the last round; None if a server lacks the table."""
+
+
+async def compare_table(pair: Pair, table: Table) -> Result:
+    """Raises as `Server` and `catch_up` do, except NotNow."""
+    rounds: list[Checksums] = []  # each round's differences, since the definitions last changed
+    definitions = None
+    for number in range(_ROUNDS):
+        with suppress(NotNow):
+            if number:
+                await catch_up(pair)
+            async with AsyncExitStack() as snapshots:
+                is_stuck = len(rounds) > 1 and 2 * len(rounds[-1]) > len(rounds[-2])
+                is_aligned = is_stuck and await _align(pair, table, snapshots)
+                before, (definitions, match) = definitions, await _describe(pair, table)
+                rounds = rounds if definitions == before else []
+                found: Checksums = {} if match else {_DEFINITION: 1}
+                if definitions and match:
+                    found = await _differences(pair, table, definitions, *rounds[-1:])
+            if not found or (is_aligned and rounds):
+                return Result(Verdict.DIFFERENT if found else Verdict.EQUAL, definitions)
+            rounds.append(found)
+    is_constant = len(rounds) == _ROUNDS and set.intersection(*({*x.items()} for x in rounds))
+    return Result(Verdict.DIFFERENT if is_constant else Verdict.CHANGING, definitions)
+
+
+async def catch_up(pair: Pair) -> None:
+    """Wait until the replica has all of the source's commits so far. Raises UnknownOutcome."""
+    timeout, position = LoadAwareTimeout(_CATCH_UP_S), await pair.source.position()
+    while not await pair.has_applied(position):
+        if timeout.is_over():
+            raise UnknownOutcome(f"the replication has not caught up within {_CATCH_UP_S:.0f} s")
+        await asyncio.sleep(_POLL_S)
+
+
+async def _describe(pair: Pair, table: Table) -> tuple[Definitions | None, bool]:
+    """The table's definitions, and whether they match. They do if both have dropped it."""
+    source, replica = await pair.source.describe(table), await pair.replica.describe(table)
+    if source is None or replica is None:
+        return None, source is replica
+    match = source.columns == replica.columns or not pair.same_columns
+    return Definitions(source=source, replica=replica), match
+
+
+async def _align(pair: Pair, table: Table, snapshots: AsyncExitStack) -> bool:
+    """Try to open snapshots in which both servers have the same commits to the table."""
+    with suppress(Refused, Unreachable):  # the comparison goes on without
+        async with AsyncExitStack() as opened:
+            async with pair.source.writes_blocked(table):
+                deadline, position = time.monotonic() + _BLOCKED_S, await pair.source.position()
+                while not await pair.has_applied(position):
+                    if time.monotonic() > deadline:
+                        return False
+                    await asyncio.sleep(_POLL_S)
+                for server in (pair.source, pair.replica):
+                    await opened.enter_async_context(server.snapshot(table))
+            snapshots.push_async_exit(opened.pop_all())
+            return True
+    return False
+
+
+async def _differences(
+    pair: Pair, table: Table, definitions: Definitions, buckets: Collection[int] = ()
+) -> Checksums:
+    """By how much the source's sum exceeds the replica's, for each bucket in which they differ."""
+
+    async def read(server: Server, own: Definition) -> Checksums:
+        return await server.checksums(table, server.checksum_query(definitions, own, buckets))
+
+    # Both sessions must be idle again before an error is raised.
+    ours, theirs = await asyncio.gather(
+        read(pair.source, definitions.source),
+        read(pair.replica, definitions.replica),
+        return_exceptions=True,
+    )
+    if isinstance(ours, BaseException):
+        raise ours
+    if isinstance(theirs, BaseException):
+        raise theirs
+    amounts = {bucket: ours.get(bucket, 0) - theirs.get(bucket, 0) for bucket in {*ours, *theirs}}
+    return {bucket: amount for bucket, amount in amounts.items() if amount}

@@ -1,0 +1,173 @@
+"""A MySQL server's side of the comparison of tables (`boreal.comparison`)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
+from typing import Any, Final
+
+import aiomysql
+import pymysql
+from pymysql.constants import ER
+
+from boreal.comparison.server import BUCKETS, Checksums, Column, Definition, Definitions, Table
+from boreal.engines.mysql.table_checksum import row_hash, row_text
+from boreal.engines.mysql.tokens import TableName
+from boreal.errors import BorealError, Failed, NotNow, Refused, Unreachable
+
+# ruff: noqa: S608 - the queries are composed of constants and quoted names
+
+USERS_TABLES: Final = """information_schema.tables WHERE table_type = 'BASE TABLE'
+    AND table_schema NOT IN ('mysql', 'sys', 'performance_schema')"""
+"""What follows FROM. Tables in `mysql` differ by design: statistics, GTIDs and passwords."""
+LONG_STATEMENTS: Final = """SELECT id FROM information_schema.processlist
+    WHERE command IN ('Query', 'Execute') AND time > 1 AND info IS NOT NULL
+        AND user != 'system user'"""
+"""A FLUSH TABLES that waits for one of these blocks other sessions until it has ended."""
+_SETTINGS: Final = """SET sql_mode = '', autocommit = ON, transaction_isolation = 'REPEATABLE-READ',
+    max_execution_time = 0, wait_timeout = 86400, lock_wait_timeout = 1, time_zone = '+00:00',
+    sql_select_limit = 18446744073709551615, sql_big_selects = ON, completion_type = 'NO_CHAIN',
+    information_schema_stats_expiry = 0"""
+_SIZES: Final = f"SELECT table_schema, table_name, data_length FROM {USERS_TABLES}"
+_COLUMNS: Final = """SELECT column_name, CAST(data_type AS CHAR), extra LIKE '%%STORED GENERATED%%',
+        extra LIKE '%%VIRTUAL GENERATED%%', column_key = 'PRI'
+    FROM information_schema.columns WHERE table_schema = %s AND table_name = %s
+    ORDER BY ordinal_position"""
+_ERRORS: Final[dict[int, type[BorealError]]] = {
+    **dict.fromkeys((ER.LOCK_WAIT_TIMEOUT, ER.LOCK_DEADLOCK, ER.TABLE_DEF_CHANGED), NotNow),
+    **dict.fromkeys((ER.BAD_DB_ERROR, ER.NO_SUCH_TABLE, ER.BAD_FIELD_ERROR), NotNow),
+    **dict.fromkeys((ER.TABLEACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_ERROR), Refused),
+    **dict.fromkeys((ER.DBACCESS_DENIED_ERROR, ER.SPECIFIC_ACCESS_DENIED_ERROR), Refused),
+    ER.QUERY_INTERRUPTED: NotNow,
+}
+_CONNECT_S: Final = 60.0
+_KILL_S: Final = 2.0
+
+
+class QuietCursor(aiomysql.Cursor):  # type: ignore[misc]
+    """Ignores the server's warnings, which aiomysql would fetch and print."""
+
+    async def _show_warnings(self, _connection: object) -> None:
+        return
+
+
+class MysqlServer:
+    """See `boreal.comparison.server.Server`."""
+
+    def __init__(self, user: str, password: str = "", **options: Any) -> None:
+        """`options` are aiomysql's, for the address and TLS."""
+        self._user, self._password, self._options = user, password, options
+        self._connection: aiomysql.Connection | None = None
+        self._was_cancelled = False
+
+    async def tables(self) -> dict[Table, int]:
+        """See `Server`."""
+        return {Table(schema, name): size or 0 for schema, name, size in await self.rows(_SIZES)}
+
+    async def describe(self, table: Table) -> Definition | None:
+        """See `Server`."""
+        if not (listed := await self.rows(_COLUMNS, table)):
+            return None
+        return Definition(
+            columns={
+                name: Column(type=kind, is_generated=bool(is_generated))
+                for name, kind, is_generated, is_virtual, _ in listed
+                if not is_virtual
+            },
+            key=tuple(name for name, *_, is_virtual, is_key in listed if is_key and not is_virtual),
+            relation=TableName(*table).quoted,
+            virtual=tuple(name for name, *_, is_virtual, _ in listed if is_virtual),
+        )
+
+    def checksum_query(
+        self, definitions: Definitions, own: Definition, buckets: Collection[int] = ()
+    ) -> str:
+        """See `Server`."""
+        columns = [(name, own.columns[name].type) for name in definitions.columns]
+        key = [(name, own.columns[name].type) for name in definitions.key] or columns
+        bucket = f"CRC32({row_text(key)}) % {BUCKETS}"
+        chosen = f"WHERE {bucket} IN ({', '.join(map(str, buckets))})" if buckets else ""
+        return f"SELECT {bucket}, SUM({row_hash(columns)}) FROM {own.relation} {chosen} GROUP BY 1"
+
+    async def checksums(self, table: Table, query: str) -> Checksums:  # noqa: ARG002
+        """See `Server`."""
+        try:
+            return {bucket: int(total) for bucket, total in await self.rows(query)}
+        except asyncio.CancelledError:
+            self._was_cancelled = True
+            raise
+
+    async def position(self) -> str:
+        """A GTID set."""
+        return str((await self.rows("SELECT @@global.gtid_executed"))[0][0])
+
+    async def has_executed(self, position: str) -> bool:
+        """`Pair.has_applied`, for a replica with the source's GTIDs."""
+        wait = "SELECT wait_for_executed_gtid_set(%s, 0.2)"
+        return await self.rows(wait, [position]) == [(0,)]
+
+    @asynccontextmanager
+    async def writes_blocked(self, table: Table) -> AsyncIterator[None]:
+        """LOCK TABLES delays nobody while it waits. If steady writes starve it, FLUSH is used."""
+        name = TableName(*table).quoted
+        async with self._second_session() as locker:
+            await locker.rows("SET wait_timeout = 3")  # in case this process is suspended
+            try:
+                await locker.rows(f"LOCK TABLES {name} READ")
+            except Refused:
+                if await locker.rows(LONG_STATEMENTS):
+                    raise
+                await locker.rows(f"FLUSH TABLES {name} WITH READ LOCK")
+            yield
+            await locker.rows("UNLOCK TABLES")  # it fails if the lock was lost
+
+    @asynccontextmanager
+    async def snapshot(self, table: Table) -> AsyncIterator[None]:
+        """It locks the table against DDL."""
+        try:
+            await self.rows("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY")
+            await self.rows(f"SELECT 1 FROM {TableName(*table).quoted} LIMIT 0")
+            yield
+        finally:
+            if self._connection is not None and not self._connection.closed:
+                await self.rows("ROLLBACK")
+
+    async def aclose(self) -> None:
+        """The server would go on with a scan whose client is gone."""
+        if self._connection is None:
+            return
+        with suppress(OSError, pymysql.Error):  # it is closed already
+            await self._connection.ensure_closed()
+        self._connection.close()
+        if self._was_cancelled:
+            with suppress(BorealError, TimeoutError):  # the scan has ended, or the server has
+                async with self._second_session() as killer, asyncio.timeout(_KILL_S):
+                    await killer.rows(f"KILL {self._connection.thread_id()}")
+
+    async def rows(self, sql: str, arguments: Sequence[object] | None = None) -> list[Any]:
+        """Run one statement."""
+        try:
+            self._connection = self._connection or await self._connect()
+            async with self._connection.cursor() as cursor:
+                await cursor.execute(sql, arguments)
+                return list(await cursor.fetchall())
+        except (OSError, pymysql.Error) as error:
+            if self._connection is None or self._connection.closed or isinstance(error, OSError):
+                raise Unreachable(f"no session: {error}") from None
+            raise _ERRORS.get(error.args[0], Failed)(str(error.args[-1])) from None
+
+    def _second_session(self) -> aclosing[MysqlServer]:
+        return aclosing(MysqlServer(self._user, self._password, **self._options))
+
+    async def _connect(self) -> aiomysql.Connection:
+        async with asyncio.timeout(_CONNECT_S):
+            return await aiomysql.connect(
+                user=self._user,
+                password=self._password.encode().decode("latin1"),  # as the driver encodes it
+                charset="utf8mb4",
+                autocommit=True,
+                init_command=_SETTINGS,
+                cursorclass=QuietCursor,
+                **self._options,
+            )

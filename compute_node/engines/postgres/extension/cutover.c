@@ -1,0 +1,69 @@
+/*
+ * What a cluster needs while it follows another one that it is to replace.
+ *
+ * PostgreSQL empties an apply worker's search_path. A function in an index, a check or a generated
+ * column then fails if it names another without its schema. The workers of imports and blue/green
+ * deployments get their database's search_path back. They change each table as its owner, in a
+ * security-restricted operation, so the path gives nobody the subscription owner's rights.
+ *
+ * From the start of a switchover's comparison, only that replication may change green. A read-only
+ * default does not ensure it, so all other commits are refused while the agent's file exists.
+ */
+#include "extension.h"
+
+#include <unistd.h>
+
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "replication/logicalworker.h"
+#include "replication/worker_internal.h"
+#include "storage/ipc.h"
+#include "utils/guc.h"
+#include "utils/memutils.h"
+
+#define BLOCK_FILE "boreal/block_writes" /* in the data directory */
+
+static bool
+applies_for(const char *prefix)
+{
+	return MySubscription && !MySubscription->runasowner &&
+		   strncmp(MySubscription->name, prefix, strlen(prefix)) == 0;
+}
+
+/* A worker's first commit ends InitPostgres, which has applied the database's settings. */
+static void
+restore_search_path(void)
+{
+	static char *path;
+	static bool is_restored;
+
+	if (!path)
+		path = MemoryContextStrdup(TopMemoryContext, GetConfigOption("search_path", false, false));
+	if (!is_restored && (applies_for("boreal_blue_green_") || applies_for("boreal_import_")))
+	{
+		SetConfigOption("search_path", path, PGC_SUSET, PGC_S_OVERRIDE);
+		is_restored = true;
+	}
+}
+
+static void
+on_transaction(XactEvent event, void *unused)
+{
+	(void) unused;
+	if (event != XACT_EVENT_PRE_COMMIT && event != XACT_EVENT_PRE_PREPARE)
+		return;
+	if (IsLogicalWorker())
+		restore_search_path();
+	/* The agent, its subscriptions and autovacuum are superusers. An exit drops temporary tables.
+	 */
+	if (TransactionIdIsValid(GetTopTransactionIdIfAny()) && access(BLOCK_FILE, F_OK) == 0 &&
+		!proc_exit_inprogress && !superuser_arg(GetSessionUserId()))
+		ereport(ERROR, (errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
+						errmsg("cannot write to the green cluster during a switchover")));
+}
+
+void
+init_cutover(void)
+{
+	RegisterXactCallback(on_transaction, NULL);
+}
