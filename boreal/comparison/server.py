@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 BUCKETS: Final = 4096
 
@@ -87,6 +87,9 @@ class Server(Protocol):
 
     async def checksums(self, table: Table, query: str) -> Checksums:
         """The result of a `checksum_query`, in the open snapshot or else in one of its own."""
+
+    async def rows(self, sql: str, database: str | None = None) -> list[Any]:
+        """The result of any query, which on PostgreSQL runs in `database`."""
 
     async def position(self) -> str:
         """A position in the server's log after every commit so far."""

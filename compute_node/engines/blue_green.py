@@ -8,33 +8,29 @@ restore, after a switchover, or of a deployment that was deleted while the write
 from __future__ import annotations
 
 import asyncio
-from abc import ABC, abstractmethod
-from collections.abc import Iterable, Sequence
+from abc import abstractmethod
+from contextlib import aclosing
 from typing import ClassVar, Final, NoReturn
 
-from boreal.errors import BadUsage, BorealError, Failed, MalformedRequest, NotNow
+from boreal.comparison.server import Pair, Server
+from boreal.errors import BorealError, Failed, MalformedRequest, NotNow
+from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.observability import logs
 from boreal.rpc.generated.compute_pb2 import BlueContents, BlueGreenRequest, BlueGreenResponse
+from compute_node.engines.blue_green_comparison import ComparedEngine, Comparison, read_changed
 from compute_node.orders import Orders
 
 NAME: Final = "boreal_blue_green"
 """Of the account with which green logs in at blue, and of all other objects of a deployment."""
-CHECKSUM_BYTES: Final = 8 * 2**20
-"""How much of the tables is compared while writes stall."""
 _RETRY_S: Final = 2.0
-_SHOWN: Final = 5
+_POLL_S: Final = 0.005
+_BEHIND_S: Final = 2.0
+"""After waiting this long for green, its replication is checked for errors."""
 
 _log = logs.Log()
 
 
-def listed(names: Iterable[object]) -> str:
-    """A few of them, for a message."""
-    texts = [str(each) for each in names]
-    more = f" and {len(texts) - _SHOWN} more" if len(texts) > _SHOWN else ""
-    return ", ".join(texts[:_SHOWN]) + more
-
-
-class Deployment(ABC):
+class Deployment(ComparedEngine):
     """Serves Compute.ControlBlueGreen, whose actions describe the abstract methods."""
 
     error: ClassVar[type[Exception]]
@@ -43,20 +39,26 @@ class Deployment(ABC):
     def __init__(self, orders: Orders) -> None:
         self._orders = orders
         self._changing = asyncio.Lock()
+        self._comparison: Comparison | None = None
+        self._behind: LoadAwareTimeout | None = None
         self.drained = asyncio.Event()
         """To be set once no client can commit any more."""
 
     async def run(self) -> NoReturn:
         """Remove what other deployments have left, for as long as this is the writer."""
-        while True:
-            own = self._orders.cluster.blue_green
-            try:
-                await self._remove_others()
-            except (BorealError, OSError, self.error) as error:
-                _log.info("cannot remove a blue/green deployment yet", reason=str(error))
-                await asyncio.sleep(_RETRY_S)
-            else:
-                await self._orders.await_deployment(own.__ne__)
+        try:
+            while True:
+                own = self._orders.cluster.blue_green
+                try:
+                    await self._remove_others()
+                except (BorealError, OSError, self.error) as error:
+                    _log.info("cannot remove a blue/green deployment yet", reason=str(error))
+                    await asyncio.sleep(_RETRY_S)
+                else:
+                    await self._orders.await_deployment(own.__ne__)
+        finally:
+            if self._comparison:
+                await self._comparison.cancel()
 
     async def control(self, request: BlueGreenRequest) -> BlueGreenResponse:
         """Take one step. BadUsage, Failed, NotNow."""
@@ -70,45 +72,96 @@ class Deployment(ABC):
             raise NotNow(str(error).strip()) from error
 
     async def _act(self, request: BlueGreenRequest) -> BlueGreenResponse:
+        response = BlueGreenResponse()
         match request.action:
             case BlueGreenRequest.PUBLISH:
                 await self._remove_others()
                 async with self._changing:
-                    return BlueGreenResponse(password=await self.publish(request.id))
+                    response.password = await self.publish(request.id)
             case BlueGreenRequest.WATCH:
                 return await self.watch()
             case BlueGreenRequest.READ:
-                if request.drained:
-                    await self.drained.wait()
-                return await self.read(final=request.drained)
+                return await self._read(request)
             case BlueGreenRequest.SUBSCRIBE:
                 async with self._changing:
                     await self.subscribe(request)
-                return BlueGreenResponse()
             case BlueGreenRequest.STATUS:
-                return BlueGreenResponse(problem=await self.problem())
-            case BlueGreenRequest.CATCH_UP | BlueGreenRequest.TAKE_OVER:
-                return await self._reach(request)
-        raise MalformedRequest(f"there is no action {request.action} for a blue/green deployment")
+                async with self._changing:
+                    await self._end_comparison()
+                response.problem = await self.problem()
+            case BlueGreenRequest.COMPARE:
+                return await self._compare(request)
+            case BlueGreenRequest.CATCH_UP:
+                await self._catch_up(request.contents)
+            case BlueGreenRequest.TAKE_OVER:
+                response.durable_lsn = await self._take_over(request.contents)
+            case _:
+                raise MalformedRequest(f"a blue/green deployment has no action {request.action}")
+        return response
 
-    async def _reach(self, request: BlueGreenRequest) -> BlueGreenResponse:
-        """CATCH_UP reads the tables too, so that they are cached when writes stall."""
-        contents = request.contents
-        await self.catch_up(contents.position)
+    async def _read(self, request: BlueGreenRequest) -> BlueGreenResponse:
+        if request.drained:
+            await self.drained.wait()
+        response = await self.read(request.contents, final=request.drained)
+        response.contents.switchover = request.contents.switchover
+        async with aclosing(self.own_server()) as blue:
+            response.contents.tables.extend(await read_changed(blue, request.contents.tables))
+        return response
+
+    async def _compare(self, request: BlueGreenRequest) -> BlueGreenResponse:
+        async with self._changing:
+            if not self._comparison or self._comparison.switchover != request.switchover:
+                await self._end_comparison()
+                pair = Pair(
+                    source=await self.blue_server(request.endpoint),
+                    replica=self.own_server(),
+                    has_applied=self._has_applied,
+                    same_columns=False,
+                )
+                self._comparison = Comparison(self, pair, request.switchover)
+            comparison = self._comparison
+        return await comparison.poll()
+
+    async def _end_comparison(self) -> None:
+        comparison, self._comparison, self._behind = self._comparison, None, None
         try:
-            checksums = await self.checksums(contents.tables)
-        except self.error as error:
-            raise Failed(f"green cannot read one of blue's tables: {error}") from error
-        if request.action == request.CATCH_UP:
-            return BlueGreenResponse()
-        pairs = zip(contents.tables, checksums, strict=True)
-        if differing := [table.name for table, own in pairs if own != table.checksum]:
-            raise BadUsage(f"green's rows differ from blue's in {listed(differing)}")
-        return BlueGreenResponse(durable_lsn=await self.take_over(contents))
+            if comparison:
+                await comparison.cancel()
+        finally:
+            self.allow_writes()
+
+    async def _has_applied(self, position: str) -> bool:
+        """`has_applied`, but Failed if the replication is broken."""
+        if await self.has_applied(position):
+            self._behind = None
+            return True
+        self._behind = self._behind or LoadAwareTimeout(_BEHIND_S)
+        if self._behind.is_over():
+            self._behind = None
+            if problem := await self.problem():
+                raise Failed(problem)
+        return False
+
+    async def _catch_up(self, contents: BlueContents) -> None:
+        while not await self._has_applied(contents.position):  # the call has a deadline
+            await asyncio.sleep(_POLL_S)
+        await self.set_counters(contents)
+
+    async def _take_over(self, contents: BlueContents) -> int:
+        async with self._changing:
+            if not self._comparison or self._comparison.switchover != contents.switchover:
+                raise Failed(
+                    "the tables were not compared: green's writer has restarted, or blue's runs an "
+                    "earlier release of Boreal and needs a restart. Repeat the switchover"
+                )
+            await self._catch_up(contents)
+            await self._comparison.check_changed(contents.tables)
+            return await self.take_over(contents)
 
     async def _remove_others(self) -> None:
         async with self._changing:
             if (found := await self.recorded()) not in {"", self._orders.cluster.blue_green}:
+                await self._end_comparison()
                 await self.remove()
                 _log.info("blue/green deployment removed", id=found)
 
@@ -133,8 +186,8 @@ class Deployment(ABC):
         """WATCH."""
 
     @abstractmethod
-    async def read(self, *, final: bool) -> BlueGreenResponse:
-        """READ. The `final` one takes the tables that the one before it has chosen."""
+    async def read(self, compared: BlueContents, *, final: bool) -> BlueGreenResponse:
+        """READ, without the tables' checksums. `compared` is from COMPARE."""
 
     @abstractmethod
     async def subscribe(self, request: BlueGreenRequest) -> None:
@@ -145,13 +198,17 @@ class Deployment(ABC):
         """STATUS."""
 
     @abstractmethod
-    async def catch_up(self, position: str) -> None:
-        """Return once all of blue's changes before that position are applied."""
+    async def blue_server(self, endpoint: str) -> Server:
+        """At green: blue's side of the comparison, with the replication's login."""
 
     @abstractmethod
-    async def checksums(self, tables: Sequence[BlueContents.Table]) -> list[str]:
-        """The result of each table's query."""
+    async def has_applied(self, position: str) -> bool:
+        """Whether all of blue's changes before that position are applied. It may wait briefly."""
+
+    @abstractmethod
+    async def set_counters(self, contents: BlueContents) -> None:
+        """Make green hand out no value of a sequence or AUTO_INCREMENT that blue has used."""
 
     @abstractmethod
     async def take_over(self, contents: BlueContents) -> int:
-        """Set what replication does not carry; return `durable_lsn`."""
+        """The last checks of TAKE_OVER; return `durable_lsn`."""

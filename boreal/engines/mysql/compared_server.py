@@ -67,7 +67,7 @@ class MysqlServer:
 
     async def describe(self, table: Table) -> Definition | None:
         """See `Server`."""
-        if not (listed := await self.rows(_COLUMNS, table)):
+        if not (listed := await self._execute(_COLUMNS, table)):
             return None
         return Definition(
             columns={
@@ -105,7 +105,7 @@ class MysqlServer:
     async def has_executed(self, position: str) -> bool:
         """`Pair.has_applied`, for a replica with the source's GTIDs."""
         wait = "SELECT wait_for_executed_gtid_set(%s, 0.2)"
-        return await self.rows(wait, [position]) == [(0,)]
+        return await self._execute(wait, [position]) == [(0,)]
 
     @asynccontextmanager
     async def writes_blocked(self, table: Table) -> AsyncIterator[None]:
@@ -145,8 +145,11 @@ class MysqlServer:
                 async with self._second_session() as killer, asyncio.timeout(_KILL_S):
                     await killer.rows(f"KILL {self._connection.thread_id()}")
 
-    async def rows(self, sql: str, arguments: Sequence[object] | None = None) -> list[Any]:
+    async def rows(self, sql: str, database: str | None = None) -> list[Any]:  # noqa: ARG002
         """Run one statement."""
+        return await self._execute(sql, None)
+
+    async def _execute(self, sql: str, arguments: Sequence[object] | None) -> list[Any]:
         try:
             self._connection = self._connection or await self._connect()
             async with self._connection.cursor() as cursor:

@@ -114,7 +114,7 @@ class PostgresServer:
 
     async def tables(self) -> dict[Table, int]:
         """A database that cannot be listed has one table, for which `describe` says why."""
-        found = {}
+        found: dict[Table, int] = {}
         # A session in a template would make CREATE DATABASE wait.
         listed = f"{_DATABASES} and not datistemplate" if self._row_versions else _DATABASES
         for (database,) in await self.rows(listed):

@@ -126,9 +126,9 @@ class BlueGreenRequest(_message.Message):
         STATUS: BlueGreenRequest._Action.ValueType  # 5
         """answers with `problem`"""
         CATCH_UP: BlueGreenRequest._Action.ValueType  # 6
-        """reach the position of `contents`"""
+        """reach the position and the counters of `contents`"""
         TAKE_OVER: BlueGreenRequest._Action.ValueType  # 7
-        """As CATCH_UP; then compare the tables of `contents`, and set the counters. Answers with
+        """As CATCH_UP; then compare the tables of `contents`. Answers with
         `durable_lsn`. Failed unless this writer has finished COMPARE for the same `switchover`.
         """
         COMPARE: BlueGreenRequest._Action.ValueType  # 8
@@ -154,9 +154,9 @@ class BlueGreenRequest(_message.Message):
     STATUS: BlueGreenRequest.Action.ValueType  # 5
     """answers with `problem`"""
     CATCH_UP: BlueGreenRequest.Action.ValueType  # 6
-    """reach the position of `contents`"""
+    """reach the position and the counters of `contents`"""
     TAKE_OVER: BlueGreenRequest.Action.ValueType  # 7
-    """As CATCH_UP; then compare the tables of `contents`, and set the counters. Answers with
+    """As CATCH_UP; then compare the tables of `contents`. Answers with
     `durable_lsn`. Failed unless this writer has finished COMPARE for the same `switchover`.
     """
     COMPARE: BlueGreenRequest.Action.ValueType  # 8
@@ -276,7 +276,7 @@ Global___TableComparison: _TypeAlias = TableComparison  # noqa: Y015
 
 @_typing.final
 class BlueContents(_message.Message):
-    """What green must have before it replaces blue. Names are quoted."""
+    """What green must have before it replaces blue. PostgreSQL's names are quoted."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -288,11 +288,17 @@ class BlueContents(_message.Message):
         NAME_FIELD_NUMBER: _builtins.int
         QUERY_FIELD_NUMBER: _builtins.int
         CHECKSUM_FIELD_NUMBER: _builtins.int
+        WRITES_QUERY_FIELD_NUMBER: _builtins.int
+        WRITES_FIELD_NUMBER: _builtins.int
         database: _builtins.str
         name: _builtins.str
         query: _builtins.str
         """for its checksum"""
         checksum: _builtins.str
+        writes_query: _builtins.str
+        """for a value that changes when the table does; empty: unknown"""
+        writes: _builtins.str
+        """that value before the comparison"""
         def __init__(
             self,
             *,
@@ -300,10 +306,12 @@ class BlueContents(_message.Message):
             name: _builtins.str = ...,
             query: _builtins.str = ...,
             checksum: _builtins.str = ...,
+            writes_query: _builtins.str = ...,
+            writes: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["checksum", b"checksum", "database", b"database", "name", b"name", "query", b"query"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["checksum", b"checksum", "database", b"database", "name", b"name", "query", b"query", "writes", b"writes", "writes_query", b"writes_query"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -315,10 +323,13 @@ class BlueContents(_message.Message):
         NAME_FIELD_NUMBER: _builtins.int
         LAST_VALUE_FIELD_NUMBER: _builtins.int
         IS_CALLED_FIELD_NUMBER: _builtins.int
+        AUTO_INCREMENT_FIELD_NUMBER: _builtins.int
         database: _builtins.str
         name: _builtins.str
         last_value: _builtins.int
         is_called: _builtins.bool
+        auto_increment: _builtins.int
+        """instead of those two on MySQL: the next value of a table"""
         def __init__(
             self,
             *,
@@ -326,21 +337,28 @@ class BlueContents(_message.Message):
             name: _builtins.str = ...,
             last_value: _builtins.int = ...,
             is_called: _builtins.bool = ...,
+            auto_increment: _builtins.int = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["database", b"database", "is_called", b"is_called", "last_value", b"last_value", "name", b"name"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["auto_increment", b"auto_increment", "database", b"database", "is_called", b"is_called", "last_value", b"last_value", "name", b"name"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     POSITION_FIELD_NUMBER: _builtins.int
     TABLES_FIELD_NUMBER: _builtins.int
     SEQUENCES_FIELD_NUMBER: _builtins.int
+    SWITCHOVER_FIELD_NUMBER: _builtins.int
+    SCHEMA_VERSION_FIELD_NUMBER: _builtins.int
     position: _builtins.str
     """an LSN, or a GTID set"""
+    switchover: _builtins.int
+    """as in the request for COMPARE"""
+    schema_version: _builtins.str
+    """blue's before the comparison, if its DDL is replicated"""
     @_builtins.property
     def tables(self) -> _containers.RepeatedCompositeFieldContainer[Global___BlueContents.Table]:
-        """the smallest ones"""
+        """Those to which green may apply a change with another result. READ leaves out the unchanged ones."""
 
     @_builtins.property
     def sequences(self) -> _containers.RepeatedCompositeFieldContainer[Global___BlueContents.Sequence]: ...
@@ -350,10 +368,12 @@ class BlueContents(_message.Message):
         position: _builtins.str = ...,
         tables: _abc.Iterable[Global___BlueContents.Table] | None = ...,
         sequences: _abc.Iterable[Global___BlueContents.Sequence] | None = ...,
+        switchover: _builtins.int = ...,
+        schema_version: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["position", b"position", "sequences", b"sequences", "tables", b"tables"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["position", b"position", "schema_version", b"schema_version", "sequences", b"sequences", "switchover", b"switchover", "tables", b"tables"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from boreal.engines.mysql.counters import TABLES, VALUES, opening_queries
+from boreal.engines.mysql.tokens import TableName
 from boreal.errors import Failed
 from boreal_cli.imports.mysql.dump import SYSTEM_SCHEMAS, identifier
 from boreal_cli.imports.mysql.session import Row, Session, SqlFailed
 
 USERS_SCHEMAS = f"NOT IN {SYSTEM_SCHEMAS!r}"
 """A condition on a schema's name."""
-_OPENED_AT_ONCE = 50
 _XA_DENIED = 1401
 _DEFINERS = " UNION ALL ".join(
     f"""SELECT concat({prefix}_schema, '.', {prefix}_name), definer FROM information_schema.{kind}s
@@ -128,16 +129,9 @@ def table_names(session: Session) -> set[Name]:
 
 def counters(session: Session) -> dict[Name, int]:
     """The next AUTO_INCREMENT value of each of the users' tables; 1 if it has none."""
-    question = f"""SELECT table_schema, table_name, ifnull(auto_increment, 1)
-        FROM information_schema.tables
-        WHERE table_type = 'BASE TABLE' AND table_schema {USERS_SCHEMAS}"""  # noqa: S608
-    # For a table that was not opened since the server's start, the value is too low.
-    counted = f"""SELECT table_schema, table_name FROM information_schema.columns
-        WHERE extra LIKE 'auto_increment%' AND table_schema {USERS_SCHEMAS}"""  # noqa: S608
-    reads = [f"SELECT 1 FROM {Name(*row).sql} WHERE 0" for row in session.rows(counted)]  # noqa: S608
-    for at in range(0, len(reads), _OPENED_AT_ONCE):
-        session.rows(" UNION ALL ".join(reads[at : at + _OPENED_AT_ONCE]))
-    return {Name(schema, name): int(value) for schema, name, value in session.rows(question)}
+    for query in opening_queries([TableName(*row) for row in session.rows(TABLES)]):
+        session.rows(query)
+    return {Name(schema, name): int(value) for schema, name, value in session.rows(VALUES)}
 
 
 def definers(session: Session) -> list[Row]:

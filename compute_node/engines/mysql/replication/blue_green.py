@@ -9,17 +9,20 @@ from __future__ import annotations
 import hashlib
 import json
 import secrets
-from collections.abc import Callable, Sequence
+import ssl
+from collections.abc import Callable, Collection
+from contextlib import aclosing
 from typing import Final
 
 import pymysql
 
-from boreal.checksum_budget import split_smallest
-from boreal.engines.mysql import table_checksum
+from boreal.comparison.server import Pair, Server, Table
+from boreal.engines.mysql import counters
 from boreal.engines.mysql.binlog_holds import CREATE_HOLDS, HOLDS
+from boreal.engines.mysql.compared_server import MysqlServer
 from boreal.engines.mysql.privileges import INTERNAL_ACCOUNTS
 from boreal.engines.mysql.tokens import TableName
-from boreal.errors import BadUsage
+from boreal.errors import BadUsage, Failed
 from boreal.rpc.generated.compute_pb2 import (
     BlueContents,
     BlueGreenRequest,
@@ -27,9 +30,13 @@ from boreal.rpc.generated.compute_pb2 import (
     ControlImportRequest,
     ImportSource,
 )
-from compute_node.config import ComputeConfig
-from compute_node.engines.blue_green import CHECKSUM_BYTES, NAME, Deployment, listed
-from compute_node.engines.mysql.replication.import_channel import ImportChannel
+from boreal.rpc.identity import AUTHORITY_FILE
+from compute_node.config import ADMIN, ComputeConfig
+from compute_node.engines.blue_green import NAME, Deployment
+from compute_node.engines.blue_green_comparison import listed
+from compute_node.engines.mysql.replication import exactness, source_password
+from compute_node.engines.mysql.replication.import_channel import SOURCE_TABLE, ImportChannel
+from compute_node.engines.mysql.server.configuration import sql_socket
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.orders import Orders
 
@@ -51,15 +58,14 @@ _UNCARRIED: Final = {
 }
 _RUNNING_EVENTS: Final = """SELECT CONCAT(event_schema, '.', event_name)
     FROM information_schema.events WHERE status = 'ENABLED' AND @@event_scheduler = 'ON'"""
-_SIZES: Final = """SELECT /*+ SET_VAR(information_schema_stats_expiry = 0) */
-    table_schema, table_name, data_length FROM information_schema.tables
-    WHERE table_type = 'BASE TABLE'
-    AND table_schema NOT IN ('mysql', 'sys', 'performance_schema')"""
+_GRANT: Final = f"""GRANT REPLICATION SLAVE, SYSTEM_USER, SELECT, LOCK TABLES, FLUSH_TABLES, PROCESS
+    ON *.* TO {NAME}"""
+_LACKS_GRANT: Final = f"SELECT 1 FROM mysql.user WHERE user = '{NAME}' AND select_priv = 'N'"
+"""As in a deployment that an earlier release has created."""
 _ERRORS: Final = """SELECT last_error_message FROM (
     SELECT last_error_message FROM performance_schema.replication_connection_status UNION
     SELECT last_error_message FROM performance_schema.replication_applier_status_by_worker
     ) errors WHERE last_error_message <> ''"""
-_WAIT: Final = "SELECT WAIT_FOR_EXECUTED_GTID_SET(%s, 1)"
 _PASSWORD_BYTES: Final = 24
 """A replication password has at most 32 characters."""
 
@@ -81,7 +87,8 @@ class MysqlDeployment(Deployment):
         self._config = config
         self._mysqld = mysqld
         self._channel = channel
-        self._compared: list[BlueContents.Table] = []
+        self._executed_before = ""
+        """Green's GTIDs when the comparison began."""
 
     async def recorded(self) -> str:
         """It is an attribute of green's account."""
@@ -122,7 +129,7 @@ class MysqlDeployment(Deployment):
                 await session.execute(hold, (NAME, binlog))
                 await session.execute(f"DROP USER IF EXISTS {NAME}")
                 await session.execute(f"CREATE USER {NAME} ACCOUNT LOCK ATTRIBUTE %s", (record,))
-            await session.execute(f"GRANT REPLICATION SLAVE, SYSTEM_USER ON *.* TO {NAME}")
+            await session.execute(_GRANT)
             await session.execute(
                 f"ALTER USER {NAME} IDENTIFIED BY %s PASSWORD EXPIRE NEVER ACCOUNT UNLOCK",
                 (password,),
@@ -131,6 +138,10 @@ class MysqlDeployment(Deployment):
 
     async def watch(self) -> BlueGreenResponse:
         """MySQL does not know how far green is behind."""
+        if await self._mysqld().session.execute(_LACKS_GRANT):
+            with self._mysqld().own_session() as session:
+                await session.execute(_UNLOGGED)
+                await session.execute(_GRANT)
         record = await self._record()
         for what, fingerprint in (await self._fingerprints()).items():
             if fingerprint != record.get(what):
@@ -139,18 +150,18 @@ class MysqlDeployment(Deployment):
         problem = "commit or roll back the prepared XA transactions" if prepared else ""
         return BlueGreenResponse(problem=problem)
 
-    async def read(self, *, final: bool) -> BlueGreenResponse:
+    async def read(self, compared: BlueContents, *, final: bool) -> BlueGreenResponse:  # noqa: ARG002
         """The position is the set of executed GTIDs."""
         response = await self.watch()
-        if not final:
-            self._compared = await self._smallest_tables()
-        contents = response.contents
-        contents.tables.extend(self._compared)
-        for table, checksum in zip(
-            contents.tables, await self.checksums(contents.tables), strict=True
-        ):
-            table.checksum = checksum
-        contents.position = await self._executed()
+        async with aclosing(self.own_server()) as blue:
+            if await self.schema_version(blue) != compared.schema_version:
+                raise Failed(
+                    "blue has run DDL or changed its writer since the comparison of the tables "
+                    "began. Repeat the switchover"
+                )
+            for (database, name), value in (await _counters(blue)).items():
+                response.contents.sequences.add(database=database, name=name, auto_increment=value)
+        response.contents.position = await self._executed()
         return response
 
     async def _fingerprints(self) -> dict[str, str]:
@@ -160,17 +171,6 @@ class MysqlDeployment(Deployment):
             rows = sorted(repr(row) for result in results for row in result)
             found[what] = hashlib.sha256("".join(rows).encode()).hexdigest()
         return found
-
-    async def _smallest_tables(self) -> list[BlueContents.Table]:
-        with self._mysqld().own_session() as session:
-            rows = await session.execute(_SIZES)
-            sizes = {TableName(database, name): size or 0 for database, name, size in rows}
-            tables = []
-            for table in split_smallest(sizes, CHECKSUM_BYTES)[0]:
-                columns = await session.execute(table_checksum.COLUMNS, table)
-                query = table_checksum.checksum_query(table, ((x[0], x[1]) for x in columns))
-                tables.append(BlueContents.Table(name=table.quoted, query=query))
-            return tables
 
     # --- green -----------------------------------------------------------------------------------
 
@@ -195,21 +195,69 @@ class MysqlDeployment(Deployment):
         errors = await self._mysqld().session.execute(_ERRORS)
         return f"replication fails: {errors[0][0]}" if errors else ""
 
-    async def catch_up(self, position: str) -> None:
-        """In short waits, so that none outlasts a cancelled call for long."""
-        with self._mysqld().own_session() as session:
-            while await session.execute(_WAIT, (position,)) != [(0,)]:
-                continue
+    def own_server(self) -> MysqlServer:
+        """See `ComparedEngine`."""
+        return MysqlServer(ADMIN, unix_socket=str(sql_socket(self._config)))
 
-    async def checksums(self, tables: Sequence[BlueContents.Table]) -> list[str]:
+    async def blue_server(self, endpoint: str) -> MysqlServer:
+        """The channel keeps the password."""
+        stored = f"SELECT server_uuid, password FROM mysql.{SOURCE_TABLE}"
+        ((uuid, sealed),) = await self._mysqld().session.execute(stored)
+        password = source_password.decrypt(sealed, self._config.master_password, uuid)
+        host, _, port = endpoint.rpartition(":")
+        tls = None
+        if self._config.tls_dir is not None:
+            tls = ssl.create_default_context(cafile=self._config.tls_dir / AUTHORITY_FILE)
+            tls.check_hostname = False  # only the fleet's authority is trusted
+        return MysqlServer(NAME, password, host=host, port=int(port), ssl=tls)
+
+    async def block_writes(self) -> None:
+        """The channel blocks them already. `take_over` checks that none got through."""
+        self._executed_before = await self._executed()
+
+    def allow_writes(self) -> None:
+        """They stay blocked as long as the channel runs."""
+
+    async def schema_version(self, blue: Server) -> str:
+        """See `exactness`."""
+        return await exactness.schema_version(blue)
+
+    async def inexact_tables(self, pair: Pair, tables: Collection[Table]) -> dict[Table, str]:
+        """See `exactness`."""
+        return await exactness.inexact_tables(pair, tables)
+
+    async def has_applied(self, position: str) -> bool:
         """See `Deployment`."""
-        with self._mysqld().own_session() as session:
-            await session.execute("SET lock_wait_timeout = 5")
-            return [str(await session.execute(table.query)) for table in tables]
+        return await self._is_subset(position, await self._executed())
 
-    async def take_over(self, contents: BlueContents) -> int:  # noqa: ARG002
-        """Nothing is left to do: rows carry AUTO_INCREMENT, and applied commits are durable."""
+    async def set_counters(self, contents: BlueContents) -> None:
+        """An insert that fails, is ignored or is rolled back uses values that no binlog has."""
+        if not contents.sequences:
+            return
+        async with aclosing(self.own_server()) as green:
+            own = await _counters(green)
+        blues = {TableName(x.database, x.name): x.auto_increment for x in contents.sequences}
+        behind = {table: value for table, value in blues.items() if own.get(table, value) < value}
+        if not behind:
+            return
+        with self._mysqld().own_session() as session:
+            try:
+                await session.execute(f"{_UNLOGGED}, GLOBAL super_read_only = OFF")
+                for table, value in behind.items():
+                    await session.execute(f"ALTER TABLE {table.quoted} AUTO_INCREMENT = {value}")
+            finally:
+                await session.execute("SET GLOBAL super_read_only = ON")
+
+    async def take_over(self, contents: BlueContents) -> int:
+        """Applied commits are durable."""
+        known = ",".join(filter(None, (self._executed_before, contents.position)))
+        if not await self._is_subset(await self._executed(), known):
+            raise Failed("green was written to during the switchover. Stop that, and repeat it")
         return 0
+
+    async def _is_subset(self, gtids: str, of: str) -> bool:
+        query = "SELECT GTID_SUBSET(%s, %s)"
+        return await self._mysqld().session.execute(query, (gtids, of)) == [(1,)]
 
     async def _executed(self) -> str:
         ((executed,),) = await self._mysqld().session.execute("SELECT @@global.gtid_executed")
@@ -218,3 +266,11 @@ class MysqlDeployment(Deployment):
     async def _record(self) -> dict[str, str]:
         rows = await self._mysqld().session.execute(_RECORD)
         return dict(json.loads(rows[0][0])) if rows and rows[0][0] else {}
+
+
+async def _counters(server: Server) -> dict[TableName, int]:
+    tables = [TableName(*row) for row in await server.rows(counters.TABLES)]
+    for query in counters.opening_queries(tables):
+        await server.rows(query)
+    values = {TableName(*row[:2]): int(row[2]) for row in await server.rows(counters.VALUES)}
+    return {table: values[table] for table in tables if table in values}

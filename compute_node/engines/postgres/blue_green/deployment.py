@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping
+from contextlib import aclosing
 from dataclasses import asdict, dataclass, field
 from itertools import groupby
 from pathlib import Path
@@ -15,16 +16,19 @@ import psycopg
 from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
-from boreal.checksum_budget import split_smallest
-from boreal.engines.postgres import relations, table_checksum
-from boreal.errors import BadUsage, NotNow
+from boreal.comparison.server import Pair, Server, Table
+from boreal.engines.postgres.compared_server import PostgresServer, connector
+from boreal.errors import BadUsage, Failed, NotNow
 from boreal.rpc.generated.compute_pb2 import BlueContents, BlueGreenRequest, BlueGreenResponse
 from boreal.types import format_lsn
 from compute_node.config import ADMIN
-from compute_node.engines.blue_green import CHECKSUM_BYTES, NAME, Deployment, listed
-from compute_node.engines.postgres.blue_green import limits
+from compute_node.engines.blue_green import NAME, Deployment
+from compute_node.engines.blue_green_comparison import listed
+from compute_node.engines.postgres.blue_green import exactness, limits, search_path, sequences
+from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server import catalog, master_password, unlogged
 from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
+from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
 from compute_node.engines.postgres.server.server import make_durable
 from compute_node.orders import Orders
 
@@ -32,6 +36,7 @@ from compute_node.orders import Orders
 
 _RECORD: Final = "boreal.blue_green"
 _POLL_S: Final = 0.005
+_TIMEOUTS: Final = {"connect_timeout": 60, "keepalives_idle": 30, "keepalives_interval": 5}
 _LOCK_TIMEOUT: Final = "set lock_timeout = '5s'"
 _OURS: Final = f"starts_with({{}}::text, '{NAME}')".format
 _GUARD: Final = f"""
@@ -41,6 +46,9 @@ security definer set search_path = pg_catalog, pg_temp as $$
 declare
   keyless regclass;
 begin
+  if tg_tag in ('CREATE FUNCTION', 'ALTER FUNCTION') then
+    return;
+  end if;
   for keyless in
     select r.oid from pg_publication p join pg_publication_rel on prpubid = p.oid
     join pg_class r on r.oid = prrelid where pubname = '{NAME}' and not {limits.HAS_IDENTITY}
@@ -50,8 +58,9 @@ begin
 end $$;
 create event trigger {NAME} on ddl_command_end execute function {NAME}.guard();
 alter event trigger {NAME} enable always"""
-"""A table that loses its key leaves the publication in the same transaction, so writes go on."""
-_UNPUBLISHED: Final = f"""select name from {limits.TABLES} and r.oid not in (
+"""A table that loses its key leaves the publication in the same transaction, so writes go on.
+The comparison creates a function for each scan, which must not cost a pass over all tables."""
+_UNPUBLISHED: Final = f"""select name from {limits.PUBLISHED} and r.oid not in (
   select prrelid from pg_publication_rel join pg_publication p on p.oid = prpubid
   where pubname = '{NAME}')"""
 _OPEN: Final = "select count(*) from pg_database where datallowconn and datconnlimit <> -2"
@@ -61,12 +70,19 @@ _LAG: Final = f"""select count(*), coalesce(max(pg_current_wal_lsn() - confirmed
 _ROOM: Final = """select least(current_setting('max_logical_replication_workers')::int,
   current_setting('max_worker_processes')::int - 2, current_setting('max_wal_senders')::int - 1,
   current_setting('max_replication_slots')::int - 1)"""
-_COMMITTING: Final = f"""select from pg_stat_activity
-  where backend_type = 'client backend' and usename <> '{ADMIN}' and backend_xid is not null"""
+_END_CLIENTS: Final = f"""select pg_terminate_backend(pid) from pg_stat_activity
+  where backend_type = 'client backend' and usename <> '{ADMIN}'"""
+_END_WRITERS: Final = f"""select from pg_stat_activity where case
+  when usename <> '{ADMIN}' and backend_xid is not null
+  then not pg_terminate_backend(pid, 5000) end"""
+"""It returns a row for each one that has not ended."""
+_BLOCK_FILE: Final = f"{AGENT_DIRECTORY}/block_writes"
+"""See `extension/cutover.c`."""
+_GRANT: Final = f"alter role {NAME} bypassrls; grant pg_read_all_data, pg_write_all_data to {NAME}"
+"""For the comparison. LOCK TABLE needs a privilege to write."""
 _WORKERS: Final = f"""from pg_stat_subscription w join pg_stat_subscription_stats using (subid)
   join pg_subscription s on s.oid = subid join pg_database d on d.oid = subdbid
   where {_OURS("s.subname")}"""
-_SIZES: Final = f"select name, {relations.STORED_COLUMNS}, pg_table_size(oid) from {limits.TABLES}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,7 +105,6 @@ class PostgresDeployment(Deployment):
         super().__init__(orders)
         self._server = server
         self._pgdata = pgdata
-        self._compared: list[BlueContents.Table] = []
         self._apply_errors: dict[str, int] = {}
 
     async def recorded(self) -> str:
@@ -123,7 +138,11 @@ class PostgresDeployment(Deployment):
             async with self._server.connect(database) as connection:
                 found = await _complaints(connection, limits.UNSUPPORTED)
                 reasons += (f"in database {database}, {each}" for each in found)
-                with_tables += bool(await _rows(connection, f"select from {limits.TABLES} limit 1"))
+                with_tables += bool(
+                    await _rows(connection, f"select from {limits.PUBLISHED} limit 1")
+                )
+            async with aclosing(self.own_server()) as server:
+                reasons += await search_path.complaints(server, database)
         ((room,),) = await _rows(session, _ROOM)
         if with_tables > room:
             reasons.append(
@@ -150,12 +169,15 @@ class PostgresDeployment(Deployment):
         await self.check()
         session = await self._server.session()
         await self._store(_Record(id=deployment))
-        await _run(session, f"create role {NAME} login replication")
+        await _run(session, f"create role {NAME} login replication; {_GRANT}")
         slots = {}
         for database in await catalog.open_databases(session):
             async with self._server.connect(database) as connection:
                 if slot := await _publish(connection):
                     slots[database] = slot
+        if not slots:  # green keeps blue's login in a subscription
+            async with self._server.connect(DATABASE) as connection:
+                slots[DATABASE] = await _publish(connection, even_if_empty=True)
         fingerprints = await self._fingerprints(with_rows=True)
         for database in await catalog.open_databases(session):
             async with self._server.connect(database) as connection:
@@ -168,6 +190,7 @@ class PostgresDeployment(Deployment):
 
     async def watch(self) -> BlueGreenResponse:
         """It scans no large objects or materialized views, which `read` does."""
+        await self._grant()
         return await self._watch(with_rows=False)
 
     async def _watch(self, *, with_rows: bool) -> BlueGreenResponse:
@@ -182,30 +205,19 @@ class PostgresDeployment(Deployment):
         problem = "; ".join(await self._blockers())
         return BlueGreenResponse(lag_bytes=max(int(lag_bytes), 0), problem=problem)
 
-    async def read(self, *, final: bool) -> BlueGreenResponse:
+    async def read(self, compared: BlueContents, *, final: bool) -> BlueGreenResponse:
         """The position is after the last commit of a client."""
         session = await self._server.session()
-        while final and await _rows(session, _COMMITTING):  # they have been told to end
+        # The statistics have all writes of a session only once it has ended.
+        ending = _END_CLIENTS if compared.tables else f"{_END_CLIENTS} and backend_xid is not null"
+        while final and await _rows(session, ending):
             await asyncio.sleep(_POLL_S)
         position = format_lsn(await make_durable(session))
         response = await self._watch(with_rows=True)
-        if not final:
-            self._compared = await self._smallest_tables()
-        contents = response.contents
-        contents.position = position
-        contents.tables.extend(self._compared)
-        for table, checksum in zip(
-            contents.tables, await self.checksums(contents.tables), strict=True
-        ):
-            table.checksum = checksum
-        for database in await catalog.open_databases(session):
-            async with self._server.connect(database) as connection:
-                names = [name for (name,) in await _rows(connection, relations.SEQUENCE_NAMES)]
-                for query in relations.sequence_queries(names, _literal):
-                    for name, value, called in await _rows(connection, query):
-                        contents.sequences.add(
-                            database=database, name=name, last_value=value, is_called=called
-                        )
+        response.contents.position = position
+        async with aclosing(self.own_server()) as server:
+            for database in await catalog.open_databases(session):
+                response.contents.sequences.extend(await sequences.read(server, database))
         return response
 
     async def _blockers(self) -> list[str]:
@@ -213,8 +225,12 @@ class PostgresDeployment(Deployment):
         reasons = await _complaints(session, limits.BLOCKERS)
         if await _rows(session, _OPEN) != [(len(await catalog.open_databases(session)),)]:
             reasons.append("rename the databases whose names are not UTF-8")
+        # The files spare most clusters a session in each database.
         if (await asyncio.to_thread(unlogged.find, self._pgdata)).has_content:
-            reasons.append("unlogged tables are not replicated: truncate them, or SET LOGGED")
+            for database in await catalog.open_databases(session):
+                text = f"truncate the unlogged tables in database {database}, or SET LOGGED"
+                async with self._server.connect(database) as connection:
+                    reasons += await _complaints(connection, {limits.FILLED_UNLOGGED: text})
         return reasons
 
     async def _fingerprints(self, *, with_rows: bool) -> dict[str, str]:
@@ -231,18 +247,6 @@ class PostgresDeployment(Deployment):
                 for what, query in queries.items():
                     found[f"{what} in database {database}"] = await _value(connection, query)
         return found
-
-    async def _smallest_tables(self) -> list[BlueContents.Table]:
-        sizes = {}
-        for database in (await self._record()).slots:
-            async with self._server.connect(database) as connection:
-                for name, columns, size_bytes in await _rows(connection, _SIZES):
-                    query = table_checksum.checksum_query(columns, f"from only {name}")
-                    sizes[database, name, query] = size_bytes or 0
-        return [
-            BlueContents.Table(database=database, name=name, query=query)
-            for database, name, query in sorted(split_smallest(sizes, CHECKSUM_BYTES)[0])
-        ]
 
     # --- green -----------------------------------------------------------------------------------
 
@@ -275,32 +279,64 @@ class PostgresDeployment(Deployment):
         ]
         return f"replication fails in {listed(failing)}; green's log says why" if failing else ""
 
-    async def catch_up(self, position: str) -> None:
+    def own_server(self) -> PostgresServer:
+        """See `ComparedEngine`."""
+        return PostgresServer(self._server.connect, scan_as=NAME)
+
+    async def blue_server(self, endpoint: str) -> PostgresServer:  # noqa: ARG002
+        """Every subscription has the same address and password."""
+        query = f"select subconninfo from pg_subscription where {_OURS('subname')} limit 1"
+        if not (found := await _rows(await self._server.session(), query)):
+            raise BadUsage("green has no subscription to blue")
+        return PostgresServer(connector(found[0][0], client_encoding="UTF8", **_TIMEOUTS))
+
+    async def block_writes(self) -> None:
+        """A transaction that has written may be past the extension's check, so it is ended."""
+        await self._grant()
+        self.allow_writes()  # PostgreSQL owns the directory, so do not follow a symlink
+        (self._pgdata / _BLOCK_FILE).touch(exist_ok=False)
+        async with self._server.connect(DATABASE) as connection:
+            while await _rows(connection, _END_WRITERS):
+                await asyncio.sleep(_POLL_S)
+            text = "commit or roll back green's prepared transactions"
+            if found := await _complaints(connection, {"select gid from pg_prepared_xacts": text}):
+                raise Failed(found[0])
+
+    def allow_writes(self) -> None:
+        """See `ComparedEngine`."""
+        (self._pgdata / _BLOCK_FILE).unlink(missing_ok=True)
+
+    async def schema_version(self, blue: Server) -> str:  # noqa: ARG002
+        """None is needed: any DDL on blue ends the deployment."""
+        return ""
+
+    async def inexact_tables(self, pair: Pair, tables: Collection[Table]) -> dict[Table, str]:
+        """See `exactness`."""
+        return await exactness.inexact_tables(pair, tables)
+
+    async def has_applied(self, position: str) -> bool:
         """A worker notes a keepalive's position after it has applied all that came before."""
-        session, slots = await self._server.session(), (await self._record()).slots
-        reached = f"select count(*) {_WORKERS} and latest_end_lsn >= {_literal(position)}"
-        while await _rows(session, reached) != [(len(slots),)]:
-            await asyncio.sleep(_POLL_S)
+        behind = f"select {_WORKERS} and (latest_end_lsn >= {_literal(position)}) is not true"
+        return not await _rows(await self._server.session(), behind)
 
-    async def checksums(self, tables: Sequence[BlueContents.Table]) -> list[str]:
-        """The tables are in the order of their databases."""
-        found = []
-        settings = (f"set {name} = '{value}'" for name, value in table_checksum.SETTINGS.items())
-        prepare = "; ".join((*settings, _LOCK_TIMEOUT))
-        for database, its in groupby(tables, key=lambda table: table.database):
-            async with self._server.connect(database) as connection:
-                await _run(connection, prepare)
-                found += [str(await _rows(connection, table.query)) for table in its]
-        return found
-
-    async def take_over(self, contents: BlueContents) -> int:
-        """Set the sequences."""
+    async def set_counters(self, contents: BlueContents) -> None:
+        """Give the sequences blue's states."""
         for database, its in groupby(contents.sequences, key=lambda each: each.database):
-            states = [(each.name, each.last_value, each.is_called) for each in its]
             async with self._server.connect(database) as connection:
-                columns = [list(each) for each in zip(*states, strict=True)]
-                await connection.execute(relations.SET_SEQUENCES, columns)
+                await connection.execute(_LOCK_TIMEOUT)
+                await sequences.restore(connection, list(its))
+
+    async def take_over(self, contents: BlueContents) -> int:  # noqa: ARG002
+        """The subscriptions' commits did not wait for storage."""
         return await make_durable(await self._server.session())
+
+    async def _grant(self) -> None:
+        """Complete the role of a deployment that an earlier release has created."""
+        session = await self._server.session()
+        if await _rows(
+            session, f"select from pg_roles where rolname = '{NAME}' and not rolbypassrls"
+        ):
+            await _run(session, _GRANT)
 
     async def _record(self) -> _Record:
         text = await catalog.recorded(await self._server.session(), _RECORD)
@@ -311,21 +347,20 @@ class PostgresDeployment(Deployment):
         await catalog.record(await self._server.session(), _RECORD, text)
 
 
-async def _publish(connection: Connection) -> str:
-    """Publish all tables of the database; return the name for its slot, or none without tables."""
-    names = [
-        f"only {name}" for (name,) in await _rows(connection, f"select name from {limits.TABLES}")
-    ]
-    if not names:
-        return ""
+async def _publish(connection: Connection, *, even_if_empty: bool = False) -> str:
+    """Publish the database's tables; return the name for its slot, or none without tables."""
     here = "select oid, datname::text from pg_database where datname = current_database()"
     ((oid, database),) = await _rows(connection, here)
     await connection.execute(_LOCK_TIMEOUT)
-    await _run(connection, f"create publication {NAME} for table {', '.join(names)}; {_GUARD}")
     closed = f"select where not has_database_privilege('{NAME}', {oid}::oid, 'connect')"
     if await _rows(connection, closed):
         grant = sql.SQL("grant connect on database {} to {}")
         await connection.execute(grant.format(sql.Identifier(database), sql.Identifier(NAME)))
+    names = await _rows(connection, f"select 'only ' || name from {limits.PUBLISHED}")
+    if not names and not even_if_empty:
+        return ""
+    tables = f"for table {', '.join(name for (name,) in names)}" if names else ""
+    await _run(connection, f"create publication {NAME} {tables}; {_GUARD}")
     return f"{NAME}_{oid}"
 
 

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from typing import Final
 
-from boreal.engines.postgres.relations import HAS_KEY, RELATIONS
+from boreal.engines.postgres.relations import HAS_KEY, RELATIONS, USER_SCHEMA
 from compute_node.config import ADMIN
 from compute_node.engines.blue_green import NAME
 from compute_node.engines.postgres.server.conversion_sql import FIRST_USER_OID
 
 # ruff: noqa: S608 - the queries are composed of constants
 
-TABLES: Final = f"({RELATIONS}) r where relkind = 'r' and relpersistence = 'p'"
-"""What follows FROM."""
+ALL_RELATIONS: Final = f"""(select c.*, format('%I.%I', nspname, relname) as name
+  from pg_class c join pg_namespace n on n.oid = relnamespace where {USER_SCHEMA}) r"""
+"""What follows FROM. It includes all relations of extensions."""
+_TABLES: Final = f"({RELATIONS}) r where relkind = 'r' and relpersistence = 'p'"
 _INCOMPARABLE: Final = """with recursive parts (type) as (
     select t.oid from pg_type t where typrelid = r.oid
     union select part from parts join pg_type t on t.oid = type, lateral (
@@ -28,15 +30,21 @@ _INCOMPARABLE: Final = """with recursive parts (type) as (
 HAS_IDENTITY: Final = f"""({HAS_KEY} or relreplident = 'f' and not exists ({_INCOMPARABLE})
   and not exists (select from pg_attribute where attrelid = r.oid and attgenerated <> ''))"""
 """Without a replica identity, UPDATE and DELETE of a published table fail."""
+PUBLISHED: Final = (
+    f"{ALL_RELATIONS} where relkind = 'r' and relpersistence = 'p' and {HAS_IDENTITY}"
+)
+"""An extension's table without an identity is not replicated. A switchover fails if it differs."""
+FILLED_UNLOGGED: Final = f"""select name from {ALL_RELATIONS}
+  where case when relkind = 'r' and relpersistence = 'u' then pg_relation_size(oid) > 0 end"""
 
 UNSUPPORTED: Final = {
-    f"select name from {TABLES} and not {HAS_IDENTITY}": (
+    f"select name from {_TABLES} and not {HAS_IDENTITY}": (
         "give these tables a primary key, or REPLICA IDENTITY FULL if their columns can be compared"
     ),
-    f"select name from {TABLES} and relforcerowsecurity": (
+    f"select name from {_TABLES} and relforcerowsecurity": (
         "logical replication cannot write to tables with FORCE ROW LEVEL SECURITY"
     ),
-    f"""select name from {TABLES} and exists (
+    f"""select name from {_TABLES} and exists (
       select from pg_trigger where tgrelid = r.oid and tgenabled in ('A', 'R'))""": (
         "ALWAYS or REPLICA triggers would fire again on green, for these tables"
     ),
@@ -120,7 +128,8 @@ MATERIALIZED_VIEWS: Final = (
 SHARED: Final = {
     "a role or its password": fingerprint(
         versions_of("pg_authid", f"rolname <> '{NAME}'"),
-        *map(versions_of, ("pg_auth_members", "pg_parameter_acl")),
+        versions_of("pg_auth_members", f"member is distinct from to_regrole('{NAME}')"),
+        versions_of("pg_parameter_acl"),
     ),
     "a database, or the settings of a database or role": fingerprint(
         versions_of("pg_database"),

@@ -1,0 +1,88 @@
+"""Finds the tables to which green may apply a change of blue's with another result.
+
+The rules name what is known to be exact. Any other table is compared again while writes stall.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final, NamedTuple
+
+from boreal.comparison.server import Pair, Server, Table
+from boreal.engines.postgres.compared_server import literal
+from compute_node.engines.blue_green import NAME
+from compute_node.engines.postgres.blue_green.limits import ALL_RELATIONS
+from compute_node.engines.postgres.server.conversion_sql import FIRST_USER_OID
+
+# ruff: noqa: S608 - the queries are composed of constants and quoted names
+
+_PUBLISHED: Final = f"""select prrelid from pg_publication_rel
+  join pg_publication p on p.oid = prpubid where pubname = '{NAME}'"""
+_SUBSCRIBED: Final = f"""select srrelid from pg_subscription_rel join pg_subscription s
+  on s.oid = srsubid where starts_with(subname, '{NAME}') and srsubstate = 'r'"""
+_COLUMNS: Final = """from pg_attribute
+  left join pg_attrdef d on (adrelid, adnum) = (attrelid, attnum) and attgenerated = 's'
+  where attrelid = r.oid and attnum > 0 and not attisdropped"""
+_SHAPES: Final = f"""select name, oid in ({{replicated}}),
+  array(select attname::text from pg_index join pg_attribute on attrelid = indrelid
+    and attnum = any (indkey[:indnkeyatts - 1]) where indrelid = r.oid
+    and case relreplident when 'i' then indisreplident else indisprimary end order by 1),
+  array(select concat_ws(' ', current_setting('server_version_num')::int / 10000, attname,
+    format_type(atttypid, atttypmod), attcollation::regcollation, pg_get_expr(adbin, adrelid))
+    {_COLUMNS}),
+  exists (select {_COLUMNS} and d.oid is not null),
+  exists (select {_COLUMNS} and (adbin::text ~ 'COERCEVIAIO|XMLEXPR' or exists (
+    select from pg_depend where (classid, objid) = ('pg_attrdef'::regclass, d.oid)
+    and refclassid <> 'pg_class'::regclass and refobjid >= {FIRST_USER_OID})))
+  from {ALL_RELATIONS} where relkind = 'r'"""
+_FIRING: Final = "select from pg_trigger where tgenabled in ('A', 'R') limit 1"
+_WRITES: Final = """select concat_ws(' ', pg_postmaster_start_time(), pg_relation_filenode(t),
+  (select stats_reset from pg_stat_database where datname = current_database()),
+  case when not current_setting('track_counts')::bool then clock_timestamp() end, {counts})
+  from to_regclass({name}) t"""
+_UPDATES: Final = "pg_stat_get_tuples_updated(t), pg_stat_get_tuples_deleted(t)"
+_ALL_WRITES: Final = f"pg_stat_get_tuples_inserted(t), {_UPDATES}"
+
+
+class _Shape(NamedTuple):
+    """A row of `_SHAPES`, without the table's name."""
+
+    is_replicated: bool
+    key: list[str]
+    columns: list[str]
+    """The definition of each, with the major version that evaluates it."""
+    generates: bool
+    may_use_settings: bool
+    """A generated column uses something that is not built in, or a value's text."""
+
+
+async def inexact_tables(pair: Pair, tables: Collection[Table]) -> dict[Table, str]:
+    """See `ComparedEngine.inexact_tables`.
+
+    Materialized views and large objects are exact, since a change on blue ends the deployment.
+    """
+    found: dict[Table, str] = {}
+    for database in sorted({table.database for table in tables}):
+        if await pair.replica.rows(_FIRING, database):  # a trigger can write to any table
+            found |= {table: "" for table in tables if table.database == database}
+            continue
+        greens = await _shapes(pair.replica, database, _SUBSCRIBED)
+        for table, blue in (await _shapes(pair.source, database, _PUBLISHED)).items():
+            if table in tables and (counts := _inexact_writes(blue, greens.get(table))):
+                found[table] = _WRITES.format(counts=counts, name=literal(table.name))
+    return found
+
+
+def _inexact_writes(blue: _Shape, green: _Shape | None) -> str:
+    """The counters of those writes that may have another result on green."""
+    if not (green and blue.is_replicated and green.is_replicated):
+        return _ALL_WRITES
+    if blue.generates and (blue.may_use_settings or not {*blue.columns} <= {*green.columns}):
+        return _ALL_WRITES
+    # Without the same key, green may change a row that merely compares equal, as 1.0 and 1.00 do.
+    return "" if blue.key and blue.key == green.key else _UPDATES
+
+
+async def _shapes(server: Server, database: str, replicated: str) -> dict[Table, _Shape]:
+    rows = await server.rows(_SHAPES.format(replicated=replicated), database)
+    return {Table(database, name): _Shape(*shape) for name, *shape in rows}

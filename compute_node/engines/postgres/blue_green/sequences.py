@@ -1,0 +1,47 @@
+"""Carries the states of sequences from blue to green, which logical replication does not."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import psycopg
+
+from boreal.comparison.server import Server
+from boreal.engines.postgres.compared_server import literal
+from boreal.engines.postgres.relations import SET_SEQUENCES, sequence_queries
+from boreal.errors import Failed
+from boreal.rpc.generated.compute_pb2 import BlueContents
+from compute_node.engines.postgres.blue_green.limits import ALL_RELATIONS
+from compute_node.engines.postgres.server.admin_session import Connection
+
+# ruff: noqa: S608 - the queries are composed of constants
+
+_NAMES: Final = f"select name from {ALL_RELATIONS} where relkind = 'S'"
+_RESTARTS: Final = f"""select format('alter sequence %s restart %s', name, nextval(oid))
+  from {ALL_RELATIONS} where relkind = 'S' and relpersistence = 'u'"""
+"""An unlogged sequence starts from its init fork after the switchover. RESTART rewrites that."""
+
+
+async def read(blue: Server, database: str) -> list[BlueContents.Sequence]:
+    """The states of all sequences in the database."""
+    names = [name for (name,) in await blue.rows(_NAMES, database)]
+    return [
+        BlueContents.Sequence(database=database, name=name, last_value=value, is_called=is_called)
+        for query in sequence_queries(names, literal)
+        for name, value, is_called in await blue.rows(query, database)
+    ]
+
+
+async def restore(green: Connection, sequences: Sequence[BlueContents.Sequence]) -> None:
+    """Give these states to the sequences of one database. Failed if green's cannot take them."""
+    states = [(each.name, each.last_value, each.is_called) for each in sequences]
+    try:
+        await green.execute(SET_SEQUENCES, [list(each) for each in zip(*states, strict=True)])
+        for (restart,) in await (await green.execute(_RESTARTS.encode())).fetchall():
+            await green.execute(str(restart).encode())
+    except (psycopg.DataError, psycopg.ProgrammingError) as error:
+        raise Failed(
+            f"green cannot continue one of blue's sequences: {error.diag.message_primary}. Give "
+            "it the name and the range that it has on blue"
+        ) from None
