@@ -18,6 +18,7 @@ from aws_api.rds.resources import Instance, Inventory
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.rpc.edge import calling
+from boreal.tasks import TaskGroup
 
 _FIRST_RETRY_S: Final = 0.1
 _LONGEST_RETRY_S: Final = 2.0
@@ -45,7 +46,7 @@ async def for_each_agent(context: RdsContext, what: str, wanted: Wanted, work: W
     It is cancelled when the instance ends or its settings change. `what` names it in the log.
     """
     tasks: dict[_Target, asyncio.Task[NoReturn]] = {}
-    async with asyncio.TaskGroup() as group:
+    async with TaskGroup() as group:
         while True:
             seen = context.watched
             targets = _targets(seen, wanted) if seen else {}

@@ -25,6 +25,7 @@ from boreal.quorum import epoch_of
 from boreal.regions import RPO_SETTING, parse_rpo
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
+from boreal.tasks import TaskGroup, task_group
 from boreal.types import VolumeId
 from compute_node.aws_tunnel import AwsTunnelService
 from compute_node.build_switch import BuildSwitch
@@ -51,7 +52,6 @@ from compute_node.status import base_status
 from compute_node.storage.bundle_choice import BundleChoice
 from compute_node.storage.group_client import members_of
 from compute_node.storage.volume_client import VolumeClient
-from compute_node.tasks import task_group
 from compute_node.usage import UsageMeter
 
 _log = logs.Log()
@@ -134,7 +134,7 @@ class Agent:
     async def run(self) -> None:
         """Serve until `request_stop`."""
         await self.engine.kill_orphans()
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             heartbeats = group.create_task(self._heartbeats.run(), name="heartbeats")
             supervisor = group.create_task(self._supervise(), name="supervisor")
             scaler = group.create_task(self.scaler.run(), name="scaler")

@@ -12,6 +12,7 @@ from boreal.errors import BadUsage, BorealError
 from boreal.observability import logs
 from boreal.rpc.edge import FAILOVER_KEEPALIVE, await_reconnection, calling, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
+from boreal.tasks import TaskGroup
 from boreal.waiting import until_beat_s
 
 _INTERVAL_S = 0.6
@@ -82,7 +83,7 @@ class Heartbeats:
 
     async def _report_on(self, channel: aio.Channel) -> NoReturn:
         control = control_pb2_grpc.ControlStub(channel)
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             while True:
                 self._report_due.clear()
                 request, pause_s = self._source.next_heartbeat(), self._every_s

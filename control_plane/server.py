@@ -36,6 +36,7 @@ from boreal.rpc.health import add_health
 from boreal.rpc.identity import Identity
 from boreal.settings_store import FILE as SETTINGS
 from boreal.settings_store import SettingsStore
+from boreal.tasks import TaskGroup
 from boreal.types import VolumeId
 from control_plane.catalog.capacity import with_option
 from control_plane.catalog.service import CatalogService
@@ -231,7 +232,7 @@ async def _serve_catalog(
         )
         return ClusterService(coordinator, changes, SettingsStore(store, kept(SETTINGS)))
 
-    async with asyncio.TaskGroup() as tasks:
+    async with TaskGroup() as tasks:
         engine = config.engine or POSTGRES
         catalog = Catalog(
             directory,

@@ -17,6 +17,7 @@ from boreal.files import allow_open_files
 from boreal.observability import logs
 from boreal.rpc import delimited
 from boreal.rpc.generated.proxy_pb2 import FromProxy, TokenAnswer, TokenQuestion, ToProxy
+from boreal.tasks import TaskGroup
 from db_proxy.proxy import Proxy
 
 _REPORT_S: Final = 1.0
@@ -36,7 +37,7 @@ class _Parent:
         if (first := await delimited.read(self._reader, ToProxy)) is None:
             return
         proxy = Proxy(first.config.engine, self._ask)
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             running = tasks.create_task(proxy.run()), tasks.create_task(self._keep_reporting(proxy))
             message: ToProxy | None = first
             while message:

@@ -23,6 +23,7 @@ from boreal.rpc.generated.proxy_pb2 import (
     ProxyReport,
     ProxyTarget,
 )
+from boreal.tasks import TaskGroup
 from db_proxy.connection import Destination, Key, RawSocket, Server
 from db_proxy.credentials import Ask, Credentials
 from db_proxy.endpoint import Endpoint, Shared
@@ -251,7 +252,7 @@ class Proxy:
         """Enforce the timeouts. When it is cancelled, every connection is closed."""
         shared = self._shared
         try:
-            async with asyncio.TaskGroup() as tasks:
+            async with TaskGroup() as tasks:
                 tasks.create_task(self._keep_checking_health())
                 while True:
                     await asyncio.sleep(_TICK_S)

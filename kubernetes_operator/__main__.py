@@ -17,6 +17,7 @@ from boreal.names import ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.rpc.options import identity_options, take_identity
+from boreal.tasks import TaskGroup
 from kubernetes_operator.lost_nodes import replace_lost_pods
 from kubernetes_operator.reconciler import Reconciler
 
@@ -33,7 +34,7 @@ async def serve(
     async with (
         served(host, port, list, about={"component": "operator", "name": "operator"}),
         connect(place) as control,
-        asyncio.TaskGroup() as group,
+        TaskGroup() as group,
     ):
         _log.info("operator started", namespace=namespace.name, replace_after_s=replace_after_s)
         tasks = [group.create_task(Reconciler(control, namespace).run())]

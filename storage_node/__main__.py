@@ -24,6 +24,7 @@ from boreal.rpc.generated import storage_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from boreal.takeover import allow_takeover
+from boreal.tasks import TaskGroup, first_of
 from boreal.types import NodeName
 from storage_node.backpressure import Backpressure
 from storage_node.config import (
@@ -105,7 +106,7 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
             about={"component": "storage", "name": config.name, "zone": config.zone},
             ready=ready,
         )
-        async with metrics, asyncio.TaskGroup() as tasks:
+        async with metrics, TaskGroup() as tasks:
             heartbeat = Heartbeat(
                 config,
                 own_id,
@@ -130,7 +131,7 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
             for job in jobs:
                 job.cancel()
     except ExceptionGroup as errors:
-        if isinstance(refusal := _first(errors), BadUsage):  # the control plane's
+        if isinstance(refusal := first_of(errors), BadUsage):  # the control plane's
             raise refusal from None
         raise
     finally:
@@ -138,11 +139,6 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
         await stop_server(server, _GRACE_SECONDS)
         volumes.close()
     _log.info("storage node stopped")
-
-
-def _first(errors: BaseException) -> BaseException:
-    """The first error in nested exception groups."""
-    return _first(errors.exceptions[0]) if isinstance(errors, BaseExceptionGroup) else errors
 
 
 def run(

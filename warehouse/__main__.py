@@ -26,6 +26,7 @@ from boreal.rpc.generated.warehouse_pb2_grpc import add_IntegrationsServicer_to_
 from boreal.rpc.generated.warehouse_query_pb2_grpc import add_QueriesServicer_to_server
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
+from boreal.tasks import TaskGroup
 from warehouse.connectors import EngineConnectors
 from warehouse.data_dir import owned
 from warehouse.query.limits import Limits, limit_options
@@ -87,7 +88,7 @@ async def serve(config: Config, namespaces: Namespaces) -> None:
         lambda: integration_metrics(supervisor.statuses(with_tables=False)),
         about={"component": WAREHOUSE, "name": WAREHOUSE},
     )
-    async with open_channel(config.control) as channel, metrics, asyncio.TaskGroup() as group:
+    async with open_channel(config.control) as channel, metrics, TaskGroup() as group:
         replication = group.create_task(supervisor.run(CatalogClient(channel)))
         await server.start()
         try:

@@ -24,6 +24,7 @@ from boreal.observability import logs
 from boreal.rpc.generated import metrics_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterState
 from boreal.rpc.generated.metrics_pb2 import MetricsReading, ReadMetricsRequest
+from boreal.tasks import TaskGroup
 from boreal.wall_clock import SettledClock
 
 PERIOD_S: Final = 10
@@ -65,7 +66,7 @@ class Collector:
         """Collect until cancelled."""
         saved = await self._store.checkpoints()
         self._ledgers = {name: Ledger(**body) for name, body in saved.items()}
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             group.create_task(for_each_agent(self._context, "metrics", _settings, self._read))
             group.create_task(self._write())
 

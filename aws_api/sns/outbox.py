@@ -21,6 +21,7 @@ from aws_api.sns.model import SQS, Status, Subscription, Topic
 from aws_api.sqlite_file import SqliteFile
 from boreal.errors import NotNow, Unreachable
 from boreal.observability import logs
+from boreal.tasks import TaskGroup
 
 _TIMEOUT_S: Final = 15.0
 _DISK_RETRY_S: Final = 1.0
@@ -111,7 +112,7 @@ class Outbox:
             trust_env=False,
             auto_decompress=False,
         )
-        async with session, asyncio.TaskGroup() as group:
+        async with session, TaskGroup() as group:
             while True:
                 self._changed.clear()
                 for name in await self._file.run(queues.waiting):

@@ -21,6 +21,7 @@ from boreal.errors import BorealError, Refused
 from boreal.observability import logs
 from boreal.rpc.generated.aws_tunnel_pb2 import TunnelBytes
 from boreal.rpc.generated.aws_tunnel_pb2_grpc import AwsTunnelStub
+from boreal.tasks import TaskGroup
 
 _INSUFFICIENT_PRIVILEGE: Final = "42501"
 _INVALID_PARAMETER_VALUE: Final = "22023"
@@ -36,14 +37,14 @@ async def serve(context: RdsContext) -> NoReturn:
     def wanted(instance: Instance) -> bool:
         return instance.cluster.engine.catalog_name == POSTGRES
 
-    async with asyncio.TaskGroup() as sessions:
+    async with TaskGroup() as sessions:
         await for_each_agent(context, "serving aws_s3", wanted, _Calls(context, sessions).accept)
 
 
 class _Calls:
     """Each call has its own task and channel, so that it outlasts a late heartbeat of its agent."""
 
-    def __init__(self, context: RdsContext, sessions: asyncio.TaskGroup) -> None:
+    def __init__(self, context: RdsContext, sessions: TaskGroup) -> None:
         self._context = context
         self._sessions = sessions
         self._exports = asyncio.Semaphore(_CONCURRENT_EXPORTS)

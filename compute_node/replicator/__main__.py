@@ -32,6 +32,7 @@ from boreal.rpc.generated import (
 )
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
+from boreal.tasks import task_group
 from compute_node.replicator.backups import Backups
 from compute_node.replicator.config import ARCHIVE_TIMEOUT_S, ReplicatorConfig
 from compute_node.replicator.context import Context
@@ -41,7 +42,6 @@ from compute_node.replicator.metrics import replicator_metrics
 from compute_node.replicator.region_port import RegionPort
 from compute_node.replicator.replicator import Replicator
 from compute_node.replicator.service import ReplicatorService
-from compute_node.tasks import task_group
 
 _ANY_HOST = "0.0.0.0"  # noqa: S104
 _FLUSH_S = 7.0

@@ -23,13 +23,13 @@ from boreal.errors import (
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import BackupState, ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupReport, BackupTask
+from boreal.tasks import TaskGroup, cause_of
 from boreal.types import Lsn
 from compute_node.replicator.context import Context
 from compute_node.replicator.history_check import has_wal
 from compute_node.replicator.uploads import Uploads, now_us
 from compute_node.replicator.volume_backup import VolumeBackup
 from compute_node.replicator.volume_source import VolumeSource
-from compute_node.tasks import cause_of
 
 _BUSY_POLL_S: Final = 3.0
 _IDLE_POLL_S: Final = 15.0
@@ -133,14 +133,14 @@ class BackupJob:
     async def run(self) -> NoReturn:
         """Work until cancelled."""
         try:
-            async with asyncio.TaskGroup() as group:
+            async with TaskGroup() as group:
                 await self._run_rounds(group)
         finally:
             self._next_round.set()
             for volume in list(self._open):
                 await self._close(volume)
 
-    async def _run_rounds(self, group: asyncio.TaskGroup) -> NoReturn:
+    async def _run_rounds(self, group: TaskGroup) -> NoReturn:
         timeout_s, flush_at = self._context.config.archive_timeout_s, 0.0
         while True:
             began, woken, before = time.monotonic(), self._wake.is_set(), self._durable()
@@ -174,7 +174,7 @@ class BackupJob:
             return _PAUSED_TIMEOUTS * self._context.config.archive_timeout_s
         return min(flush_at - time.monotonic(), _BUSY_POLL_S if busy else _IDLE_POLL_S)
 
-    async def _round(self, group: asyncio.TaskGroup, *, flush: bool) -> None:
+    async def _round(self, group: TaskGroup, *, flush: bool) -> None:
         task = self.task
         if not task.volumes:
             raise NotNow(f"{task.spec.name} has no volume yet")
@@ -205,7 +205,7 @@ class BackupJob:
             self._want_listing()
 
     async def _archive(
-        self, group: asyncio.TaskGroup, writer: BackupWriter, task: BackupTask, *, flush: bool
+        self, group: TaskGroup, writer: BackupWriter, task: BackupTask, *, flush: bool
     ) -> None:
         for volume in self._open.keys() - {each.volume_id for each in task.volumes}:
             await self._close(volume)
@@ -229,9 +229,7 @@ class BackupJob:
         if not self._open:
             await end_backup(self._context.access.own, task.spec.uid, now_us(), dropped=True)
 
-    async def _archive_rest(
-        self, group: asyncio.TaskGroup, writer: BackupWriter, volume: str
-    ) -> None:
+    async def _archive_rest(self, group: TaskGroup, writer: BackupWriter, volume: str) -> None:
         """Finish a volume that has no writer any more, if it was backed up at all."""
         if volume in self._finished:
             return
@@ -243,7 +241,7 @@ class BackupJob:
         self._finished.add(volume)
 
     async def _archive_snapshot(
-        self, group: asyncio.TaskGroup, writer: BackupWriter, task: BackupTask
+        self, group: TaskGroup, writer: BackupWriter, task: BackupTask
     ) -> None:
         """Name the snapshot's point in its source's backup, or else archive its own volume."""
         spec, own = task.spec, task.volumes[-1]
@@ -299,9 +297,7 @@ class BackupJob:
         until_us = partial(self._context.written_until_us, volume)
         return VolumeSource(await stack.enter_async_context(client), written_until_us=until_us)
 
-    async def _backup(
-        self, group: asyncio.TaskGroup, writer: BackupWriter, volume: str
-    ) -> VolumeBackup:
+    async def _backup(self, group: TaskGroup, writer: BackupWriter, volume: str) -> VolumeBackup:
         if volume not in self._open:
             stack = AsyncExitStack()
             backup = VolumeBackup(volume, await self._source(stack, volume), writer, self._uploads)

@@ -23,10 +23,10 @@ from boreal.rpc.generated.replicator_pb2 import (
     BackupReport,
     BackupTask,
 )
+from boreal.tasks import TaskGroup, cause_of
 from compute_node.replicator.backup_job import BackupJob
 from compute_node.replicator.context import Context
 from compute_node.replicator.uploads import Uploads, now_us
-from compute_node.tasks import cause_of
 
 RETENTION_EVERY_S: Final = 3600.0
 _RETRY_S: Final = 10.0
@@ -65,7 +65,7 @@ class Backups:
         self.retention_error = ""
         """Why the last pass over the archive failed; empty if it did not."""
 
-    def assign(self, group: asyncio.TaskGroup, tasks: Iterable[BackupTask]) -> None:
+    def assign(self, group: TaskGroup, tasks: Iterable[BackupTask]) -> None:
         """Start a job in `group` for each new task, and cancel those without one."""
         wanted = {task.spec.uid: task for task in tasks}
         for uid, task in list(wanted.items()):

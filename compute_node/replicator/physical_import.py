@@ -17,6 +17,7 @@ from boreal.errors import BorealError, Failed, Internal, NotNow, Unreachable
 from boreal.names import IMPORT_INTERRUPTED, IMPORT_NEEDS_SOURCE
 from boreal.rpc.edge import calling, volume_ref
 from boreal.rpc.generated import control_pb2
+from boreal.tasks import TaskGroup
 from boreal.threads import in_thread
 from boreal.types import Lsn, format_lsn, record_end_before, wal_segment_start
 from compute_node.engines import engine_named
@@ -38,7 +39,7 @@ async def fill(job: ReplicaJob) -> None:
     engine = job.task.spec.engine or POSTGRES
     async with (
         job.context.replica(job.task.spec, job.task.volume_id) as replica,
-        asyncio.TaskGroup() as group,
+        TaskGroup() as group,
     ):
         physical_import = _Import(job, replica, engine)
         group.create_task(physical_import.watch_storage())
@@ -56,7 +57,7 @@ class _Import:
         self._source_error = ""
         self._scratch = job.context.config.data_dir / "imports" / job.context.incarnation
 
-    async def copy(self, group: asyncio.TaskGroup) -> None:
+    async def copy(self, group: TaskGroup) -> None:
         """Take the base backup, start to follow in `group`, and report the volume."""
         await in_thread(self._prepare_scratch)
         self._job.progress("checkpoint")

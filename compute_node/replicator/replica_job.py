@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 
 from boreal.observability import logs
 from boreal.rpc.generated import catalog_pb2, replicator_pb2
+from boreal.tasks import cause_of
 from compute_node.replicator.context import Context
-from compute_node.tasks import cause_of
 
 _FIRST_RETRY_S = 0.5
 _MAX_RETRY_S = 10.0

@@ -10,6 +10,7 @@ from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.rpc.edge import calling, own_identity
 from boreal.rpc.generated import control_pb2, replicator_pb2
+from boreal.tasks import TaskGroup
 from compute_node.replicator import sources
 from compute_node.replicator.backups import Backups
 from compute_node.replicator.context import Context
@@ -44,7 +45,7 @@ class Replicator:
 
     async def run(self) -> NoReturn:
         """Send heartbeats and run the jobs, until cancelled."""
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             group.create_task(self.backups.maintain(), name="retention")
             while True:
                 response = await self._report_until_news()
@@ -63,7 +64,7 @@ class Replicator:
                 await asyncio.sleep(0 if is_urgent else _PAUSE_S if self._heard else _RETRY_S)
 
     def _assign_replicas(
-        self, group: asyncio.TaskGroup, response: control_pb2.ReplicatorHeartbeatResponse
+        self, group: TaskGroup, response: control_pb2.ReplicatorHeartbeatResponse
     ) -> None:
         tasks = {task.volume_id: task for task in response.replicas}
         for volume in self.replicas.keys() - tasks.keys():

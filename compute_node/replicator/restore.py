@@ -16,13 +16,13 @@ from boreal.errors import BadUsage
 from boreal.observability import logs
 from boreal.rpc.edge import fork_from_wire
 from boreal.rpc.generated import catalog_pb2, control_pb2
+from boreal.tasks import Stopwatch, task_group
 from boreal.types import BlockNumber, Lsn, format_lsn
 from compute_node.replicator import fill_steps
 from compute_node.replicator.replica_job import ReplicaJob
 from compute_node.replicator.replica_volume import ReplicaVolume
 from compute_node.storage.client import manifest_from_wire
 from compute_node.storage.page_import import PageRun
-from compute_node.tasks import Stopwatch, task_group
 
 BUNDLE_SPACING_BYTES: Final = 256 * 1024 * 1024
 """Only the last bundle is needed to start. The others let the nodes delete WAL on the way."""

@@ -15,11 +15,11 @@ from typing import Final
 from boreal.archive.writer import BackupWriter
 from boreal.errors import BelowLogStart, BorealError, NoBundle
 from boreal.observability import logs
+from boreal.tasks import cause_of, task_group
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, format_lsn, record_end_before, wal_segment_start
 from compute_node.replicator.history_check import has_wal
 from compute_node.replicator.uploads import Uploads, now_us
 from compute_node.replicator.volume_source import Reading, VolumeSource
-from compute_node.tasks import cause_of, task_group
 
 _BUNDLE_BYTES: Final = 64 * 1024 * 1024
 """The WAL between two archived bundles under load, which a restored cluster replays at most."""

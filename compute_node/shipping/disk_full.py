@@ -13,6 +13,7 @@ from typing import Final, NoReturn, Protocol
 
 from boreal.errors import BorealError, StaleEpoch
 from boreal.observability import logs
+from boreal.tasks import TaskGroup
 from boreal.types import KEPT_BUNDLES, Lsn, format_lsn
 from compute_node.shipping.bundle_scheduler import BundleScheduler
 from compute_node.shipping.shipper import Shipper
@@ -81,7 +82,7 @@ class DiskFullHandler:
         self._shipper.watch_disks(self._publish)
         try:
             self._publish()
-            async with asyncio.TaskGroup() as tasks:
+            async with TaskGroup() as tasks:
                 tasks.create_task(self._keep_interrupting())
                 while True:
                     await self._full.wait()

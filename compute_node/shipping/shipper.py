@@ -23,6 +23,7 @@ from boreal.observability import logs
 from boreal.observability.histogram import Durations, Sizes
 from boreal.quorum import SIX_WAY, DurabilityTracker, Lineage, RecoveryPlan, epoch_of, lease
 from boreal.rpc.generated import control_pb2
+from boreal.tasks import TaskGroup
 from boreal.types import Lsn, NodeName, VolumeId
 from boreal.waiting import until_beat_s
 from compute_node.shipping.commit_latency import CommitLatency
@@ -102,7 +103,7 @@ class Shipper:
         )
         self._timing = timing
         self._links: dict[NodeName, StorageLink] = {}
-        self._group: asyncio.TaskGroup | None = None
+        self._group: TaskGroup | None = None
         self._tasks: dict[NodeName, asyncio.Task[None]] = {}
         self._departed_bytes = 0
         """WAL bytes sent to former members."""
@@ -133,7 +134,7 @@ class Shipper:
     async def run(self) -> NoReturn:
         """Run the links until cancelled. Raises StaleEpoch when a newer writer owns the volume."""
         try:
-            async with asyncio.TaskGroup() as group:
+            async with TaskGroup() as group:
                 self._group = group
                 for link in self._links.values():
                     self._start(link)

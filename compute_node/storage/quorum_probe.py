@@ -15,6 +15,7 @@ from boreal.errors import Internal
 from boreal.frames import frame
 from boreal.quorum import SIX_WAY
 from boreal.rpc import framed_streams
+from boreal.tasks import TaskGroup
 from boreal.waiting import until_beat_s
 from compute_node.storage.volume_client import VolumeClient
 
@@ -71,7 +72,7 @@ class QuorumProbe:
     async def run(self) -> NoReturn:
         """Probe until cancelled."""
         self._reached_at = [monotonic()] * SIX_WAY.copies
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             for index in range(SIX_WAY.copies):
                 group.create_task(self._probe(index), name="quorum probe")
         raise Internal("the quorum probe ended unexpectedly")

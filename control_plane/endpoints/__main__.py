@@ -24,6 +24,7 @@ from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from boreal.takeover import allow_takeover
+from boreal.tasks import TaskGroup
 from control_plane.endpoints.clone_endpoints import CatalogWatcher, ClusterEndpoints
 from control_plane.endpoints.listeners import Addresses, open_listeners
 from control_plane.endpoints.router import Limits, Router
@@ -59,7 +60,7 @@ async def serve(
             ready=lambda: router.routed,
         )
         with open_listeners(at, cluster, instances_at_both_ports=True) as listeners:
-            async with metrics, _health(at.host, health_port, router), asyncio.TaskGroup() as tasks:
+            async with metrics, _health(at.host, health_port, router), TaskGroup() as tasks:
                 watching = tasks.create_task(catalog.run())
                 _log.info("endpoints serve", host=at.host, writer=at.port, reader=at.reader_port)
                 await cluster.run(listeners)

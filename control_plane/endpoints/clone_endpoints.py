@@ -22,6 +22,7 @@ from boreal.names import INSTANCE_NAMES
 from boreal.observability import logs
 from boreal.observability.metrics import by_cluster
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, CustomEndpoint
+from boreal.tasks import TaskGroup
 from control_plane.endpoints.auto_pause import AutoPause
 from control_plane.endpoints.listeners import Addresses, Listener, open_listeners
 from control_plane.endpoints.load_balancing import Selection
@@ -87,7 +88,7 @@ class ClusterEndpoints:
         """Serve until the router is stopped."""
         router = self.router
         routing = watch_routing(self._channel, self.name, router.set_routing, router.routing_stale)
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             helpers = [tasks.create_task(routing), tasks.create_task(self._auto_pause.run())]
             await router.run(listeners)
             for task in helpers:
@@ -129,7 +130,7 @@ class CatalogWatcher:
     async def run(self) -> NoReturn:
         """Follow the catalog until cancelled."""
         catalog = CatalogClient(self._channel)
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             while True:
                 try:
                     async with aclosing(catalog.watch(self._query)) as listings:
@@ -139,7 +140,7 @@ class CatalogWatcher:
                     _log.debug("cannot watch the catalog", why=error.message)
                 await asyncio.sleep(_RETRY_S)
 
-    async def _apply(self, entries: Sequence[CatalogEntry], tasks: asyncio.TaskGroup) -> None:
+    async def _apply(self, entries: Sequence[CatalogEntry], tasks: TaskGroup) -> None:
         wanted = {}
         for entry in entries:
             spec, placement = entry.spec, entry.state.placement

@@ -12,6 +12,7 @@ from enum import Enum
 from boreal.observability import logs
 from boreal.observability.histogram import Durations
 from boreal.rpc.generated.catalog_pb2 import Membership
+from boreal.tasks import TaskGroup
 from control_plane.endpoints.global_writer import GlobalWriter
 from control_plane.endpoints.handover import Offer, Outcome
 from control_plane.endpoints.hangups import Hangups
@@ -191,7 +192,7 @@ class Router:
         """Serve until `stop` is called and every pending connection is dealt with."""
         self._hangups.open()
         try:
-            async with asyncio.TaskGroup() as tasks:
+            async with TaskGroup() as tasks:
                 accepting = [
                     tasks.create_task(self._accept(listener, tasks)) for listener in listeners
                 ]
@@ -203,7 +204,7 @@ class Router:
             self._hangups.close()
             await self._global.close()
 
-    async def _accept(self, listener: Listener, tasks: asyncio.TaskGroup) -> None:
+    async def _accept(self, listener: Listener, tasks: TaskGroup) -> None:
         while True:
             try:
                 client, _ = await asyncio.get_running_loop().sock_accept(listener.sock)

@@ -11,6 +11,7 @@ import grpc
 
 from boreal.rpc.generated import etcd_pb2, etcd_pb2_grpc
 from boreal.rpc.identity import PEER_NAME, Identity
+from boreal.tasks import TaskGroup
 from control_plane.ha.etcd import EtcdAddress
 
 _RETRY_S: Final = 0.3
@@ -44,7 +45,7 @@ async def wait_for_change(
         await asyncio.sleep(_REWATCH_S if failed < set(address.members) else _RETRY_S)
 
     failed: set[str] = set()
-    async with asyncio.TaskGroup() as group:
+    async with TaskGroup() as group:
         watching = {group.create_task(watch(member)) for member in address.members}
         _, pending = await asyncio.wait(watching, return_when=asyncio.FIRST_COMPLETED)
         for task in pending:

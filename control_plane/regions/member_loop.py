@@ -12,6 +12,7 @@ from boreal.errors import BadUsage, BorealError
 from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import RestoreState
+from boreal.tasks import TaskGroup
 from control_plane.catalog.service import CatalogService
 from control_plane.catalog.store import Entry, new_uid
 from control_plane.change_signal import ChangeSignal
@@ -40,7 +41,7 @@ async def run_all(
 ) -> NoReturn:
     """Run a loop for each cluster that is not alone, until cancelled."""
     running: dict[Entry, asyncio.Task[None]] = {}
-    async with asyncio.TaskGroup() as tasks:
+    async with TaskGroup() as tasks:
         while True:
             running = {entry: task for entry, task in running.items() if not task.done()}
             for entry in catalog.catalog:
@@ -73,7 +74,7 @@ class MemberLoop:
     async def run(self) -> None:
         """Work until the cluster is alone or dropped."""
         changed = self._entry.service.changed
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             confirming = tasks.create_task(self._confirm_role())
             while _has_work(self._entry):
                 count = changed.count
@@ -141,7 +142,7 @@ class MemberLoop:
             self._member.commit(Step(replace(membership, snapshot_uid=uid)))
             self._catalog.add_snapshot(self._entry, name, uid, membership.end_lsn)
 
-    def _follow_peers(self, tasks: asyncio.TaskGroup) -> None:
+    def _follow_peers(self, tasks: TaskGroup) -> None:
         """One exchange for each other member, so that a silent one delays no other."""
         member = self._member
         listed = member.record.members if member.membership.is_member else ()

@@ -35,6 +35,7 @@ from boreal.kubernetes_api import (
 )
 from boreal.names import DEFAULT_TIER, FIRST, MAX_INSTANCES
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
+from boreal.tasks import TaskGroup
 from control_plane.runtime import Runtime
 from control_plane.runtime import kubernetes_objects as build
 from control_plane.runtime.kubernetes_readiness import withdraw_silent_endpoints
@@ -204,7 +205,7 @@ class KubernetesRuntime(Runtime):
             await self._write(self._namespace.set_condition(pod, condition))
             await self._list()
 
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             tasks.create_task(self._follow_manifests(changed))
             tasks.create_task(withdraw_silent_endpoints(last_listed_pods, set_condition))
 

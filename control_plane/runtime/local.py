@@ -41,6 +41,7 @@ from boreal.names import CLUSTER_QUOTA, ENDPOINTS, FIRST, REPLICATOR, WAREHOUSE
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec, Placement
 from boreal.rpc.via import detoured
+from boreal.tasks import TaskGroup
 from boreal.waiting import wait_until
 from control_plane.runtime import Runtime
 from control_plane.runtime.local_builds import LocalBuilds
@@ -170,7 +171,7 @@ class LocalRuntime(Runtime):
 
     async def supervise(self, changed: Callable[[str], None]) -> None:  # noqa: ARG002
         """Restart processes that died, and keep all logs bounded."""
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             tasks.create_task(self._supervisor.run())
             while True:
                 await asyncio.to_thread(rotate_logs, self._fleet)

@@ -22,6 +22,7 @@ from boreal.local.environment import store_variables_of
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.observability import logs
 from boreal.syscalls import pidfd_open
+from boreal.tasks import TaskGroup
 
 _POLL_S: Final = 1.0
 """How soon a process that a command started is found. The kernel reports the end of a known one."""
@@ -82,7 +83,7 @@ class Supervisor:
     async def run(self) -> NoReturn:
         """Work until cancelled."""
         try:
-            async with asyncio.TaskGroup() as starts:
+            async with TaskGroup() as starts:
                 while True:
                     self._news.clear()
                     watched = [each for group in self._watched.values() for each in group.values()]

@@ -23,6 +23,7 @@ from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR
 from boreal.rpc.delay import forward
+from boreal.tasks import TaskGroup
 from lab.faults.network_rules import NetworkRules, is_cut, lag_s
 
 _POLL_S: Final = 0.02
@@ -108,7 +109,7 @@ async def relay(
         await cache.await_path(*there)
         far_reader, far_writer = await asyncio.open_connection(*address)
         writers.append(far_writer)
-        async with asyncio.TaskGroup() as ways:
+        async with TaskGroup() as ways:
             for way, ends in ((there, (reader, far_writer)), (back, (far_reader, writer))):
                 rules = partial(cache.lag_s, *way), partial(cache.await_path, *way)
                 ways.create_task(forward(*ends, *rules))

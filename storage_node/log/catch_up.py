@@ -17,6 +17,7 @@ from itertools import count
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.quorum import Lineage, SegmentState
+from boreal.tasks import TaskGroup
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, NodeName, VolumeId
 from storage_node.log.membership import Membership
 from storage_node.log.peers import Peers, states_of
@@ -206,7 +207,7 @@ class CatchUp:
             volume: segments[volume] for volume, each in urgencies.items() if each >= _BATCH_URGENCY
         }
         positions = await self._poll(due)
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             for volume in positions:
                 self._watches[volume].checked_at = now
                 segment, found = due[volume], states_of(positions[volume])

@@ -16,6 +16,7 @@ from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 from boreal.rpc.edge import FAILOVER_KEEPALIVE, await_reconnection, calling, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc, fleet_pb2
+from boreal.tasks import TaskGroup
 from boreal.types import VolumeId
 from storage_node.catalog_copy import CatalogCopy
 from storage_node.config import StorageConfig
@@ -77,7 +78,7 @@ class Heartbeat:
 
     async def _beat_on(self, channel: aio.Channel) -> NoReturn:
         control = control_pb2_grpc.ControlStub(channel)
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             tasks.create_task(self._catalog.run(channel))
             tasks.create_task(self._disk.run())
             while True:

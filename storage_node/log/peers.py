@@ -28,6 +28,7 @@ from boreal.rpc.edge import (
 )
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.rpc.generated.common_pb2 import VolumeRef
+from boreal.tasks import TaskGroup
 from boreal.types import Epoch, Lsn, NodeName, VolumeId
 from storage_node.log.membership import Membership
 
@@ -118,7 +119,7 @@ class Peers:
                 if volume in answer and answer[volume].node == name:
                     found[volume][name] = answer[volume]
 
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             pending = {tasks.create_task(ask(name)) for name in asked}
             while pending:
                 _, pending = await asyncio.wait(pending, timeout=_RECHECK_SECONDS)

@@ -15,6 +15,7 @@ from typing import Final
 
 from boreal.errors import BorealError
 from boreal.observability import logs
+from boreal.tasks import TaskGroup
 from boreal.types import VolumeId
 from storage_node.config import StorageConfig
 from storage_node.log.discard import FOR_DAMAGED, FOR_STRANDED, discard_copy
@@ -88,7 +89,7 @@ class Rebuild:
     async def run(self) -> None:
         """Work until cancelled. What fails is tried again."""
         try:
-            async with asyncio.TaskGroup() as tasks:
+            async with TaskGroup() as tasks:
                 while True:
                     await self._discard_useless()
                     self._assign_jobs(tasks)
@@ -123,7 +124,7 @@ class Rebuild:
         job = self._jobs.get(volume)
         return job.copy.useless if job and job.task.done() else ""
 
-    def _assign_jobs(self, tasks: asyncio.TaskGroup) -> None:
+    def _assign_jobs(self, tasks: TaskGroup) -> None:
         wanted = self._membership.volumes
         for volume in (self._jobs.keys() | self._volumes.absent.keys()) - set(wanted):
             self._cancel(VolumeId(volume))

@@ -21,6 +21,7 @@ import lmdb
 from boreal.disk_space import Space
 from boreal.errors import BorealError, CorruptData, DiskFull
 from boreal.observability import logs
+from boreal.tasks import TaskGroup
 from boreal.types import Lsn, VolumeId
 from storage_node.index.page_index import PageIndex
 from storage_node.pages.garbage_collection import GarbageCollector
@@ -166,7 +167,7 @@ class Compaction:
         self._shared.gc_cutoff = self._index.gc_cutoff
         self._index.suspects.publish = partial(setattr, self._shared, "page_suspects")
         self._shared.page_suspects = len(self._index.suspects)
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             tasks.create_task(self._repeat(self._seal, self._frozen))
             tasks.create_task(self._repeat(self._maintain, self._awake))
             tasks.create_task(self._mark_layers())

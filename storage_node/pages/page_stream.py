@@ -14,6 +14,7 @@ from boreal.frames import MAX_FRAME_BYTES
 from boreal.rpc.edge import epoch_of, error_to_wire, expected
 from boreal.rpc.generated import storage_pb2
 from boreal.rpc.page_frames import framed
+from boreal.tasks import TaskGroup
 from boreal.types import Epoch, Lsn
 from storage_node.framed import FramedConnection, FramedServer, StreamSpec
 from storage_node.index.stored_run import StoredRun
@@ -39,7 +40,7 @@ _STREAM: Final = StreamSpec(
 )
 
 
-def page_server(volumes: PageVolumes, tasks: asyncio.TaskGroup) -> FramedServer:
+def page_server(volumes: PageVolumes, tasks: TaskGroup) -> FramedServer:
     """Create the server of the page stream; its calls run in `tasks`."""
     return FramedServer(lambda server: _Connection(volumes, tasks, server))
 
@@ -51,9 +52,7 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
     message while the client is not reading, so at most one message per call is buffered.
     """
 
-    def __init__(
-        self, volumes: PageVolumes, tasks: asyncio.TaskGroup, server: FramedServer
-    ) -> None:
+    def __init__(self, volumes: PageVolumes, tasks: TaskGroup, server: FramedServer) -> None:
         super().__init__(_STREAM, server)
         self._volumes = volumes
         self._tasks = tasks

@@ -33,6 +33,7 @@ from boreal.observability.process_title import retitle
 from boreal.rpc.edge import listen, make_server, stop_server
 from boreal.rpc.generated import storage_pb2_grpc
 from boreal.rpc.options import take_identity
+from boreal.tasks import TaskGroup
 from boreal.types import NodeName
 from boreal.waiting import ends_within, process_end
 from storage_node.config import StorageConfig
@@ -188,7 +189,7 @@ async def serve(config: StorageConfig, wake_ups: int) -> None:
 
     loop.add_reader(wake_ups, on_wake_up)
     server = make_server()
-    async with AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
+    async with AsyncExitStack() as stack, TaskGroup() as tasks:
         volumes = PageVolumes(config, tasks)
         direct = DirectServer(volumes, Tickets())
         service = PageService(volumes, direct.tickets)

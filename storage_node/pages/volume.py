@@ -24,6 +24,7 @@ from boreal.errors import (
     VolumeMismatch,
 )
 from boreal.observability.histogram import Durations
+from boreal.tasks import TaskGroup
 from boreal.threads import in_thread
 from boreal.types import Epoch, Lsn, PageKey, RelationFork, VolumeId, format_lsn
 from storage_node.config import VolumeLayout
@@ -100,7 +101,7 @@ class PageVolume:
         self,
         volume: VolumeId,
         layout: VolumeLayout,
-        tasks: asyncio.TaskGroup,
+        tasks: TaskGroup,
         parent_of: Callable[[VolumeId], PageVolume],
         *,
         retain_log_bytes: int,

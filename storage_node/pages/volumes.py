@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from boreal.errors import BorealError, DiskFull, UnknownVolume
 from boreal.observability import logs
+from boreal.tasks import TaskGroup
 from boreal.types import Epoch, Lsn, VolumeId
 from storage_node.config import StorageConfig, VolumeLayout
 from storage_node.disk import raising_disk_full
@@ -30,7 +31,7 @@ def _report_failure(layout: VolumeLayout, failure: str) -> None:
 class PageVolumes:
     """The owner of all `PageVolume`s, which it opens and closes as volumes come and go."""
 
-    def __init__(self, config: StorageConfig, tasks: asyncio.TaskGroup) -> None:
+    def __init__(self, config: StorageConfig, tasks: TaskGroup) -> None:
         self._config = config
         self._tasks = tasks
         self._open: dict[VolumeId, PageVolume] = {}

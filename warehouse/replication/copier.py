@@ -13,6 +13,7 @@ import pyarrow as pa
 
 from boreal.errors import NotNow
 from boreal.observability import logs
+from boreal.tasks import Signal, raise_if_cancelled, run_all
 from boreal.threads import in_thread
 from warehouse.errors import PositionLost, TableFailed
 from warehouse.interfaces import Snapshot, Source
@@ -20,8 +21,8 @@ from warehouse.model import Table, TableId
 from warehouse.replication.applier import Applier
 from warehouse.replication.bounds import Bounds
 from warehouse.replication.copies import Copy
+from warehouse.replication.failures import cause_of
 from warehouse.replication.tables import Entry
-from warehouse.replication.tasks import Signal, cause_of, first_failure, raise_if_cancelled
 
 _log = logs.Log()
 
@@ -152,7 +153,7 @@ class Copier:
                 if not self._applier.is_valid(copy):
                     raise _Outdated("the table was altered during its copy")
 
-        await first_failure(read_all(), write_all())
+        await run_all(read_all(), write_all())
 
 
 def _checked(snapshot: Snapshot | None, copy: Copy) -> Snapshot:

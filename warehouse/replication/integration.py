@@ -15,13 +15,14 @@ from boreal.data_filter import DataFilter
 from boreal.errors import BadUsage
 from boreal.observability import logs
 from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus
+from boreal.tasks import TaskGroup
 from boreal.threads import in_thread
 from warehouse.interfaces import Connect, Destination, Includes, Source
 from warehouse.replication.bounds import Bounds
+from warehouse.replication.failures import cause_of
 from warehouse.replication.record import Record
 from warehouse.replication.status import summarize
 from warehouse.replication.stream import Stream
-from warehouse.replication.tasks import cause_of
 from warehouse.replication.writers import Writers
 
 _log = logs.Log()
@@ -83,7 +84,7 @@ class Integration:
     async def run(self) -> None:
         """Returns once it is deleted and no source retains log for it."""
         try:
-            async with asyncio.TaskGroup() as group:
+            async with TaskGroup() as group:
                 while not await self._attempt(group):
                     if self._error:
                         await asyncio.sleep(self._context.bounds.longest_retry_s)
@@ -122,7 +123,7 @@ class Integration:
             status.ClearField("lag_ms")
         return status
 
-    async def _attempt(self, group: asyncio.TaskGroup) -> bool:
+    async def _attempt(self, group: TaskGroup) -> bool:
         self._changed.clear()
         try:
             is_done = await self._reconcile(group)
@@ -134,7 +135,7 @@ class Integration:
         self._error = ""
         return is_done
 
-    async def _reconcile(self, group: asyncio.TaskGroup) -> bool:
+    async def _reconcile(self, group: TaskGroup) -> bool:
         ended = {each for each, job in self._jobs.items() if job.task.done()}
         kept = {each: name for each, name in self._record.streams.items() if each not in ended}
         record = replace(self._wanted, streams=kept)
@@ -162,9 +163,7 @@ class Integration:
             await in_thread(record.save, self._context.records)
             self._saved = record
 
-    async def _assign(
-        self, database: str, goal: DataFilter | _End, group: asyncio.TaskGroup
-    ) -> None:
+    async def _assign(self, database: str, goal: DataFilter | _End, group: TaskGroup) -> None:
         context, record = self._context, self._record
         if job := self._jobs.get(database):
             if job.goal == goal:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from boreal.errors import DiskFull, Unreachable
+from boreal.tasks import Signal, run_all
 from boreal.threads import in_thread
 from warehouse.interfaces import Source
 from warehouse.model import Commit, Position
@@ -18,7 +19,6 @@ from warehouse.replication.applier import Applier
 from warehouse.replication.bounds import Bounds
 from warehouse.replication.copier import Copier
 from warehouse.replication.inbox import Batch, Inbox
-from warehouse.replication.tasks import Signal, first_failure
 
 _PAUSE_FACTOR: Final = 9
 """A commit costs about the same for few changes as for many. Pausing this many times as long as the
@@ -65,7 +65,7 @@ class Session:
         """It ends only by an error."""
         try:
             with closing(self._inbox):
-                await first_failure(self._receive(), self._apply(), self.copier.run())
+                await run_all(self._receive(), self._apply(), self.copier.run())
         finally:
             async with self._shared.lock:
                 self._applier.abandon_copies()

@@ -12,16 +12,17 @@ from typing import NoReturn
 from boreal.errors import BorealError, DiskFull, NotNow
 from boreal.observability import logs
 from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus, StreamStatus
+from boreal.tasks import Signal, raise_if_cancelled
 from boreal.threads import in_thread
 from warehouse.errors import DatabaseMissing, PositionLost, SourceInactive
 from warehouse.interfaces import Destination, Source
 from warehouse.model import Commit
 from warehouse.replication.applier import Applier
 from warehouse.replication.bounds import Bounds
+from warehouse.replication.failures import cause_of
 from warehouse.replication.lag import Lag
 from warehouse.replication.session import Refusals, Session, Shared
 from warehouse.replication.status import stream_status
-from warehouse.replication.tasks import Signal, cause_of, raise_if_cancelled
 
 _log = logs.Log()
 

@@ -12,6 +12,7 @@ from boreal.errors import BadUsage, BorealError
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import CatalogListing
 from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus
+from boreal.tasks import TaskGroup
 from warehouse.replication.integration import Context, Integration
 from warehouse.replication.record import Record, load_all
 
@@ -31,7 +32,7 @@ class Supervisor:
 
     async def run(self, catalog: CatalogClient) -> NoReturn:
         """Until it is cancelled."""
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             for integration in self._integrations:
                 group.create_task(self._run_one(integration))
             last_failure = ""
@@ -59,7 +60,7 @@ class Supervisor:
             raise BadUsage(f"the integration {integration} is deleted; its tables stay as they are")
         await self._integrations[integration].refresh(source_database, tables)
 
-    def _take(self, listing: CatalogListing, group: asyncio.TaskGroup) -> None:
+    def _take(self, listing: CatalogListing, group: TaskGroup) -> None:
         if not any(entry.state.volume_id or entry.spec.integrations for entry in listing.entries):
             return  # a new fleet, or a control plane that has not yet noticed its lost state
         self._context.writers.update(listing)

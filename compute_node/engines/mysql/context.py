@@ -14,6 +14,7 @@ from typing import NoReturn
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
+from boreal.tasks import task_group
 from boreal.threads import in_thread
 from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
@@ -43,7 +44,6 @@ from compute_node.lease import Lease
 from compute_node.replica_status import replica_status, write_rows
 from compute_node.sockets import listen_for
 from compute_node.storage.volume_client import VolumeClient
-from compute_node.tasks import task_group
 
 _REFRESH_S = 1.0
 

@@ -20,6 +20,7 @@ from boreal.errors import BadUsage, BorealError, NotNow, NotWriter, StaleEpoch
 from boreal.observability import logs
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import compute_pb2
+from boreal.tasks import Spawn, Stopwatch, task_group
 from boreal.types import Epoch, Lsn, NodeName, format_lsn
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
@@ -61,7 +62,6 @@ from compute_node.shipping.durable_wal import BACKLOG_BYTES
 from compute_node.status import base_status, links_to_wire
 from compute_node.storage.recovery import recover
 from compute_node.storage.volume_client import BundlePut
-from compute_node.tasks import Spawn, Stopwatch, task_group
 
 _STOP_S = 10.0
 """The time that a writer gets for ending sessions and a final bundle."""

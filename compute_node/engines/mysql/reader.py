@@ -23,6 +23,7 @@ from boreal.observability import logs
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.identity import AUTHORITY_FILE
+from boreal.tasks import Stopwatch, task_group
 from boreal.types import Lsn, format_lsn
 from compute_node.engines.mysql import plugin, shim
 from compute_node.engines.mysql.bundles import DurableState
@@ -40,7 +41,6 @@ from compute_node.metrics import reader_metrics
 from compute_node.sockets import listen_for
 from compute_node.storage.kept_point import KeptPoint
 from compute_node.storage.quorum_probe import QuorumProbe
-from compute_node.tasks import Stopwatch, task_group
 
 MAX_LAG_S: Final = 60.0
 """A reader that stays further behind a serving writer starts over, as on Aurora."""

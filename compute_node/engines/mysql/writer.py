@@ -16,6 +16,7 @@ from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import Internal, StaleEpoch
 from boreal.frames import MAX_APPEND_BYTES
 from boreal.quorum import RecoveryPlan
+from boreal.tasks import TaskGroup
 from boreal.types import Lsn
 from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
@@ -147,7 +148,7 @@ class Writer:
         disk_full = DiskFullHandler(
             self._context.storage, self.shipper, self.bundles, server.lease, steps
         )
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             group.create_task(disk_full.run(), name="full disk")
             group.create_task(self.publisher.run(server.mysqld), name="publisher")
             group.create_task(purger.run(server.mysqld), name="binlog purge")

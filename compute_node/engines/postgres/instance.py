@@ -32,6 +32,7 @@ from boreal.errors import (
 from boreal.observability import logs
 from boreal.rpc.edge import identity_directory, volume_ref
 from boreal.rpc.generated import compute_pb2
+from boreal.tasks import Spawn, Tasks, task_group
 from boreal.types import Epoch, Lsn, NodeName, VolumeId
 from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
@@ -98,7 +99,6 @@ from compute_node.shipping.durable_wal import BACKLOG_BYTES
 from compute_node.sockets import listen_for
 from compute_node.status import base_status, links_to_wire
 from compute_node.storage.volume_client import BundlePut
-from compute_node.tasks import Spawn, Tasks, task_group
 from compute_node.verify.run import run_worker
 
 _log = logs.Log()

@@ -11,6 +11,7 @@ import psycopg
 from boreal.errors import StaleEpoch
 from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
+from boreal.tasks import Spawn, Stopwatch
 from boreal.types import Epoch, format_lsn
 from compute_node.cluster_view import ClusterView
 from compute_node.engines.postgres.bundles.slot_restore import load_slots
@@ -24,7 +25,6 @@ from compute_node.incarnation import IncarnationState
 from compute_node.lease import FormerLease
 from compute_node.orders import Orders
 from compute_node.storage.recovery import recover
-from compute_node.tasks import Spawn, Stopwatch
 
 _REPLAY_POLL_S = 0.005
 

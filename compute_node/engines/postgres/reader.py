@@ -9,6 +9,7 @@ from typing import NoReturn
 
 from boreal.errors import Internal
 from boreal.observability import logs
+from boreal.tasks import TaskGroup
 from boreal.types import Epoch, Lsn, format_lsn
 from compute_node.engines.live_wal.follower import Follower, Progress
 from compute_node.engines.postgres.context import InstanceContext
@@ -89,7 +90,7 @@ class Reader:
 
     async def run(self) -> NoReturn:
         """Run the reader's tasks until cancelled."""
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             group.create_task(self._follower.run(), name="follower")
             group.create_task(self._context.source.poll(), name="poll")
             group.create_task(self._quorum_probe.run(), name="quorum probe")

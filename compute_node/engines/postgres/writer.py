@@ -14,6 +14,7 @@ from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import DiskFull, Internal, NotNow, Unreachable
 from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
+from boreal.tasks import TaskGroup
 from boreal.types import Lsn, Timeline, format_lsn
 from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
@@ -154,7 +155,7 @@ class Writer:
     async def run(self) -> NoReturn:
         """Run the writer's tasks until cancelled. Raises StaleEpoch once fenced."""
         try:
-            async with asyncio.TaskGroup() as group:
+            async with TaskGroup() as group:
                 group.create_task(self.shipper.run(), name="shipper")
                 group.create_task(self._ship(), name="ship")
                 await self._serving.wait()

@@ -10,6 +10,7 @@ from boreal.errors import NotNow, UnknownVolume
 from boreal.observability import logs
 from boreal.quorum.terms import Term
 from boreal.rpc.generated.replicator_pb2 import MemberReport, MemberTask
+from boreal.tasks import TaskGroup, cause_of
 from boreal.types import Epoch, format_lsn
 from compute_node.replicator.context import Context
 from compute_node.replicator.cross_region.primary import Primary
@@ -17,7 +18,6 @@ from compute_node.replicator.cross_region.readers import Readers
 from compute_node.replicator.cross_region.secondary import Outcome, Secondary
 from compute_node.replicator.uploads import now_us
 from compute_node.storage.recovery import recover
-from compute_node.tasks import cause_of
 
 _NO_OUTCOME: Final = Outcome(MemberReport.NONE)
 _RETRY_S: Final = 1.0
@@ -33,7 +33,7 @@ class _Slot:
         self._task: asyncio.Task[Any] | None = None
 
     def keep(
-        self, group: asyncio.TaskGroup, key: Hashable, work: Callable[[], Coroutine[Any, Any, Any]]
+        self, group: TaskGroup, key: Hashable, work: Callable[[], Coroutine[Any, Any, Any]]
     ) -> None:
         """Start `work` unless it was started for `key` already. With None, end it."""
         if key != self._key:
@@ -64,7 +64,7 @@ class MemberJob:
         self._seal = 0, _NO_OUTCOME
         """The highest epoch that this process has used for a seal, with its outcome."""
 
-    def assign(self, group: asyncio.TaskGroup, task: MemberTask) -> None:
+    def assign(self, group: TaskGroup, task: MemberTask) -> None:
         """Start and end work, so that it matches `task`."""
         before, self.task = self.task, task
         self.readers.listed = frozenset(task.readers)
@@ -181,7 +181,7 @@ class Members:
         self.report_due = asyncio.Event()
         """Set when the control plane should not wait for the next heartbeat."""
 
-    def assign(self, group: asyncio.TaskGroup, tasks: Iterable[MemberTask]) -> None:
+    def assign(self, group: TaskGroup, tasks: Iterable[MemberTask]) -> None:
         """Run exactly these tasks."""
         wanted = {(task.spec.uid, task.volume_id): task for task in tasks}
         for key in self.jobs.keys() - wanted.keys():

@@ -17,12 +17,12 @@ from boreal.rpc.generated.compute_pb2 import SecondaryProgress
 from boreal.rpc.generated.region_data_pb2 import WalAck
 from boreal.rpc.generated.regions_pb2 import MemberState
 from boreal.rpc.generated.replicator_pb2 import MemberTask
+from boreal.tasks import cause_of, task_group
 from boreal.types import Lsn, VolumeId, wal_segment_start
 from compute_node.replicator.context import Context, Traffic
 from compute_node.replicator.cross_region.final_wal import FinalWal
 from compute_node.replicator.uploads import now_us
 from compute_node.replicator.writer_stream import WriterStream
-from compute_node.tasks import cause_of, task_group
 
 CONNECTED_S: Final = 3.0
 """A peer that is silent for longer counts as cut off. Both sides send at least once a second."""

@@ -14,6 +14,7 @@ from boreal.quorum import terms
 from boreal.rpc.generated.region_data_pb2 import WalAck
 from boreal.rpc.generated.regions_pb2 import MemberState
 from boreal.rpc.generated.replicator_pb2 import MemberReport, MemberTask
+from boreal.tasks import cause_of, task_group
 from boreal.types import Lsn, format_lsn
 from boreal.waiting import until_beat_s
 from compute_node.replicator.context import Context
@@ -26,7 +27,6 @@ from compute_node.replicator.replica_volume import ReplicaVolume
 from compute_node.replicator.uploads import now_us
 from compute_node.replicator.volume_source import VolumeSource
 from compute_node.storage.log_view import view_log
-from compute_node.tasks import cause_of, task_group
 
 _FIRST_RETRY_S: Final = 0.05
 _MAX_RETRY_S: Final = 1.0

@@ -17,6 +17,7 @@ from boreal.observability import logs
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.region_data_pb2 import DataSource, WalAck
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
+from boreal.tasks import Stopwatch, task_group
 from boreal.types import Lsn, format_lsn, record_end_before, wal_segment_start
 from compute_node.replicator import fill_steps
 from compute_node.replicator.cross_region.bundle_copy import BundleCopy
@@ -26,7 +27,6 @@ from compute_node.replicator.replica_job import ReplicaJob
 from compute_node.replicator.replica_volume import ReplicaVolume
 from compute_node.storage.client import BundleManifest
 from compute_node.storage.page_import import PageRun
-from compute_node.tasks import Stopwatch, task_group
 
 _RETRY_S: Final = 0.5
 

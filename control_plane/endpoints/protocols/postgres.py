@@ -18,6 +18,7 @@ from contextlib import suppress
 
 from boreal.observability import logs
 from boreal.rpc.via import host_for
+from boreal.tasks import TaskGroup
 from control_plane.endpoints.pending_connection import PendingConnection
 from control_plane.endpoints.protocols import Refusal, Request
 
@@ -66,7 +67,7 @@ class PostgresProtocol:
     ) -> None:
         """Send it to every instance, because only the one that issued the key recognizes it."""
         request = connection.client.recv(_CANCEL_BYTES)
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             for host, port in instances:
                 tasks.create_task(_send_cancel(request, host, port))
 

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from aws_api.wire.errors import AwsError
+from boreal.tasks import TaskGroup
 from boreal_console.sql.data_api import DataApiSession
 from boreal_console.sql.execution import Outcome
 from tests.support.aws_api.data_client import data_client
@@ -59,7 +60,7 @@ async def test_a_statement_is_cancelled(server, session):
     lock = "select pg_advisory_lock(1)::text"
     with server.connect() as holder:
         holder.execute(lock)
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             tasks.create_task(asyncio.to_thread(cancel_once_blocked))
             with pytest.raises(AwsError, match="due to user request"):
                 await execute(session, lock)

@@ -15,6 +15,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from boreal.tasks import TaskGroup
 from boreal.types import Lsn, Timeline
 from compute_node.engines.postgres import extension
 from compute_node.engines.postgres.server.replication_client import WalStream
@@ -120,7 +121,7 @@ async def test_a_group_that_does_not_fill_is_sent(rig: Rig) -> None:
         for _ in range(40):
             sizes = chance.choices((1, 5000), weights=(20, 1), k=chance.randint(1, 6))
             rows += sum(sizes)
-            async with asyncio.TaskGroup() as group:
+            async with TaskGroup() as group:
                 for session, size in zip(others, sizes, strict=False):
                     group.create_task(asyncio.to_thread(session.execute, insert, (size,)))
     assert rig.value("select count(*) from t") == rows

@@ -16,6 +16,7 @@ from types import SimpleNamespace
 import psycopg
 import pytest
 
+from boreal.tasks import TaskGroup
 from boreal.types import WAL_SEGMENT_BYTES, parse_lsn
 from compute_node.engines.postgres.bundles import slot_persistence
 from compute_node.engines.postgres.bundles.slot_persistence import SlotSaver, slots_behind
@@ -110,7 +111,7 @@ async def test_the_writer_invalidates_only_slots_beyond_the_limit(
 
         context = SimpleNamespace(postgres=SimpleNamespace(session=session, load_shim=load_shim))
         saver = SlotSaver(context, None, slots.Slots(), durable=lambda: durable, pgmrpl=lambda: 0)
-        async with asyncio.timeout(TIMEOUT_S), asyncio.TaskGroup() as tasks:
+        async with asyncio.timeout(TIMEOUT_S), TaskGroup() as tasks:
             saving = tasks.create_task(saver.run())
     assert server.run(lost) == [("s",)]
 

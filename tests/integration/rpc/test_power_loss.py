@@ -16,6 +16,7 @@ import pytest
 from boreal.kubernetes_api import CLUSTER_LABEL, COMPONENT_LABEL
 from boreal.rpc.edge import FAILOVER_KEEPALIVE, Keepalive, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
+from boreal.tasks import TaskGroup
 from compute_node.heartbeat import Heartbeats
 from control_plane.runtime.kubernetes_readiness import withdraw_silent_endpoints
 from tests.integration.rpc.test_silence import proxy_to, server_process
@@ -34,7 +35,7 @@ def drop_packets(sock):
 
 @asynccontextmanager
 async def running(work):
-    async with asyncio.timeout(TIMEOUT_S), asyncio.TaskGroup() as tasks:
+    async with asyncio.timeout(TIMEOUT_S), TaskGroup() as tasks:
         task = tasks.create_task(work)
         yield
         task.cancel()

@@ -19,6 +19,7 @@ import pytest
 from boreal.errors import UnknownOutcome
 from boreal.rpc.edge import Keepalive, calling, make_server, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
+from boreal.tasks import TaskGroup
 from control_plane.endpoints.load_balancing import Routing
 from control_plane.endpoints.routing_watch import open_control_channel, watch_routing
 from tests.support.endpoints_process import Routings, control_plane
@@ -90,7 +91,7 @@ class Proxy:
             host, _, port = self.address.partition(":")
             onward, backward = await asyncio.open_connection(host, int(port))
             ends.append(backward)
-            async with asyncio.TaskGroup() as both:
+            async with TaskGroup() as both:
                 both.create_task(pump(reader, backward))
                 both.create_task(pump(onward, writer))
         except* ConnectionError:
@@ -103,7 +104,7 @@ class Proxy:
 @asynccontextmanager
 async def proxy_to(address: str) -> AsyncIterator[tuple[str, Proxy]]:
     proxy = Proxy(address)
-    async with asyncio.TaskGroup() as connections:
+    async with TaskGroup() as connections:
         under_way: set[asyncio.Task[None]] = set()
 
         def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -22,6 +22,7 @@ from boreal.engines.postgres.pages import digest_pages
 from boreal.errors import BelowLogStart, MalformedRequest, NotMaterializable, UnknownVolume
 from boreal.rpc.edge import make_server, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
+from boreal.tasks import TaskGroup
 from boreal.types import Epoch, Lsn, VolumeId, record_end_before
 from storage_node.config import StorageConfig
 from storage_node.log.detach_parent import ParentDetacher, detachable_branches
@@ -343,7 +344,7 @@ async def test_the_parent_is_released_only_if_its_pages_were_copied(
         config = replace(config, pages_port=server.add_insecure_port("127.0.0.1:0"))
         await server.start()
         stack.push_async_callback(server.stop, None)
-        async with asyncio.timeout(TIMEOUT_S), asyncio.TaskGroup() as tasks:
+        async with asyncio.timeout(TIMEOUT_S), TaskGroup() as tasks:
             detacher = tasks.create_task(ParentDetacher(config, volumes, membership, 0.01).run())
             for _ in range(2):  # the second round begins once the first has ended
                 await membership.rounds.acquire()

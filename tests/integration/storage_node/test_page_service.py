@@ -23,6 +23,7 @@ from boreal.errors import BorealError
 from boreal.quorum import SIX_WAY, RejoinBarrier
 from boreal.rpc.edge import calling, fork_to_wire, make_server, open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
+from boreal.tasks import TaskGroup
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, RelationFork, VolumeId
 from storage_node.config import StorageConfig
 from storage_node.log.segment import Segment
@@ -123,7 +124,7 @@ class Node:
 async def _serving(config: StorageConfig) -> AsyncIterator[Node]:
     server = make_server()
     port = server.add_insecure_port("127.0.0.1:0")
-    async with asyncio.TaskGroup() as tasks:
+    async with TaskGroup() as tasks:
         volumes = PageVolumes(config, tasks)
         storage_pb2_grpc.add_StoragePagesServicer_to_server(PageService(volumes, Tickets()), server)
         await server.start()

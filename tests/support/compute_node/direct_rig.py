@@ -20,6 +20,7 @@ from boreal.rpc.direct import OPENING, SOCKET_SUFFIX
 from boreal.rpc.edge import listen, make_server, use_identity
 from boreal.rpc.generated import control_pb2, storage_pb2_grpc
 from boreal.rpc.identity import Identity
+from boreal.tasks import TaskGroup
 from boreal.types import PAGE_BYTES, BlockNumber, Epoch, InstanceName, Lsn, RelationFork, VolumeId
 from compute_node.engines.postgres import shim
 from compute_node.engines.postgres.pages import direct
@@ -151,7 +152,7 @@ async def running_rig(driver: Driver, *, tcp: bool) -> AsyncIterator[Rig]:
     *ports, grpc_port = free_ports(7)
     volume, tickets = Volume(), Tickets()
     volumes = cast("PageVolumes", volume)
-    async with asyncio.TaskGroup() as tasks, AsyncExitStack() as stack:
+    async with TaskGroup() as tasks, AsyncExitStack() as stack:
         patch = stack.enter_context(pytest.MonkeyPatch.context())
         patch.setattr(direct, "TIMEOUT_MS", 1500)  # the machine may be busy
         if tcp:

@@ -26,6 +26,7 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.control_pb2 import ReplicatorHeartbeatResponse
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
 from boreal.rpc.generated.replicator_pb2 import MemberReport, MemberTask, ReplicaTask
+from boreal.tasks import TaskGroup
 from boreal.types import PAGE_BYTES, Epoch, Fork, RelationFork
 from compute_node.replicator import sources
 from compute_node.replicator.config import ReplicatorConfig
@@ -220,7 +221,7 @@ def _records(log):
 @asynccontextmanager
 async def two_regions():
     """The primary region, with a page, some WAL and a bundle, and an empty one."""
-    async with asyncio.TaskGroup() as group, AsyncExitStack() as stack:
+    async with TaskGroup() as group, AsyncExitStack() as stack:
         network = {}
         east, west = (Region(name, network, stack, group) for name in (EAST, WEST))
         await stack.enter_async_context(running(*east.nodes, *west.nodes))

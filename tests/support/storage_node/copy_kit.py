@@ -17,6 +17,7 @@ from boreal.errors import NotIndexedYet, NotMaterializable
 from boreal.quorum import SIX_WAY, RejoinBarrier
 from boreal.rpc.edge import make_server
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
+from boreal.tasks import TaskGroup
 from boreal.types import BlockNumber, PageKey, wal_segment_start
 from storage_node.log.page_copy import copy_pages, oldest_lsn
 from storage_node.log.state_file import VolumeMetadata
@@ -98,7 +99,7 @@ class Node:
             await running
 
     async def _serve(self, ready):
-        async with asyncio.TaskGroup() as tasks, AsyncExitStack() as stack:
+        async with TaskGroup() as tasks, AsyncExitStack() as stack:
             self.pages = PageVolumes(self.config, tasks)
             stack.push_async_callback(self.pages.close)
             server, service = make_server(), _Service(self.pages, Tickets())

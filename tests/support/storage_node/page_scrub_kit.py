@@ -21,6 +21,7 @@ from boreal.errors import CorruptData, NotMaterializable
 from boreal.quorum import SIX_WAY, RejoinBarrier
 from boreal.rpc.edge import calling, make_server, open_channel, volume_ref
 from boreal.rpc.generated import fleet_pb2, storage_pb2, storage_pb2_grpc
+from boreal.tasks import TaskGroup
 from boreal.types import BlockNumber, Epoch, Lsn, PageKey, VolumeId
 from storage_node.check.log import CheckedLog
 from storage_node.check.pages import check_pages
@@ -105,7 +106,7 @@ class Node:
         self.branches: dict[VolumeId, Segment] = {}
 
     @asynccontextmanager
-    async def serving(self, tasks: asyncio.TaskGroup) -> AsyncIterator[None]:
+    async def serving(self, tasks: TaskGroup) -> AsyncIterator[None]:
         self.volumes = PageVolumes(self.config, tasks)
         server = make_server()
         self.address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
@@ -199,7 +200,7 @@ def offline_check(config: StorageConfig, volume: VolumeId = VOLUME) -> list[Dama
 
 @asynccontextmanager
 async def serving(nodes: Sequence[Node]) -> AsyncIterator[None]:
-    async with asyncio.TaskGroup() as tasks, AsyncExitStack() as stack:
+    async with TaskGroup() as tasks, AsyncExitStack() as stack:
         for node in nodes:
             await stack.enter_async_context(node.serving(tasks))
         yield

@@ -14,6 +14,7 @@ from boreal.engines.postgres.redo.postgres_redo import PostgresRedo
 from boreal.quorum import EpochStart, Lineage
 from boreal.rpc.edge import fork_to_wire, volume_ref
 from boreal.rpc.generated import storage_pb2
+from boreal.tasks import TaskGroup
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, NodeName, VolumeId
 from storage_node.config import CHAIN_RECORDS, RETAIN_LOG_BYTES, StorageConfig
 from storage_node.index.imported_pages import PageStore
@@ -186,7 +187,7 @@ async def running(indexed: Indexed) -> AsyncIterator[Ingest]:
 
 @asynccontextmanager
 async def serving(config: StorageConfig) -> AsyncIterator[PageVolumes]:
-    async with asyncio.TaskGroup() as tasks:
+    async with TaskGroup() as tasks:
         volumes = PageVolumes(config, tasks)
         await volumes.wake()
         yield volumes

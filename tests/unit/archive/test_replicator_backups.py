@@ -15,6 +15,7 @@ from boreal.archive.writer import BackupWriter
 from boreal.errors import BadUsage, NotNow
 from boreal.rpc.generated.catalog_pb2 import CatalogListing
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess
+from boreal.tasks import TaskGroup
 from compute_node.replicator.backups import Backups
 from compute_node.replicator.config import ReplicatorConfig
 from tests.support.archive_kit import (
@@ -85,7 +86,7 @@ async def running(directory, snapshots):
         writer = await BackupWriter.open(fleet.archive, task, FLEET, encrypt=False)
         assert await writer.link_snapshot("shop", "vol-1", START + 160, BEGIN_US + 5, same_history)
     fleet.store.listed.clear()
-    async with asyncio.TaskGroup() as fleet.group:
+    async with TaskGroup() as fleet.group:
         maintenance = fleet.group.create_task(fleet.maintain())
         yield fleet, tasks
         fleet.assign(fleet.group, [])

@@ -17,11 +17,11 @@ from boreal.engines.mysql.items import NO_SPACE, PAGE_BYTES, Kind, fork_of
 from boreal.engines.mysql.native.summary import Summarizer
 from boreal.engines.mysql.volume_state import VolumeFile
 from boreal.quorum import Lineage
+from boreal.tasks import task_group
 from compute_node.engines.mysql.bundles import DurableState
 from compute_node.engines.mysql.reader import Reader
 from compute_node.engines.mysql.replication.local_source import LocalSource, _Feed
 from compute_node.storage.volume_client import VolumeClient
-from compute_node.tasks import task_group
 from tests.support.waiting import until_async
 from tests.unit.compute_node.test_mysql_binlog_dump import (
     START,

@@ -23,6 +23,7 @@ from hypothesis import strategies as st
 
 from boreal.accounts import Account
 from boreal.errors import BadUsage, BorealError, Internal, NotMaterializable, StaleEpoch
+from boreal.tasks import TaskGroup
 from boreal.types import PAGE_BYTES, BlockNumber, Epoch, Fork, Lsn, PageKey, RelationFork
 from compute_node.engines.postgres.pages.prefetch import MAX_FETCH
 from compute_node.engines.postgres.pages.service import AHEAD_PAGES, PageService
@@ -505,7 +506,7 @@ async def test_no_other_page_is_read_at_the_end_of_a_record_in_progress(path: Pa
     source = Source(hanging=asyncio.Event())
     pages = [PageKey(HEAP, BlockNumber(block)) for block in range(3)]
     wanted = dict(zip(pages, (1000, 1000, 1080), strict=True))
-    async with serving(path, source) as service, asyncio.TaskGroup() as tasks:
+    async with serving(path, source) as service, TaskGroup() as tasks:
         for page, lsn in wanted.items():
             request = ShimRequest(Operation.GET_PAGES, page, True, lsn, not_prefetched=lsn > 1000)
             tasks.create_task(service.answer(request))

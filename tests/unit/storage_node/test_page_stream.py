@@ -20,6 +20,7 @@ from boreal.errors import BorealError
 from boreal.frames import MAX_FRAME_BYTES, frame
 from boreal.rpc.edge import error_from_wire
 from boreal.rpc.generated import common_pb2, storage_pb2
+from boreal.tasks import TaskGroup
 from boreal.types import PAGE_BYTES, Epoch, Lsn, RelationFork
 from storage_node.framed import MAX_CONNECTIONS, FramedServer
 from storage_node.index.stored_run import StoredRun
@@ -93,7 +94,7 @@ class Stream:
 @pytest.fixture
 async def stream() -> AsyncIterator[Stream]:
     volume = Volume()
-    async with asyncio.TaskGroup() as tasks:
+    async with TaskGroup() as tasks:
         server = page_server(cast("PageVolumes", Volumes(volume)), tasks)
         yield Stream(volume, server, await server.start("127.0.0.1", 0))
         await server.stop()
@@ -311,7 +312,7 @@ async def test_connections_over_the_limit_are_closed(stream: Stream) -> None:
 
 
 async def test_a_taken_port_is_reported(stream: Stream) -> None:
-    async with asyncio.TaskGroup() as tasks:
+    async with TaskGroup() as tasks:
         other = page_server(cast("PageVolumes", Volumes(stream.volume)), tasks)
         with pytest.raises(errors.BadUsage, match="cannot listen"):
             await other.start("127.0.0.1", stream.port)

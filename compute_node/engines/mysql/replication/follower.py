@@ -14,9 +14,9 @@ from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import compute_pb2_grpc
 from boreal.rpc.generated.compute_pb2 import BinlogSource, FollowerReport
 from boreal.rpc.request_streams import keep_peer_status
+from boreal.tasks import task_group
 from boreal.types import Lsn
 from compute_node.engines.mysql.replication.publisher import KEEPALIVE_S
-from compute_node.tasks import task_group
 
 _SILENCE_S: Final = 3 * KEEPALIVE_S
 _REPORT_S: Final = 0.2

@@ -19,6 +19,7 @@ from boreal.engines.mysql.native.summary import Summarizer
 from boreal.engines.mysql.volume_state import VolumeFile
 from boreal.errors import CorruptData, MalformedRequest
 from boreal.observability import logs
+from boreal.tasks import task_group
 from boreal.types import BlockNumber, Lsn, format_lsn
 from compute_node.engines.live_wal.follower import Follower, Progress
 from compute_node.engines.live_wal.log_source import LogSource
@@ -36,7 +37,6 @@ from compute_node.engines.mysql.replication.progress import Mark
 from compute_node.engines.mysql.replication.publisher import MARK_S, PASSWORD_BYTES
 from compute_node.engines.mysql.replication.source_protocol import ReplicaConnection
 from compute_node.storage.volume_client import Run
-from compute_node.tasks import task_group
 
 _HOST: Final = "127.0.0.1"
 _LOGIN_S: Final = 5.0

@@ -18,6 +18,7 @@ import psycopg
 
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import CorruptData, NotNow
+from boreal.tasks import TaskGroup
 from boreal.threads import in_thread
 from boreal.types import (
     PAGE_BYTES,
@@ -207,7 +208,7 @@ async def _fetch(storage: VolumeClient, digests: set[bytes]) -> dict[bytes, byte
         async with gate:
             return await storage.get_content(digest)
 
-    async with asyncio.TaskGroup() as group:
+    async with TaskGroup() as group:
         tasks = {digest: group.create_task(fetch(digest)) for digest in digests}
     return {digest: task.result() for digest, task in tasks.items()}
 

@@ -16,11 +16,11 @@ import pymysql
 import pytest
 
 from boreal.errors import ProcessFailed
+from boreal.tasks import task_group
 from compute_node.engines.mysql.reader import MAX_LAG_S, Reader
 from compute_node.engines.mysql.replication.follower import Source
 from compute_node.engines.mysql.shim import Counts
 from compute_node.storage.volume_client import VolumeClient
-from compute_node.tasks import task_group
 from tests.integration.compute_node.mysql_replication.servers import as_admin, purge_binlogs
 from tests.support.prepared_mysql import run
 from tests.support.waiting import TIMEOUT_S, until_async

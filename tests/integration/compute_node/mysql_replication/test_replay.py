@@ -12,10 +12,10 @@ from types import SimpleNamespace
 import pytest
 
 from boreal.errors import Moved
+from boreal.tasks import task_group
 from compute_node.engines.mysql.reader import Reader
 from compute_node.engines.mysql.replication.follower import Source
 from compute_node.storage.volume_client import VolumeClient
-from compute_node.tasks import task_group
 from tests.integration.compute_node.mysql_replication.servers import as_admin
 from tests.support.prepared_mysql import prepared_mysql, run
 from tests.support.waiting import until_async

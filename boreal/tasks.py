@@ -1,0 +1,156 @@
+"""Structured concurrency for every service: task groups that keep cancellations."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager, suppress
+from types import TracebackType
+from typing import Any, Self
+
+from boreal.errors import BorealError, Internal
+from boreal.observability import logs
+
+_TASKS_END_S = 10.0
+
+Spawn = Callable[[Coroutine[Any, Any, Any], str], asyncio.Task[Any]]
+"""Starts a named task that lasts at most as long as the instance."""
+
+
+_log = logs.Log()
+
+
+class TaskGroup(asyncio.TaskGroup):  # noqa: TID251
+    """A task group in which a cancellation takes precedence over the failures of its tasks.
+
+    asyncio's raises the failures instead, so a cancelled caller that retries never ends.
+    """
+
+    _tasks: set[asyncio.Task[Any]]
+    _parent_task: asyncio.Task[Any]
+
+    async def __aenter__(self) -> Self:
+        await super().__aenter__()
+        self._earlier_cancellations = self._parent_task.cancelling()
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        parent = self._parent_task
+        # A failing task cancels the parent. Before Python 3.13 that cancellation stays counted if
+        # the parent was waiting in the base class, and would look like one from outside.
+        try:
+            while error is None and self._tasks:
+                await asyncio.wait(self._tasks)
+        except asyncio.CancelledError as cancellation:
+            kind, error = type(cancellation), cancellation
+        try:
+            await super().__aexit__(kind, error, traceback)
+        except BaseExceptionGroup as failures:
+            if parent.cancelling() <= self._earlier_cancellations:
+                raise
+            _log.warning("a task failed during a cancellation", error=repr(first_of(failures)))
+            # Python 3.13 repeats the cancellation, which would interrupt the caller's clean-up.
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(0)
+            raise asyncio.CancelledError from failures
+
+
+class Tasks:
+    """Long-running tasks in a task group."""
+
+    def __init__(self, group: TaskGroup) -> None:
+        self._group = group
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    def spawn(self, work: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
+        """See `Spawn`."""
+        task = self._group.create_task(work, name=name)
+        self._tasks.add(task)
+        return task
+
+    async def end(self) -> None:
+        """Cancel all tasks, and wait a bounded time for them."""
+        for task in self._tasks:
+            task.cancel()
+        if self._tasks:
+            await asyncio.wait(self._tasks, timeout=_TASKS_END_S)
+
+
+@asynccontextmanager
+async def task_group() -> AsyncIterator[Tasks]:
+    """A task group that raises its first failure: several tasks may fail from one cause."""
+    try:
+        async with TaskGroup() as group:
+            yield Tasks(group)
+    except BaseExceptionGroup as failures:
+        first = first_of(failures)
+        raise first from first.__cause__
+
+
+async def run_all(*work: Coroutine[Any, Any, object]) -> None:
+    """Run all to their end. The first failure cancels the others, and is raised by itself."""
+    async with task_group() as tasks:
+        for coroutine in work:
+            tasks.spawn(coroutine, coroutine.__qualname__)
+
+
+def first_of(failure: BaseException) -> BaseException:
+    """The first error in nested exception groups; any other error itself."""
+    return first_of(failure.exceptions[0]) if isinstance(failure, BaseExceptionGroup) else failure
+
+
+def cause_of(failure: BaseException) -> BorealError:
+    """A job's failure as an error to report. An unexpected one is logged with its traceback."""
+    error = first_of(failure)
+    if isinstance(error, BorealError):
+        return error
+    _log.error("unexpected error in a task", exc_info=error)
+    return Internal(f"{type(error).__name__}: {error}")
+
+
+def raise_if_cancelled() -> None:
+    """Call it before a retry: an error during the clean-up takes the place of a cancellation."""
+    if (task := asyncio.current_task()) and task.cancelling():
+        raise asyncio.CancelledError
+
+
+class Signal:
+    """Wakes the tasks that wait for a condition on shared state."""
+
+    def __init__(self) -> None:
+        self._event = asyncio.Event()
+
+    def notify(self) -> None:
+        """Call it after a change of the state."""
+        self._event.set()
+        self._event.clear()
+
+    async def until(self, condition: Callable[[], bool], within_s: float | None = None) -> None:
+        """Return once the condition holds or the time is over."""
+        if condition():
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(within_s):
+                while not condition():
+                    await self._event.wait()
+
+
+class Stopwatch:
+    """The duration of each step of a start or a promotion."""
+
+    def __init__(self) -> None:
+        self._began = self._last = time.monotonic()
+        self.took_ms: dict[str, int] = {}
+
+    def lap(self, what: str) -> None:
+        """Record that the step `what` has ended."""
+        now = time.monotonic()
+        self.took_ms[f"{what}_ms"] = round((now - self._last) * 1000)
+        self.took_ms["total_ms"] = round((now - self._began) * 1000)
+        self._last = now
