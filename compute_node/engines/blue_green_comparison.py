@@ -110,6 +110,13 @@ class Comparison:
         raise Failed(f"the tables could not be compared: {why}. Repeat the switchover") from error
 
     async def _run(self, pair: Pair) -> BlueGreenResponse:
+        try:
+            return await self._compare(pair)
+        except Exception:
+            self._engine.allow_writes()  # at once, since the user may now correct green
+            raise
+
+    async def _compare(self, pair: Pair) -> BlueGreenResponse:
         blue, green = pair.source, pair.replica
         async with aclosing(pair):
             await self._engine.block_writes()

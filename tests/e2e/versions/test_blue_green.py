@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import psycopg
 import pymysql
 import pytest
@@ -10,9 +12,10 @@ from botocore.exceptions import ClientError
 from boreal.client.blue_green import PROVISIONING, SWITCHING_OVER
 from boreal.local.cluster import directory_of
 from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenChange
+from compute_node.config import ADMIN
 from tests.e2e import rds as calls
 from tests.e2e.backups.helpers import await_restorable, cluster_of, time_text
-from tests.e2e.mysql.cluster import MysqlCluster
+from tests.e2e.mysql.cluster import MysqlCluster, rows
 from tests.e2e.versions.helpers import changed, deployment, kill, major_of, writing
 from tests.support.waiting import until
 
@@ -41,6 +44,7 @@ def test_aws_switches_over_to_a_newer_version_with_other_parameters(fleet, rds, 
     rds.modify_db_cluster_parameter_group(**group, Parameters=[parameter])
     shop.query("create table orders (id serial primary key); create table keyless (n varchar[])")
     shop.query("create table notes (n json[]); alter table notes replica identity full")
+    shop.query("create unlogged table staging (id serial)")
     before = calls.available(rds, name)
     request = {
         "BlueGreenDeploymentName": "to-18",
@@ -58,12 +62,14 @@ def test_aws_switches_over_to_a_newer_version_with_other_parameters(fleet, rds, 
         green = until(lambda: reached("AVAILABLE"), "green")["Target"].rpartition(":")[2]
         assert calls.available(rds, green)["EngineVersion"].startswith("18.")
         shop.query("insert into orders select from generate_series(1, 3)")
+        shop.query("insert into staging default values; truncate staging")
         rds.switchover_blue_green_deployment(**given)
         completed = until(lambda: reached("SWITCHOVER_COMPLETED"), "the switchover")
     print(f"writes stalled for {ledger.longest_stall_s():.2f} s")
 
     assert (major_of(shop), shop.query("show work_mem")) == (18, [("7MB",)])
     assert shop.query("insert into orders default values returning id") == [(4,)]
+    assert shop.query("insert into staging default values returning id") == [(2,)]
     after, former = calls.available(rds, name), calls.available(rds, f"{name}-old1")
     assert [after[x] for x in ("Endpoint", "Port")] == [before[x] for x in ("Endpoint", "Port")]
     assert (after["EngineVersion"], after["DBClusterParameterGroup"]) == ("18.1", f"{name}-18")
@@ -102,18 +108,50 @@ def test_what_replication_misses_blocks_the_switchover_and_blue_writes_on(shop, 
     await_cleanup(shop)
 
 
-@pytest.mark.heavy
-def test_a_write_on_green_is_found_before_blue_is_replaced(fleet, shop):
-    shop.query("create table orders (id int primary key); insert into orders values (1)")
-    shop.boreal("blue-green create", "--green=green")
-    with cluster_of(fleet, "green").connect() as session:
-        session.execute("set default_transaction_read_only = off")
-        session.execute("delete from orders")
+def write_on_green(green, statement):
+    if not isinstance(green, MysqlCluster):
+        with green.connect() as session:
+            session.execute(f"begin read write; {statement}; commit")
+        return
+    socket = str(green.directory / green.writer_name() / "run" / "mysql")
+    with pymysql.connect(unix_socket=socket, user=ADMIN, database="boreal") as admin:
+        for each in ("set global super_read_only = 0", statement, "commit"):
+            rows(admin, each)
+        rows(admin, "set global super_read_only = 1")
 
-    assert "differ from blue's in public.orders" in shop.boreal(
-        "blue-green switchover", check=False
-    )
-    assert shop.query("select id from orders", across_restarts=True) == [(1,)]
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["postgres", "mysql"])
+def test_one_changed_row_in_200_mb_among_200_tables_stops_the_switchover(fleet, name, engine):
+    """tests/integration/compute_node has the small cases."""
+
+    def cluster(name):
+        directory = directory_of(fleet.directory, name)
+        return MysqlCluster(directory) if engine == "mysql" else cluster_of(fleet, name)
+
+    fleet.boreal("create", name, f"--engine={engine}")
+    shop, numbers = cluster(name), ", ".join(f"({n})" for n in range(500))
+    with shop.connect() as connection, connection.cursor() as cursor:
+        for n in range(200):
+            cursor.execute(f"create table t{n} (id int primary key)")
+            cursor.execute(f"insert into t{n} values {numbers}")
+        cursor.execute("create table t99_big (id int primary key, pad text)")
+        for n in range(0, 500, 50):
+            cursor.execute(
+                "insert into t99_big select 500 * a.id + b.id, repeat('x', 800) from t0 a, t0 b"
+                f" where a.id between {n} and {n + 49} order by 1"
+            )
+    shop.boreal("blue-green create", "--green=green")
+    with writing(shop) as ledger:
+        write_on_green(cluster("green"), "update t99_big set pad = upper(pad) where id = 123456")
+        refusal = shop.boreal("blue-green switchover", check=False)
+        assert re.search(r"differ from blue's in \S+\.t99_big\. ", refusal), refusal
+        assert deployment(shop)["status"] == "SWITCHOVER_FAILED"
+
+        write_on_green(cluster("green"), "update t99_big set pad = lower(pad) where id = 123456")
+        print(shop.boreal("blue-green switchover"))
+    print(f"writes stalled for {ledger.longest_stall_s():.2f} s")
+    assert shop.query("select count(*) from t99_big where ascii(pad) = 120") == [(250_000,)]
 
 
 @pytest.mark.heavy

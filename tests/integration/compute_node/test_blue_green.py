@@ -19,6 +19,7 @@ from boreal.errors import BadUsage, Failed
 from boreal.names import MASTER_USER
 from boreal.types import parse_lsn
 from compute_node.engines import blue_green_comparison
+from compute_node.engines.blue_green import NAME
 from compute_node.engines.postgres.blue_green.deployment import PostgresDeployment
 from tests.e2e.verifying import repeating
 from tests.support.admin_sessions import admin_sessions
@@ -63,6 +64,16 @@ def run(server, statements):
         return cursor.fetchall() if cursor.description else None
 
 
+def clone(blue, green):
+    for server in (blue, green):
+        server.stop()
+    shutil.rmtree(green.data)
+    (blue.data / "boreal").mkdir(exist_ok=True)
+    subprocess.run(("cp", "--archive", blue.data, green.data), check=True)
+    for server in (blue, green):
+        server.start()
+
+
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def deployed():
     with prepared_postgres(_SETTINGS) as blue, prepared_postgres(_SETTINGS) as green:
@@ -70,13 +81,7 @@ async def deployed():
         async with admin_sessions(blue) as sessions:
             await ask(PostgresDeployment(orders(), sessions, blue.data), "PUBLISH")
         start_lsn = parse_lsn(run(blue, "select pg_current_wal_insert_lsn()::text")[0][0])
-        for server in (blue, green):
-            server.stop()
-        shutil.rmtree(green.data)
-        (blue.data / "boreal").mkdir(exist_ok=True)
-        subprocess.run(("cp", "--archive", blue.data, green.data), check=True)
-        for server in (blue, green):
-            server.start()
+        clone(blue, green)
         endpoint = f"{blue.socket_directory}:5432"
         async with admin_sessions(green) as sessions:
             agent = PostgresDeployment(orders(), sessions, green.data)
@@ -249,3 +254,10 @@ async def test_a_function_that_needs_a_sessions_search_path_is_refused(switchove
         session.execute("alter database other set search_path = app")
         await ask(switchover.blue, "CHECK")
     run(blue, "drop database other")
+
+
+async def test_greens_role_can_block_writes_but_not_write(blue):
+    with blue.connect(user=NAME) as session:
+        session.execute("begin; lock big in share mode; rollback")
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            session.execute("delete from big")

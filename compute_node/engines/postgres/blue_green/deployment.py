@@ -78,8 +78,8 @@ _END_WRITERS: Final = f"""select from pg_stat_activity where case
 """It returns a row for each one that has not ended."""
 _BLOCK_FILE: Final = f"{AGENT_DIRECTORY}/block_writes"
 """See `extension/cutover.c`."""
-_GRANT: Final = f"alter role {NAME} bypassrls; grant pg_read_all_data, pg_write_all_data to {NAME}"
-"""For the comparison. LOCK TABLE needs a privilege to write."""
+_GRANT: Final = f"alter role {NAME} bypassrls; grant pg_read_all_data to {NAME}"
+"""For the comparison. `extension/cutover.c` lets it lock tables too."""
 _WORKERS: Final = f"""from pg_stat_subscription w join pg_stat_subscription_stats using (subid)
   join pg_subscription s on s.oid = subid join pg_database d on d.oid = subdbid
   where {_OURS("s.subname")}"""

@@ -322,7 +322,8 @@ on_command(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 		announce_remote_apply();
 	}
 	protect_roles(statement);
-	if (needs_superuser(statement) && !superuser() && is_rds_superuser(GetUserId()))
+	if ((needs_superuser(statement) && !superuser() && is_rds_superuser(GetUserId())) ||
+		is_comparison_lock(statement))
 	{
 		PlannedStmt *resolved = resolve_names(planned);
 		SavedUser saved = become_superuser();

@@ -18,6 +18,8 @@
 #include "replication/logicalworker.h"
 #include "replication/worker_internal.h"
 #include "storage/ipc.h"
+#include "storage/lockdefs.h"
+#include "utils/acl.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
 
@@ -44,6 +46,15 @@ restore_search_path(void)
 		SetConfigOption("search_path", path, PGC_SUSET, PGC_S_OVERRIDE);
 		is_restored = true;
 	}
+}
+
+/* That lock needs a privilege to write, which green's role at blue must not have. */
+bool
+is_comparison_lock(const Node *statement)
+{
+	return IsA(statement, LockStmt) && ((const LockStmt *) statement)->mode == ShareLock &&
+		   GetUserId() == get_role_oid("boreal_blue_green", true) &&
+		   has_bypassrls_privilege(GetUserId());
 }
 
 static void

@@ -87,3 +87,6 @@ extern void announce_remote_apply(void);
 
 /* Whether the client uses TLS: PostgreSQL's own, or the shim's. */
 extern bool uses_tls(const Port *port);
+
+/* Whether it is the lock by which a blue/green comparison holds back the writers of a table. */
+extern bool is_comparison_lock(const Node *statement);
