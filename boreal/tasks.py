@@ -97,7 +97,7 @@ async def run_all(*work: Coroutine[Any, Any, object]) -> None:
     """Run all to their end. The first failure cancels the others, and is raised by itself."""
     async with task_group() as tasks:
         for coroutine in work:
-            tasks.spawn(coroutine, coroutine.__qualname__)
+            tasks.spawn(coroutine, "run_all")
 
 
 def first_of(failure: BaseException) -> BaseException:

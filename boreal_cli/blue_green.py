@@ -9,7 +9,13 @@ from dataclasses import dataclass
 from typing import Any
 
 from boreal.capacity import CapacityRange
-from boreal.client.blue_green import PROVISIONING, SWITCHING_OVER, status_of
+from boreal.client.blue_green import (
+    PROVISIONING,
+    SWITCHING_OVER,
+    details_of,
+    status_of,
+    writer_first,
+)
 from boreal.client.capacity import set_range
 from boreal.client.catalog import CatalogClient
 from boreal.client.control import Place, connect, of_control_plane
@@ -25,6 +31,7 @@ from boreal_cli.upgrades import builds
 
 _COLUMNS = (Column("blue"), Column("green"), Column("status"), Column("details", wraps=True))
 _KEPT_OF_NAME = 25
+_PROGRESS_EVERY_S = 5.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,10 +61,11 @@ async def create(place: Place, green: Green, reporter: Reporter) -> CatalogEntry
     to = builds.source_of(green.to)
     await builds.fetch(place, to, allow_major=True)
     async with connect(place) as control:
-        blue = (await of_control_plane(control.catalog.get(place.name), place)).spec
+        entry = await of_control_plane(control.catalog.get(place.name), place)
+        blue = entry.spec
         spec = ClusterSpec(name=green.name or f"{blue.name[:_KEPT_OF_NAME]}-green")
         if green.capacity:
-            for each in blue.instances:
+            for each in writer_first(blue, entry.state.writer):
                 spec.instances.add(tier=each.tier)
             set_range(spec, green.capacity)
         settings = lookup(blue.engine).settings.parse(green.settings)
@@ -80,6 +88,8 @@ async def switch_over(place: Place, timeout_s: int, reporter: Reporter) -> Catal
         await of_control_plane(control.catalog.get(place.name), place)
         entry = await _follow(control.catalog, change, SWITCHING_OVER, reporter)
     deployment = entry.spec.blue_green
+    for text in deployment.not_compared:
+        reporter.notice(printable(f"not compared: {text}"))
     if deployment.stage != BlueGreen.COMPLETED:
         raise Failed(f"{entry.spec.name} stays as it was: {printable(deployment.error)}")
     return entry
@@ -116,14 +126,29 @@ async def _next_step(
 ) -> CatalogEntry:
     """A large database takes longer than one wait, so it waits while the control plane answers."""
     before = entry.spec.blue_green
+    reported, due = "", time.monotonic()
+
+    def report_comparison(seen: CatalogEntry) -> str:
+        nonlocal reported, due
+        text = seen.state.blue_green.comparison
+        is_news = text not in {"", reported, entry.state.blue_green.comparison}
+        if is_news and time.monotonic() >= due:
+            reported, due = text, time.monotonic() + _PROGRESS_EVERY_S
+            reporter.notice(printable(text))
+        return text
+
     while True:
         try:
             return await catalog.wait(
-                entry.spec, lambda x: x.spec.blue_green != before, before.step
+                entry.spec,
+                lambda x: x.spec.blue_green != before,
+                before.step,
+                progress=report_comparison,
             )
         except UnknownOutcome:
-            problem = (await catalog.get(entry.spec.name)).state.blue_green.problem
-            reporter.notice(printable(f"still {before.step}: {problem or 'it takes long'}"))
+            state = (await catalog.get(entry.spec.name)).state.blue_green
+            why = state.problem or state.comparison or "it takes long"
+            reporter.notice(printable(f"still {before.step}: {why}"))
 
 
 def to_json(entry: CatalogEntry) -> dict[str, Any]:
@@ -133,25 +158,24 @@ def to_json(entry: CatalogEntry) -> dict[str, Any]:
         "id": deployment.id,
         "blue": entry.spec.name,
         "green": deployment.green.name,
-        "status": status_of(deployment),
+        "status": status_of(deployment, state),
         "step": deployment.step or None,
         "error": deployment.error or None,
         "lag_bytes": state.lag_bytes if state.HasField("lag_bytes") else None,
         "problem": state.problem or None,
+        "comparison": state.comparison or None,
+        "not_compared": list(deployment.not_compared),
     }
 
 
-def to_lines(found: Sequence[dict[str, Any]], width: int) -> list[Line]:
+def to_lines(found: Sequence[CatalogEntry], width: int) -> list[Line]:
     """A table for people."""
 
-    def details(each: dict[str, Any]) -> str:
-        lag = "" if each["lag_bytes"] is None else f"lag {size(each['lag_bytes'])}"
-        return printable(
-            "; ".join(filter(None, (each["step"], each["error"], each["problem"], lag)))
-        )
+    def row(entry: CatalogEntry) -> tuple[str, ...]:
+        deployment, state = entry.spec.blue_green, entry.state.blue_green
+        lag = [f"lag {size(state.lag_bytes)}"] if state.HasField("lag_bytes") else []
+        status = status_of(deployment, state).lower().replace("_", " ")
+        details = printable("; ".join(details_of(deployment, state) + lag))
+        return entry.spec.name, deployment.green.name, status, details
 
-    rows = [
-        (each["blue"], each["green"], each["status"].lower().replace("_", " "), details(each))
-        for each in found
-    ]
-    return table(_COLUMNS, rows, width)
+    return table(_COLUMNS, [row(each) for each in found], width)

@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
-from boreal.client.blue_green import PROVISIONING, SWITCHING_OVER
+from boreal.client.blue_green import (
+    PROVISIONING,
+    SWITCHING_OVER,
+    UNDELETABLE,
+    details_of,
+    not_compared_text,
+)
 from boreal.rpc.generated.catalog_pb2 import BlueGreen, CatalogEntry
 from boreal_console.commands import Action, boreal
 from boreal_console.fleet import Fleet
@@ -15,7 +21,8 @@ def summary(entry: CatalogEntry) -> str:
         return f"green of {entry.spec.origin.source}"
     deployment = entry.spec.blue_green
     is_blue = entry.spec.HasField("blue_green") and deployment.stage != BlueGreen.COMPLETED
-    return f"blue of {deployment.green.name}" if is_blue else ""
+    degraded = " (replication degraded)" if entry.state.blue_green.replication_fails else ""
+    return f"blue of {deployment.green.name}{degraded}" if is_blue else ""
 
 
 def notices(fleet: Fleet, entry: CatalogEntry) -> list[Node]:
@@ -30,14 +37,16 @@ def notices(fleet: Fleet, entry: CatalogEntry) -> list[Node]:
         return []
     green, delete = deployment.green.name, offer(_delete(fleet, entry))
     if deployment.stage in PROVISIONING | SWITCHING_OVER:
-        text = f"Blue/green deployment with {green}: {deployment.step}. {state.problem}".strip()
-        return [notice(text, WARNING, *([delete] if deployment.stage in PROVISIONING else []))]
+        text = f"Blue/green deployment with {green}: {'; '.join(details_of(deployment, state))}."
+        return [notice(text, WARNING, *([] if deployment.stage in UNDELETABLE else [delete]))]
     if deployment.stage == BlueGreen.COMPLETED:
-        return [notice(f"Switched over. {green} has the former state.", IDLE, delete)]
+        parts = (f"Switched over. {green} has the former state", not_compared_text(deployment))
+        return [notice(f"{'; '.join(filter(None, parts))}.", IDLE, delete)]
     if deployment.stage == BlueGreen.INVALID:
         return [notice(f"{green} cannot take over: {deployment.error}.", WARNING, delete)]
     lag = f", {state.lag_bytes:,} bytes behind" if state.HasField("lag_bytes") else ""
-    text = f"The green cluster {green} follows this one{lag}."
+    follows = "does not follow" if state.replication_fails else "follows"
+    text = f"The green cluster {green} {follows} this one{lag}."
     text += f" A switchover is blocked: {state.problem}." if state.problem else ""
     text += f" The last one failed: {deployment.error}." if deployment.error else ""
     tone = WARNING if state.problem or deployment.error else IDLE

@@ -19,10 +19,17 @@ from aws_api.rds.filters import matches
 from aws_api.rds.major_upgrade import OF_THE_VERSION, changes_major, postponed
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, check_group
 from aws_api.rds.refusals import require_runtime
-from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Inventory, key_of
+from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance, Inventory, key_of
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
-from boreal.client.blue_green import DEFAULT_TIMEOUT_S, PROVISIONING, status_of
+from boreal.client.blue_green import (
+    DEFAULT_TIMEOUT_S,
+    PROVISIONING,
+    details_of,
+    pair_up,
+    status_of,
+    writer_first,
+)
 from boreal.errors import BadUsage, NotNow
 from boreal.identifiers import AWS_ATTRIBUTE
 from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenChange, ClusterSpec
@@ -157,7 +164,7 @@ async def delete(context: RdsContext, parameters: Parameters) -> Result:
     inventory = await context.inventory()
     blue = inventory.deployment(parameters[ID])
     shown = _describe(context, inventory, blue)
-    if shown["Status"] == _IN_PROGRESS:
+    if shown["Status"] == _IN_PROGRESS and blue.spec.blue_green.stage != BlueGreen.PREPARING:
         raise AwsError(_INVALID_STATE, "The switchover is in progress.")
     asked = BlueGreenChange.Delete(with_green=parameters.get("DeleteTarget", False))
     await _change(context, blue, BlueGreenChange(delete=asked), _INVALID_STATE)
@@ -218,7 +225,9 @@ async def _retire(
             upgraded_options={},
         )
         set_options(spec, {name: options_of(blue.spec).get(name) for name in OF_THE_VERSION})
-        for instance, model in zip(spec.instances, blue.instances, strict=False):
+        models = {other.spec.name: own for own, other in _pairs(blue, green)}
+        for instance in (each for each in spec.instances if each.name in models):
+            model = models[instance.name]
             set_fields(instance, name=_suffixed(model.name, suffix))
             set_options(
                 instance, {name: model.options.get(name) for name in _INSTANCE_TARGETS.values()}
@@ -252,11 +261,17 @@ def _stored(blue: Cluster) -> dict[str, Any]:
 def _describe(context: RdsContext, inventory: Inventory, blue: Cluster) -> Result:
     """As on AWS, the source of a completed switchover is the cluster with the former state."""
     deployment, green = blue.spec.blue_green, _green_of(inventory, blue)
-    status, is_completed = status_of(deployment), deployment.stage == BlueGreen.COMPLETED
+    status = status_of(deployment, blue.state.blue_green)
+    is_completed = deployment.stage == BlueGreen.COMPLETED
     if is_completed and fields_of(blue.spec).switchover != deployment.id:
         status, is_completed = _IN_PROGRESS, False
-    sides = [_members(context, each) if each else [] for each in (blue, green)]
-    sources, targets = reversed(sides) if is_completed and green else sides
+    sources = [context.arn("cluster", blue.name)]
+    targets = [context.arn("cluster", green.name)] if green else []
+    for own, other in _pairs(blue, green) if green else ():
+        sources.append(context.arn("db", own.name))
+        targets.append(context.arn("db", other.name))
+    if is_completed and green:
+        sources, targets = targets, sources
     return {
         ID: deployment.id,
         _NAME: _stored(blue)["name"],
@@ -268,18 +283,18 @@ def _describe(context: RdsContext, inventory: Inventory, blue: Cluster) -> Resul
         ],
         "Tasks": _tasks(deployment),
         "Status": status,
-        "StatusDetails": deployment.error
-        or blue.state.blue_green.problem
-        or deployment.step
-        or None,
+        "StatusDetails": "; ".join(details_of(deployment, blue.state.blue_green)) or None,
         "CreateTime": describe.at(deployment.created_unix_ms / 1000),
         "TagList": tags.listed(deployment.tags),
     }
 
 
-def _members(context: RdsContext, cluster: Cluster) -> list[str]:
-    own = (context.arn("db", each.name) for each in cluster.instances)
-    return [context.arn("cluster", cluster.name), *own]
+def _pairs(blue: Cluster, green: Cluster) -> list[tuple[Instance, Instance]]:
+    """Each instance of blue that has a counterpart in green, with that."""
+    own, others = (writer_first(each.spec, each.state.writer) for each in (blue, green))
+    pairs = pair_up(own, others, blue.spec.blue_green.counterparts)
+    by_name = {each.spec.name: each for each in green.instances}
+    return [(x, by_name[pairs[x.spec.name].name]) for x in blue.instances if x.spec.name in pairs]
 
 
 def _tasks(deployment: BlueGreen) -> list[Result]:

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from boreal.engines import POSTGRES
-from boreal.rpc.generated.catalog_pb2 import BlueGreen, ClusterSpec
+from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenState, ClusterSpec, InstanceSpec
 
 PROVISIONING: Final = frozenset(
     {BlueGreen.PUBLISHING, BlueGreen.CLONING, BlueGreen.UPGRADING, BlueGreen.SUBSCRIBING}
 )
 SWITCHING_OVER: Final = frozenset({BlueGreen.PREPARING, BlueGreen.SWITCHING, BlueGreen.EXCHANGING})
+UNDELETABLE: Final = SWITCHING_OVER - {BlueGreen.PREPARING}
+"""Until blue is drained, deleting the deployment cancels its switchover."""
 DEFAULT_TIMEOUT_S: Final = 300
 """For a switchover."""
 _READ_ONLY: Final = {POSTGRES: {"default_transaction_read_only": "on"}}
@@ -40,13 +42,48 @@ def replicating_id(spec: ClusterSpec) -> str:
     return spec.blue_green.id if publishes else spec.green_of
 
 
-def status_of(deployment: BlueGreen) -> str:
+def writer_first(spec: ClusterSpec, writer: str) -> list[InstanceSpec]:
+    """The cluster's instances that stay, in the order in which green gets their counterparts."""
+    staying = (each for each in spec.instances if not each.deleting)
+    return sorted(staying, key=lambda each: each.name != writer)
+
+
+def pair_up(
+    own: Sequence[InstanceSpec], others: Sequence[InstanceSpec], counterparts: Mapping[str, str]
+) -> dict[str, InstanceSpec]:
+    """The counterpart in `others` of each of `own`, by name. Unrecorded ones pair in order."""
+    pairs = {x.name: y for x in own for y in others if counterparts.get(x.name) == y.name}
+    single = [each.name for each in own if each.name not in pairs]
+    free = [each for each in others if each not in pairs.values()]
+    return pairs | dict(zip(single, free, strict=False))
+
+
+def details_of(deployment: BlueGreen, state: BlueGreenState) -> list[str]:
+    """What there is to tell people besides the deployment's status."""
+    texts = (
+        deployment.step,
+        state.comparison,
+        deployment.error,
+        state.problem,
+        not_compared_text(deployment),
+    )
+    return list(dict.fromkeys(filter(None, texts)))
+
+
+def not_compared_text(deployment: BlueGreen) -> str:
+    """What the last switchover did not compare; empty if it compared everything."""
+    return f"not compared: {'; '.join(deployment.not_compared)}" if deployment.not_compared else ""
+
+
+def status_of(deployment: BlueGreen, state: BlueGreenState | None = None) -> str:
     """Its status, as AWS names it."""
     if deployment.stage in PROVISIONING:
         return "PROVISIONING"
     if deployment.stage in SWITCHING_OVER:
         return "SWITCHOVER_IN_PROGRESS"
     if deployment.stage == BlueGreen.AVAILABLE:
-        return "SWITCHOVER_FAILED" if deployment.error else "AVAILABLE"
+        if deployment.error:
+            return "SWITCHOVER_FAILED"
+        return "REPLICATION_DEGRADED" if state and state.replication_fails else "AVAILABLE"
     completed = deployment.stage == BlueGreen.COMPLETED
     return "SWITCHOVER_COMPLETED" if completed else "INVALID_CONFIGURATION"

@@ -38,17 +38,16 @@ def list_(data_dir: Path, as_json: bool) -> None:
 
     \b
     --json prints a list, with for each:
-      id, blue, green, status (as AWS names it), step, error, lag_bytes, problem
+      id, blue, green, status (as AWS names it), step, error, lag_bytes, problem,
+      comparison (its progress), not_compared (by the last switchover)
     """
     import asyncio
 
     from boreal_cli import blue_green as deployments
 
-    found = [
-        deployments.to_json(each) for each in asyncio.run(deployments.find(place_of(data_dir)))
-    ]
+    found = asyncio.run(deployments.find(place_of(data_dir)))
     if as_json:
-        click.echo(json.dumps(found, indent=2))
+        click.echo(json.dumps([deployments.to_json(each) for each in found], indent=2))
     elif found:
         show(deployments.to_lines(found, room()))
     else:
@@ -109,13 +108,15 @@ def create(
     "--timeout",
     "timeout_s",
     type=Timeout(),
-    help="Give up, with blue as it was, if it takes longer.  [default: 5min]",
+    help="Give up, with blue as it was, if it takes longer. The comparison of the tables does "
+    "not count.  [default: 5min]",
 )
 @_JSON
 def switchover(data_dir: Path, timeout_s: float | None, as_json: bool) -> None:
     """Give green's data, version, settings and sizes to blue, which keeps its endpoints.
 
-    Writes stall for some seconds, and all sessions end. Green gets blue's former state.
+    First every table is compared, while writes go on. Then writes stall for some seconds, and all
+    sessions end. Green gets blue's former state.
     """
     import asyncio
 
@@ -139,7 +140,10 @@ def switchover(data_dir: Path, timeout_s: float | None, as_json: bool) -> None:
 @cluster_option
 @click.option("--with-green", is_flag=True, help="Delete the green cluster and its data, too.")
 def delete(data_dir: Path, with_green: bool) -> None:
-    """End a deployment. Green stays as a cluster of its own, and takes writes."""
+    """End a deployment. Green stays as a cluster of its own, and takes writes.
+
+    This also cancels a switchover that is still comparing the tables.
+    """
     import asyncio
 
     from boreal_cli import blue_green as deployments

@@ -91,6 +91,8 @@ _STEPS: Final = (
     "CREATE TABLE revision (number INTEGER NOT NULL) STRICT; INSERT INTO revision VALUES (0);",
     # It has its row while the writer is drained for a blue/green switchover.
     "CREATE TABLE drain (one INTEGER PRIMARY KEY CHECK (one = 1)) STRICT;",
+    # No table changes, but a blue/green deployment has `not_compared` and `counterparts`.
+    "",
 )
 """From each version to the next. A new store runs them too, so that all stores are alike."""
 _VERSION = _FIRST_VERSION + len(_STEPS)

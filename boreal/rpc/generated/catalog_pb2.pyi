@@ -287,7 +287,7 @@ class BlueGreenChange(_message.Message):
         @_builtins.property
         def green(self) -> Global___ClusterSpec:
             """Its name, and whatever is to differ from blue: instances, capacity, attributes. Without
-            instances it gets blue's.
+            instances it gets blue's. The first is the counterpart of blue's writer.
             """
 
         @_builtins.property
@@ -1022,6 +1022,26 @@ class BlueGreen(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class CounterpartsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ID_FIELD_NUMBER: _builtins.int
     STAGE_FIELD_NUMBER: _builtins.int
     STEP_FIELD_NUMBER: _builtins.int
@@ -1038,6 +1058,7 @@ class BlueGreen(_message.Message):
     ATTRIBUTES_FIELD_NUMBER: _builtins.int
     START_LSN_FIELD_NUMBER: _builtins.int
     NOT_COMPARED_FIELD_NUMBER: _builtins.int
+    COUNTERPARTS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     stage: Global___BlueGreen.Stage.ValueType
     step: _builtins.str
@@ -1079,6 +1100,10 @@ class BlueGreen(_message.Message):
     def not_compared(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """by the last switchover: tables and columns, with the reason"""
 
+    @_builtins.property
+    def counterparts(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """green's instance for each of blue's, as it was created"""
+
     def __init__(
         self,
         *,
@@ -1098,10 +1123,11 @@ class BlueGreen(_message.Message):
         attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         start_lsn: _builtins.int = ...,
         not_compared: _abc.Iterable[_builtins.str] | None = ...,
+        counterparts: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["former", b"former", "green", b"green", "target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "created_unix_ms", b"created_unix_ms", "error", b"error", "former", b"former", "former_volume_id", b"former_volume_id", "green", b"green", "id", b"id", "not_compared", b"not_compared", "settings", b"settings", "stage", b"stage", "start_lsn", b"start_lsn", "step", b"step", "switchover_unix_ms", b"switchover_unix_ms", "tags", b"tags", "target", b"target", "timeout_s", b"timeout_s"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "counterparts", b"counterparts", "created_unix_ms", b"created_unix_ms", "error", b"error", "former", b"former", "former_volume_id", b"former_volume_id", "green", b"green", "id", b"id", "not_compared", b"not_compared", "settings", b"settings", "stage", b"stage", "start_lsn", b"start_lsn", "step", b"step", "switchover_unix_ms", b"switchover_unix_ms", "tags", b"tags", "target", b"target", "timeout_s", b"timeout_s"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1149,7 +1175,7 @@ class Configuration(_message.Message):
     def capacity(self) -> Global___CapacityRange: ...
     @_builtins.property
     def instances(self) -> _containers.RepeatedCompositeFieldContainer[Global___InstanceSpec]:
-        """only `size` and `serverless`; the writer's first"""
+        """Only `size`, `serverless`, and the `name` of the instance that gets them; the writer's first."""
 
     def __init__(
         self,
@@ -1752,22 +1778,26 @@ class BlueGreenState(_message.Message):
     LAG_BYTES_FIELD_NUMBER: _builtins.int
     PROBLEM_FIELD_NUMBER: _builtins.int
     COMPARISON_FIELD_NUMBER: _builtins.int
+    REPLICATION_FAILS_FIELD_NUMBER: _builtins.int
     lag_bytes: _builtins.int
     """PostgreSQL only"""
     problem: _builtins.str
     """what blocks a switchover at this moment"""
     comparison: _builtins.str
     """the progress of a switchover's comparison of the tables, for people"""
+    replication_fails: _builtins.bool
+    """green does not follow at this moment; `problem` says why"""
     def __init__(
         self,
         *,
         lag_bytes: _builtins.int | None = ...,
         problem: _builtins.str = ...,
         comparison: _builtins.str = ...,
+        replication_fails: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "lag_bytes", b"lag_bytes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "comparison", b"comparison", "lag_bytes", b"lag_bytes", "problem", b"problem"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes", "comparison", b"comparison", "lag_bytes", b"lag_bytes", "problem", b"problem", "replication_fails", b"replication_fails"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__lag_bytes: _TypeAlias = _typing.Literal["lag_bytes"]  # noqa: Y015
     _WhichOneofArgType__lag_bytes: _TypeAlias = _typing.Literal["_lag_bytes", b"_lag_bytes"]  # noqa: Y015

@@ -5,7 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from copy import deepcopy
 
-from boreal.client.blue_green import is_active, is_deployed, read_only_settings
+from boreal.client.blue_green import (
+    is_active,
+    is_deployed,
+    pair_up,
+    read_only_settings,
+    writer_first,
+)
 from boreal.client.capacity import change_range, range_of
 from boreal.client.upgrades import UNDER_WAY
 from boreal.errors import BadUsage
@@ -81,21 +87,32 @@ def green_spec(asked: ClusterSpec, blue: ClusterSpec, writer: str) -> ClusterSpe
     green.pause_after_s, green.power = 0, ClusterSpec.RUNNING
     if blue.HasField("capacity") and not green.HasField("capacity"):
         green.capacity.CopyFrom(blue.capacity)
-    for each in () if asked.instances else _writer_first(blue, writer):
+    for each in () if asked.instances else writer_first(blue, writer):
         green.instances.append(_shape(each))
         green.instances[-1].tier = each.tier
     return green
 
 
-def configuration_of(spec: ClusterSpec, writer: str, settings: Mapping[str, str]) -> Configuration:
-    """What the other cluster gets of this one at a switchover."""
+def released(green: ClusterSpec) -> ClusterSpec:
+    """The spec of green as an independent cluster."""
+    spec = deepcopy(green)
+    spec.green_of = ""
+    return spec
+
+
+def configuration_of(
+    spec: ClusterSpec, writer: str, settings: Mapping[str, str], counterparts: Mapping[str, str]
+) -> Configuration:
+    """What the other cluster gets of this one. Each instance is named as its counterpart."""
     return Configuration(
         major=spec.major,
         build=spec.build if spec.HasField("build") else None,
         fleet_installation=spec.fleet_installation,
         settings=settings,
         capacity=spec.capacity if spec.HasField("capacity") else None,
-        instances=map(_shape, _writer_first(spec, writer)),
+        instances=[
+            _shape(each, counterparts.get(each.name, "")) for each in writer_first(spec, writer)
+        ],
     )
 
 
@@ -118,8 +135,9 @@ def exchanged(
     if (wanted := range_of(ClusterSpec(capacity=capacity))) != range_of(spec):
         change_range(spec, wanted)
     counts = {each.name: each.restarts for each in before.instances}
-    for number, instance in enumerate(_writer_first(spec, writer) if incoming.instances else ()):
-        model = incoming.instances[min(number, len(incoming.instances) - 1)]
+    models = pair_up(writer_first(spec, writer), incoming.instances, {x: x for x in counts})
+    for instance in writer_first(spec, writer) if incoming.instances else ():
+        model = models.get(instance.name, incoming.instances[-1])
         resizes = model.HasField("size") and model.size != instance.size and not instance.external
         if resizes:
             instance.size.CopyFrom(model.size)
@@ -133,15 +151,12 @@ def exchanged(
         deployment.stage, deployment.step = BlueGreen.EXCHANGING, "starting blue on green's state"
         deployment.former_volume_id = durable.volume or ""
         former = {**settings, **read_only_settings(spec)}
-        deployment.former.CopyFrom(configuration_of(before, writer, former))
+        deployment.former.CopyFrom(
+            configuration_of(before, writer, former, deployment.counterparts)
+        )
     return spec
 
 
-def _writer_first(spec: ClusterSpec, writer: str) -> list[InstanceSpec]:
-    staying = (each for each in spec.instances if not each.deleting)
-    return sorted(staying, key=lambda each: each.name != writer)
-
-
-def _shape(instance: InstanceSpec) -> InstanceSpec:
+def _shape(instance: InstanceSpec, name: str = "") -> InstanceSpec:
     size = instance.size if instance.HasField("size") else None
-    return InstanceSpec(size=size, serverless=instance.serverless)
+    return InstanceSpec(name=name, size=size, serverless=instance.serverless)

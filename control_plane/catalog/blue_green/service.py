@@ -9,7 +9,7 @@ from contextlib import AbstractAsyncContextManager
 from copy import deepcopy
 from typing import Protocol
 
-from boreal.client.blue_green import SWITCHING_OVER, is_active, status_of
+from boreal.client.blue_green import UNDELETABLE, is_active, writer_first
 from boreal.engines import lookup
 from boreal.errors import BadUsage, NotNow
 from boreal.rpc.generated.catalog_pb2 import (
@@ -19,19 +19,12 @@ from boreal.rpc.generated.catalog_pb2 import (
     UpgradeRequest,
 )
 from boreal.rpc.generated.compute_pb2 import BlueGreenRequest
-from control_plane.catalog.blue_green import rules
-from control_plane.catalog.blue_green.driver import (
-    CreateGreen,
-    Driver,
-    call,
-    event_of,
-    release_green,
-)
+from control_plane.catalog.blue_green import rules, transitions
+from control_plane.catalog.blue_green.driver import CreateGreen, Driver, call, green_of
 from control_plane.catalog.store import Catalog, Entry, now_ms
 from control_plane.catalog.upgrades.driver import target_for
 from control_plane.catalog.validation import MAX_SPEC_BYTES
 from control_plane.change_signal import ChangeSignal
-from control_plane.cluster.events import EventKind
 from control_plane.runtime.builds import Builds
 
 
@@ -81,7 +74,8 @@ class Deployments:
                 f"{blue.spec.name} has no deployment; `boreal blue-green create` makes one"
             )
         if kind == "switchover":
-            self._switch_over(blue, request.switchover.timeout_s)
+            begun = transitions.begin_switchover(blue.spec, request.switchover.timeout_s, now_ms())
+            blue.save(begun.spec, *begun.events)
         elif kind == "delete":
             self._delete(blue, with_green=request.delete.with_green)
         else:
@@ -101,9 +95,12 @@ class Deployments:
         if asked.to:
             upgrade = UpgradeRequest(to=asked.to, allow_major=True)
             deployment.target.CopyFrom(target_for(upgrade, blue, self._clusters.builds))
-        writer = blue.service.state.current.writer
-        green = rules.green_spec(asked.green, blue.spec, writer.instance if writer else "")
-        self._clusters.admit_new(green)
+        assigned = blue.service.state.current.writer
+        writer = assigned.instance if assigned else ""
+        green = rules.green_spec(asked.green, blue.spec, writer)
+        named = self._clusters.admit_new(green).instances
+        for own, other in zip(writer_first(blue.spec, writer), named, strict=False):
+            deployment.counterparts[own.name] = other.name
         deployment.green.CopyFrom(green)
         if blue.spec.ByteSize() + deployment.ByteSize() > MAX_SPEC_BYTES:
             raise BadUsage(f"a cluster's spec has at most {MAX_SPEC_BYTES} bytes; remove some tags")
@@ -117,41 +114,27 @@ class Deployments:
         blue.save(spec)
         self._start(blue)
 
-    def _switch_over(self, blue: Entry, timeout_s: int) -> None:
-        spec = deepcopy(blue.spec)
-        deployment = spec.blue_green
-        if deployment.stage != BlueGreen.AVAILABLE:
-            why = deployment.error or deployment.step or "it has been switched over"
-            raise BadUsage(f"the deployment of {spec.name} is {status_of(deployment)}: {why}")
-        deployment.stage, deployment.step = BlueGreen.PREPARING, "checking both, and the lag"
-        deployment.error, deployment.timeout_s = "", timeout_s
-        deployment.switchover_unix_ms = now_ms()
-        started = EventKind.BLUE_GREEN_SWITCHOVER_STARTED
-        blue.save(spec, event_of(started, f"to {deployment.green.name}"))
-
     def _delete(self, blue: Entry, *, with_green: bool) -> None:
         """Green goes first, so that a crash leaves no cluster that cannot be deleted."""
         deployment = blue.spec.blue_green
-        if deployment.stage in SWITCHING_OVER:
+        if deployment.stage in UNDELETABLE:
             raise NotNow(f"the switchover of {blue.spec.name} is under way: {deployment.step}")
         if with_green and deployment.stage == BlueGreen.COMPLETED:
             raise BadUsage(
                 f"{deployment.green.name} has blue's former state now; delete it by itself"
             )
-        green = self._catalog.find(deployment.green.name)
-        is_ours = green and (
-            green.spec.green_of == deployment.id or green.spec.uid == deployment.green.uid
-        )
-        if green and is_ours and with_green:
+        green = green_of(self._catalog, deployment)
+        if green and with_green:
             rules.check_deletable(green.spec, green.service.state.current)
         if driver := self._drivers.pop(blue, None):
             driver.cancel()
-        release_green(self._catalog, deployment.id)
-        if green and is_ours and with_green:
+        if green and green.spec.green_of:
+            green.save(rules.released(green.spec))
+        if green and with_green:
             spec = deepcopy(green.spec)
             spec.deleting = True
             green.save(spec)
-        elif green and is_ours and deployment.stage != BlueGreen.COMPLETED:
+        elif green and deployment.stage != BlueGreen.COMPLETED:
             green.service.replace_settings(
                 rules.as_writable(green.spec, green.service.settings, blue.service.settings)
             )

@@ -194,6 +194,7 @@ def test_only_changes_of_primary_that_can_work_are_offered(primary_is_up, second
     [
         (BlueGreen.CLONING, ["delete"]),
         (BlueGreen.AVAILABLE, ["switchover", "delete"]),
+        (BlueGreen.PREPARING, ["delete"]),
         (BlueGreen.SWITCHING, []),
         (BlueGreen.COMPLETED, ["delete"]),
         (BlueGreen.INVALID, ["delete"]),
