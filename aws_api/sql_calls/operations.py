@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from aws_api import names
 from aws_api.emulator import EmulatorRefusal
+from aws_api.iam.principals import Principal
 from aws_api.rds.roles import LAMBDA, S3_EXPORT, S3_IMPORT
 from aws_api.sql_calls import frames
 from aws_api.sql_calls.access import Access, require
@@ -39,24 +40,27 @@ _FUNCTION: Final = re.compile(
 _S3 = Callable[[str, Mapping[str, Any]], Awaitable[Mapping[str, Any]]]
 
 
-def _object(bucket: str, path: str) -> tuple[dict[str, str], str]:
-    """The parameters that name an object, and its ARN."""
+def _object(principal: Principal, action: str, bucket: str, path: str) -> dict[str, str]:
+    """The parameters that name an object. AccessDenied unless the action on it is allowed."""
     key = path.removeprefix("/")
+    parts = key.split("/")
     if not _BUCKET.fullmatch(bucket):
         raise BadUsage(f"{bucket[:80]!r} is not the name of a bucket")
-    # A server that normalizes the path would use another object than the policy allows.
-    if len(key.encode()) > _MAX_KEY_BYTES or {"", ".", ".."} & {*key.split("/")}:
+    # A server that normalizes the path must not reach another object than the policy allows.
+    if len(key.encode()) > _MAX_KEY_BYTES or not parts[-1] or {".", ".."} & {*parts}:
         raise BadUsage(
-            f"{path[:80]!r} is not a file path: it is too long, or a part is empty or dots"
+            f"{path[:80]!r} is not a file path: it is too long, lacks a file name, or has . or .."
         )
-    return {"Bucket": bucket, "Key": key}, f"arn:aws:s3:::{bucket}/{key}"
+    for spelling in (key, "/".join(filter(None, parts))):
+        require(principal, action, f"arn:aws:s3:::{bucket}/{spelling}")
+    return {"Bucket": bucket, "Key": key}
 
 
 async def import_object(access: Access, backend: Backend, arguments: Sequence[str]) -> None:
     """An object with `Content-Encoding: gzip` is decompressed, as on Aurora."""
     bucket, path, region, *keys = arguments
-    named, arn = _object(bucket, path)
-    require(access.owner_of(*keys) if any(keys) else access.role(S3_IMPORT), "s3:GetObject", arn)
+    principal = access.owner_of(*keys) if any(keys) else access.role(S3_IMPORT)
+    named = _object(principal, "s3:GetObject", bucket, path)
     reading = access.context.emulator.stream("s3", access.region(region), "GetObject", named, _S3_S)
     async with reading as response:
         pieces: AsyncIterable[bytes] = response.content.iter_chunked(_READ_BYTES)
@@ -88,10 +92,10 @@ async def decompressed(pieces: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
 async def export_object(access: Access, backend: Backend, arguments: Sequence[str]) -> None:
     """The object appears whole or not at all."""
     bucket, path, region, _, kms_key = arguments
-    (named, arn), region = _object(bucket, path), access.region(region)
+    region = access.region(region)
     if not _KMS_KEY.fullmatch(kms_key):
         raise BadUsage(f"{kms_key[:80]!r} is not the id or ARN of a KMS key")
-    require(access.role(S3_EXPORT), "s3:PutObject", arn)
+    named = _object(access.role(S3_EXPORT), "s3:PutObject", bucket, path)
 
     async def s3(operation: str, more: Mapping[str, Any]) -> Mapping[str, Any]:
         return await access.context.emulator.call("s3", region, operation, {**named, **more}, _S3_S)
@@ -144,6 +148,11 @@ async def invoke(access: Access, backend: Backend, arguments: Sequence[str]) -> 
     function, payload, region, invocation_type, log_type, context, qualifier = arguments
     if not (found := _FUNCTION.fullmatch(function)):
         raise BadUsage(f"{function[:200]!r} is not the name or ARN of a function of this account")
+    for part, argument in (("region", region), ("qualifier", qualifier)):
+        if argument and found[part] not in {None, argument}:
+            raise BadUsage(
+                f"the {part} {argument[:80]!r} contradicts {function[:200]!r}; leave one out"
+            )
     region, qualifier = access.region(found["region"] or region), qualifier or found["qualifier"]
     if invocation_type not in {"RequestResponse", "Event", "DryRun"}:
         raise BadUsage("invocation_type is RequestResponse, Event or DryRun")

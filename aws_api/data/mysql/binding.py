@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Mapping
+from decimal import Decimal
 from functools import cache
 from typing import Final
 
@@ -16,7 +17,8 @@ from aws_api.data import arguments
 from aws_api.data.arguments import Argument
 from aws_api.wire.errors import AwsError
 
-_DECIMAL: Final = re.compile(r"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)")
+_DECIMAL: Final = re.compile(r"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,3})?")
+_DECIMAL_DIGITS: Final = 65
 _TYPED_LITERALS: Final = ("DATE", "TIME", "TIMESTAMP")
 """The server refuses a bad one, whereas CAST would make it NULL."""
 
@@ -52,9 +54,7 @@ def bind(sql: str, values: Mapping[str, Argument], *, backslashes: bool) -> byte
 def _literal(name: str, argument: Argument, *, backslashes: bool) -> str:
     match argument:
         case (str(text), "DECIMAL"):
-            if not _DECIMAL.fullmatch(text):
-                raise AwsError("BadRequestException", f"Parameter {name} is not a DECIMAL")
-            return text
+            return _decimal(name, text)
         case (str(text), _) if "\\" in text and not text.isascii():
             return f"_utf8mb4 X'{text.encode().hex()}'"  # in GBK a backslash can end a character
         case (str(text), hint):
@@ -68,3 +68,13 @@ def _literal(name: str, argument: Argument, *, backslashes: bool) -> str:
             return f"{real:.17e}"  # without an exponent it would be a DECIMAL
         case (value, _):
             return "NULL" if value is None else str(value)
+
+
+def _decimal(name: str, text: str) -> str:
+    """The number without an exponent, with which MySQL would read it as a DOUBLE."""
+    if not _DECIMAL.fullmatch(text):
+        raise AwsError("BadRequestException", f"Parameter {name} is not a DECIMAL")
+    number = Decimal(text)
+    if number and abs(number.adjusted()) >= _DECIMAL_DIGITS:  # MySQL would clip it
+        raise AwsError("BadRequestException", f"Parameter {name} is out of DECIMAL's range")
+    return f"{number:f}"

@@ -83,8 +83,9 @@ _OTHERS: Final[dict[int, ColumnType]] = {
 
 
 def type_of(column: Column) -> ColumnType:
-    """It reads binary values in hexadecimal. As for JDBC, TINYINT(1) and BIT(1) are booleans."""
-    if column.code in {FIELD_TYPE.TINY, FIELD_TYPE.BIT} and column.length == 1:
+    """Binary values are read in hex. As for JDBC, signed TINYINT(1) and BIT(1) are booleans."""
+    is_signed_tiny = column.code == FIELD_TYPE.TINY and not column.flags & FLAG.UNSIGNED
+    if (is_signed_tiny or column.code == FIELD_TYPE.BIT) and column.length == 1:
         return _BOOLEAN
     if column.code in _STRINGS:
         return _STRINGS[column.code][column.is_binary]

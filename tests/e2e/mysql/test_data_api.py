@@ -92,6 +92,8 @@ async def test_values_come_back_as_they_went(data, mode):
         assert await data.row("select :a", parameter("a", value), **inside) == [value]
     for hint, text in {"DECIMAL": "-1.50", "DATE": "2026-04-01", "TIME": "12:00:01.5"}.items():
         assert await data.row("select :a", parameter("a", text, hint), **inside) == [text]
+    for text, exact in {"0E-8": "0.00000000", "-1.5e+30": "-15" + "0" * 29}.items():
+        assert await data.row("select :a", parameter("a", text, "DECIMAL"), **inside) == [exact]
     assert "Incorrect DATE" in (await data.refusal("select :a", parameter("a", "x", "DATE")))[1]
 
 
@@ -100,10 +102,11 @@ async def test_types_and_metadata(data, cluster):
         "drop table t",
         "create table t (id serial, yes bool, bits bit(9), price decimal(7, 2), j json, v char(5))",
         "insert into t values (18446744073709551614, 1, 256, 1.5, '[1]', 'ü')",
+        "alter table t add stars tinyint(1) unsigned default 3, add flag bit(1) default 1",
     )
     as_text = {"resultSetOptions": {"longReturnType": "STRING"}}
     row = await data.row("select * from t", **as_text)
-    assert row == [str(2**64 - 2), True, b"\1\0", "1.50", "[1]", "ü"]
+    assert row == [str(2**64 - 2), True, b"\1\0", "1.50", "[1]", "ü", "3", True]
     assert (await data.refusal("select id from t"))[0] == "UnsupportedResultException"
     answer = await data.execute(
         "select id k, price, v from t", includeResultMetadata=True, **as_text

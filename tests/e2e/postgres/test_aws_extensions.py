@@ -90,7 +90,7 @@ def one(session, sql, *values):
 
 def test_an_export_is_imported_again(cluster, others, session):
     query = "select n, 'ü \"' || repeat(md5(n::text), 9) from generate_series(1, 60000) n"
-    key = "open/a b+ü%41?.csv"
+    key = "open//a b+ü%41?.csv"
     rows, files, size = one(session, EXPORT, f"{query};", key, "format csv, header")
     assert (rows, files, size) == (60_000, 1, len(others.get(key)))
     assert size > 16 << 20  # several parts
@@ -133,6 +133,8 @@ def test_gzip_columns_and_keys_of_a_user(others, session):
     [
         (("loaded", "", "", "closed/z"), "not authorized to perform: s3:GetObject"),
         (("loaded", "", "", "open/../closed/z"), "not a file path"),
+        (("loaded", "", "", "//"), "not a file path"),
+        (("loaded", "", "", "open//bad"), "NoSuchKey"),
         (("loaded", "", "", "open/none"), "NoSuchKey"),
         (("loaded", "", "", "open/bad"), "invalid input syntax"),
         (("loaded", "", "; drop table loaded", "open/bad"), "one plain COPY"),
@@ -213,6 +215,15 @@ def test_a_function_is_invoked_and_a_wait_can_be_cancelled(others, session):
     for name, error in (("other", "not authorized"), ("//host/x", "not the name")):
         with pytest.raises(psycopg.Error, match=error):
             one(session, invoke, name)
+    both = "select aws_lambda.invoke(%s::text, '1'::json, region => %s, qualifier => %s)"
+    arn = f"arn:aws:lambda:eu-west-1:{others.role.split(':')[4]}:function:echo:live"
+    for region, qualifier, error in (
+        ("us-east-2", None, "region 'us-east-2' contradicts"),
+        (None, "test", "qualifier 'test' contradicts"),
+        ("eu-west-1", "live", "not authorized.*echo:live"),
+    ):
+        with pytest.raises(psycopg.Error, match=error):
+            one(session, both, arn, region, qualifier)
 
     others.process.send_signal(signal.SIGSTOP)
     try:

@@ -33,6 +33,9 @@ def test_a_parameter_is_found_after(before):
     ("argument", "reason"),
     [
         (Argument("1 or 1", "DECIMAL"), "not a DECIMAL"),
+        (Argument("1E+65", "DECIMAL"), "out of DECIMAL's range"),
+        (Argument("1E-99", "DECIMAL"), "out of DECIMAL's range"),
+        (Argument("0E-999999999", "DECIMAL"), "not a DECIMAL"),
         (Argument(float("inf"), ""), "no inf"),
         (Argument("\ud800", ""), "Unicode"),
         (None, "Cannot find parameter: a"),
