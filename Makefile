@@ -51,7 +51,7 @@ DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connec
       "$$($(call ENGINE_OF,$(1)))" 127.0.0.1 $(2) "$$(cat $(SECRETS)/master-password)"
 
 .PHONY: test test-all test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-versions test-zero-etl test-fleet test-packaging test-kubernetes
-.PHONY: install setup constraints up down global-up global-down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
+.PHONY: install setup constraints lock-engines up down global-up global-down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
 .PHONY: compose-global-up compose-global-down
 
@@ -81,6 +81,9 @@ constraints:       ## pin the newest versions that pyproject.toml allows
 	@sed -i '2,$$d' constraints.txt
 	@build/constraints/bin/pip freeze --exclude boreal >> constraints.txt
 	@rm -rf build/constraints
+
+lock-engines: $(STAMP)  ## lock the newest conda packages of the bundled engines
+	@$(BIN)/python -m boreal.local.lock_builds
 
 up: install        ## start a cluster (ARGS="--port N --data-dir DIR")
 	@$(BIN)/boreal up $(ARGS)

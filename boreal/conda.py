@@ -6,19 +6,21 @@ import asyncio
 import hashlib
 import json
 import os
+import re
 import shutil
 from collections.abc import Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from fnmatch import fnmatch
 from pathlib import Path
+from urllib.parse import unquote, urlsplit
 
 import rattler
 from rattler import exceptions
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, TaskID
 
-from boreal import cached_files, locks
-from boreal.errors import BadUsage
+from boreal import cached_files, conda_lock, locks
+from boreal.errors import BadUsage, CorruptData
 
 CHANNEL_VARIABLE = "BOREAL_CONDA_CHANNEL"
 """The URL or directory of a mirror of conda-forge."""
@@ -26,14 +28,29 @@ CHANNEL_VARIABLE = "BOREAL_CONDA_CHANNEL"
 _UNUSED = ("include", "man", "share/doc", "share/info", "share/man", "lib/*.a")
 _REQUEST_TIMEOUT_S = 600
 _TIMEOUT_S = 1800
-_DOWNLOAD_ERRORS = (
+DOWNLOAD_ERRORS = (
     exceptions.FetchRepoDataError,
     exceptions.GatewayError,
     exceptions.InstallerError,
     exceptions.InvalidChannelError,
+    exceptions.InvalidUrlError,
     exceptions.SolverError,
+    CorruptData,
     TimeoutError,
 )
+
+
+def configured_channel() -> str:
+    """conda-forge or its mirror. It may hold credentials."""
+    return os.environ.get(CHANNEL_VARIABLE) or "conda-forge"
+
+
+def without_credentials(text: str) -> str:
+    """The text without the user, the password and conda's `/t/TOKEN` of the channel's URLs."""
+    login = configured_channel().split("://", 1)[-1].rpartition("@")[0]
+    if login:  # as it was typed, it may have a space or lack a scheme
+        text = text.replace(f"{login}@", "****@")
+    return re.sub(r"(?<=://)[^\s/]+(?=@)|(?<=/t/)[^\s/]+", "****", text)
 
 
 def install(
@@ -41,13 +58,14 @@ def install(
 ) -> None:
     """Install packages and their dependencies into `prefix`, unless it is there and intact.
 
+    The packages are those of `conda_lock.required`, else the newest that fit `specs`.
     `prefix` appears complete or not at all, and concurrent callers wait for the first. Progress
     goes to stderr. Raises BadUsage; its message ends with `remedy` if the download failed.
     `unused` holds glob patterns, relative to `prefix`, of files and directories to leave out.
     """
     if not cached_files.needs_check(prefix):
         return
-    what, channel = ", ".join(specs), os.environ.get(CHANNEL_VARIABLE) or "conda-forge"
+    what, channel = ", ".join(specs), without_credentials(configured_channel())
     console = Console(stderr=True, markup=False, highlight=False, soft_wrap=True)
     scratch = prefix.with_name(f"{prefix.name}.partial")
     try:
@@ -69,17 +87,18 @@ def install(
             console.print(f"  downloading {what} from {channel} into {prefix}")
             shutil.rmtree(scratch, ignore_errors=True)  # left by a killed process
             try:
-                _run(_download(specs, channel, scratch, prefix, console))
+                _run(_download(specs, scratch, prefix, console))
                 _publish(scratch / "prefix", prefix, unused)
             finally:
                 shutil.rmtree(scratch, ignore_errors=True)
-    except _DOWNLOAD_ERRORS as error:
-        cause = " ".join(str(error).split()) or f"not finished after {_TIMEOUT_S} s"
+    except DOWNLOAD_ERRORS as error:
+        cause = " ".join(without_credentials(str(error)).split())
+        cause = cause or f"not finished after {_TIMEOUT_S} s"
         state = "damaged" if prefix.exists() else "not"
         raise BadUsage(
             f"{what} is {state} in {prefix} and cannot be downloaded from {channel}: {cause}\n"
             f"Connect to the network and try again, or set {CHANNEL_VARIABLE} to a mirror. {remedy}"
-        ) from error
+        ) from None  # a traceback would show the credentials
     except (OSError, exceptions.IoError) as error:
         raise BadUsage(
             f"cannot install {what} into {prefix}: {error}. Set XDG_CACHE_HOME to a writable "
@@ -126,17 +145,20 @@ def _run(download: Coroutine[None, None, None]) -> None:
             thread.submit(asyncio.run, download).result()
 
 
-async def _download(
-    specs: Sequence[str], channel: str, scratch: Path, prefix: Path, console: Console
-) -> None:
+async def _download(specs: Sequence[str], scratch: Path, prefix: Path, console: Console) -> None:
     client = rattler.Client.default_client(timeout=_REQUEST_TIMEOUT_S)
+    channel = rattler.Channel(configured_channel())
+    records = [each.record(channel) for each in conda_lock.required(specs, prefix)]
     async with asyncio.timeout(_TIMEOUT_S):
-        records = await rattler.solve(
-            [rattler.Channel(channel)],
-            specs,
-            gateway=rattler.Gateway(cache_dir=scratch / "index", client=client),
-            virtual_packages=rattler.VirtualPackage.detect(),
-        )
+        if not records:
+            console.print(f"  not locked for {rattler.Subdir.current()}: using the newest packages")
+            records = await rattler.solve(
+                [channel],
+                specs,
+                gateway=rattler.Gateway(cache_dir=scratch / "index", client=client),
+                virtual_packages=rattler.VirtualPackage.detect(),
+            )
+        _check_local_packages(records)
         with Progress(" ", BarColumn(), DownloadColumn(), console=console) as progress:
             task = progress.add_task("", total=sum(record.size or 0 for record in records))
             await rattler.install(
@@ -149,12 +171,24 @@ async def _download(
             )
 
 
+def _check_local_packages(records: Sequence[rattler.RepoDataRecord]) -> None:
+    """rattler checks the hashes of downloads, but not of a mirror's that is a directory."""
+    for record in records:
+        url, sha256 = urlsplit(record.url), record.sha256.hex() if record.sha256 else None
+        if url.scheme == "file" and not _has_checksum(Path(unquote(url.path)).resolve(), sha256):
+            raise CorruptData(f"{record.url} is missing, or its SHA-256 is not {sha256}")
+
+
 def _publish(staged: Path, prefix: Path, unused: Sequence[str]) -> None:
     for path in [path for pattern in (*_UNUSED, *unused) for path in staged.glob(pattern)]:
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)
         else:
             path.unlink(missing_ok=True)
+    for record in staged.glob("conda-meta/*.json"):  # all can read them, and images include them
+        fields = json.loads(record.read_bytes())
+        urls = {name: without_credentials(fields.get(name) or "") for name in ("url", "channel")}
+        record.write_text(json.dumps(fields | urls))
     os.sync()  # after a power loss, `prefix` must not exist with empty files
     if prefix.exists():
         prefix.rename(staged.with_name("damaged"))

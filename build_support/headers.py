@@ -37,9 +37,14 @@ def find(package: Path) -> dict[int, Path]:
         except Exception as error:  # noqa: BLE001  (rattler's errors have no common base)
             sys.stderr.write(
                 f"warning: this build cannot run PostgreSQL {major}, whose headers could not be "
-                f"downloaded from conda-forge: {error}\n"
+                f"downloaded from conda-forge: {_reason(error)}\n"
             )
     return dict(sorted(found.items()))
+
+
+def _reason(error: Exception) -> str:
+    """Its message without a mirror's password or token. The build cannot import `boreal.conda`."""
+    return re.sub(r"(?<=://).+(?=@)|(?<=/t/)[^\s/]+", "****", str(error))
 
 
 def obtain(major: int, directory: Path) -> Path:
@@ -77,4 +82,7 @@ async def _unpack(spec: str, scratch: Path) -> None:
 
 if __name__ == "__main__":
     for each in _FROM_CONDA:
-        obtain(each, Path(sys.argv[1]))
+        try:
+            obtain(each, Path(sys.argv[1]))
+        except Exception as failure:  # noqa: BLE001
+            sys.exit(f"cannot download the headers of PostgreSQL {each}: {_reason(failure)}")

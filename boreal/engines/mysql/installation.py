@@ -34,7 +34,7 @@ MYSQL_HELP = (
 )
 
 BUNDLED_VERSION = "8.4.2"
-"""Pinned. The libraries that it depends on come with their latest fixes."""
+"""Its packages are locked (`boreal.conda_lock`)."""
 _UNUSED = (
     "bin/myisam*",
     "bin/mysql_migrate_keyring",
@@ -180,11 +180,16 @@ def download(home: Path, version: str = BUNDLED_VERSION) -> None:
     from boreal import conda  # slow to import, and needed once
 
     conda.install(
-        [f"mysql-{part} {version}.*" for part in ("server", "client")],
+        conda_specs(version),
         home,
         remedy=f"Or give `boreal up` another MySQL {SERIES} with --mysql DIR",
         unused=_UNUSED,
     )
+
+
+def conda_specs(version: str) -> tuple[str, ...]:
+    """The conda packages that make up that version's build, without their dependencies."""
+    return tuple(f"mysql-{part} {version}.*" for part in ("server", "client"))
 
 
 def client_program(name: str, mysql: str | None = None) -> Path:

@@ -3,6 +3,7 @@
 The channel is a loopback HTTP server with one tiny package, whose transfer the tests can hold.
 """
 
+import base64
 import hashlib
 import io
 import json
@@ -11,23 +12,29 @@ import subprocess
 import sys
 import tarfile
 import threading
+import traceback
+from dataclasses import replace
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from boreal import conda
+from boreal import conda, conda_lock
+from boreal.engines.majors import MAJORS
+from boreal.engines.mysql import installation as mysql
 from boreal.engines.postgres import installation
 from boreal.errors import BadUsage
 from tests.support.file_damage import DAMAGES
 from tests.support.waiting import TIMEOUT_S
 
 PACKAGE = "postgresql-16.14-0.tar.bz2"
+SPECS = installation.conda_specs("16.14")
 
 
 class Handler(SimpleHTTPRequestHandler):
     def do_GET(self):
         if self.path.endswith(PACKAGE):
+            self.server.login = self.headers["Authorization"]
             self.server.requested.set()
             self.server.released.wait(TIMEOUT_S)
         super().do_GET()
@@ -55,10 +62,17 @@ def channel(tmp_path, monkeypatch):
     record = index | {"sha256": hashlib.sha256(content).hexdigest(), "size": len(content)}
     listing = {"info": {"subdir": "noarch"}, "packages": {PACKAGE: record}}
     (folder / "repodata.json").write_text(json.dumps(listing))
+    monkeypatch.setattr(conda_lock, "LOCK_FILE", tmp_path / "lock.json")
+    conda_lock.LOCK_FILE.write_text("{}")
+    monkeypatch.setattr(os, "sync", lambda: None)  # it would wait for other tests' files
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(Handler, directory=folder.parent)) as server:
         server.requested, server.released = threading.Event(), threading.Event()
         server.package = folder / PACKAGE
-        threading.Thread(target=server.serve_forever).start()
+        server.locked = conda_lock.Package(
+            path=f"noarch/{PACKAGE}", sha256=record["sha256"], size_bytes=len(content)
+        )
+        server.handle_error = lambda *_: None  # clients hang up after a failure
+        threading.Thread(target=server.serve_forever, args=(0.02,)).start()
         monkeypatch.setenv(conda.CHANNEL_VARIABLE, f"http://127.0.0.1:{server.server_port}")
         yield server
         server.released.set()
@@ -75,7 +89,12 @@ def empty_cache(tmp_path, monkeypatch):
 
 
 def start_download(home):
-    command = [sys.executable, "-m", installation.__name__, home]
+    program = (
+        "import pathlib, runpy; from boreal import conda_lock;"
+        f"conda_lock.LOCK_FILE = pathlib.Path('{conda_lock.LOCK_FILE}');"
+        f"runpy.run_module('{installation.__name__}', run_name='__main__')"
+    )
+    command = [sys.executable, "-c", program, home]
     return subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
 
 
@@ -103,10 +122,7 @@ async def test_it_works_inside_an_event_loop(channel, tmp_path):
 
 
 @pytest.mark.parametrize("damage", DAMAGES)
-def test_a_damaged_download_is_replaced_and_an_intact_one_is_kept(
-    channel, tmp_path, monkeypatch, damage
-):
-    monkeypatch.setattr(os, "sync", lambda: None)  # it would wait for other tests' files
+def test_a_damaged_download_is_replaced_and_an_intact_one_is_kept(channel, tmp_path, damage):
     channel.released.set()
     program = tmp_path / "home" / "bin" / "postgres"
     installation.download(tmp_path / "home")
@@ -127,6 +143,59 @@ def test_a_damaged_package_installs_nothing(channel, tmp_path):
     with pytest.raises(BadUsage, match="cannot be downloaded"):
         installation.download(tmp_path / "home")
     assert not (tmp_path / "home").exists()
+
+
+def test_every_bundled_build_is_locked_and_postgres_has_one_icu():
+    for builds in json.loads(conda_lock.LOCK_FILE.read_text()).values():
+        assert builds[", ".join(mysql.conda_specs(mysql.BUNDLED_VERSION))]
+        specs = [", ".join(installation.conda_specs(each.bundled)) for each in MAJORS.values()]
+        paths = {package["path"] for each in specs for package in builds[each]}
+        assert len([path for path in paths if "/icu-" in path]) == 1
+
+
+@pytest.mark.parametrize("is_directory", [False, True])
+def test_a_locked_build_needs_its_hashes_and_no_index(channel, tmp_path, monkeypatch, is_directory):
+    channel.released.set()
+    channel.package.with_name("repodata.json").unlink()
+    if is_directory:
+        monkeypatch.setenv(conda.CHANNEL_VARIABLE, str(tmp_path / "channel"))
+    conda_lock.store({SPECS: [replace(channel.locked, sha256="0" * 64)]})
+    with pytest.raises(BadUsage, match="cannot be downloaded"):
+        installation.download(tmp_path / "home")
+    conda_lock.store({SPECS: [channel.locked]})
+    installation.download(tmp_path / "home")
+    assert (tmp_path / "home/bin/postgres").read_text() == "x"
+
+
+def test_a_repair_keeps_the_packages_of_an_earlier_download(channel, tmp_path):
+    channel.released.set()
+    installation.download(tmp_path / "home")
+    conda_lock.store({SPECS: [replace(channel.locked, path="noarch/postgresql-16.14-1.conda")]})
+    (tmp_path / "home/bin/postgres").unlink()
+    installation.download(tmp_path / "home")
+    assert (tmp_path / "home/bin/postgres").read_text() == "x"
+
+
+def test_a_mirrors_password_is_sent_and_not_stored(channel, tmp_path, monkeypatch):
+    channel.released.set()
+    conda_lock.store({SPECS: [channel.locked]})
+    monkeypatch.setenv(conda.CHANNEL_VARIABLE, f"http://me:sesame@127.0.0.1:{channel.server_port}")
+    installation.download(tmp_path / "home")
+    assert base64.b64decode(channel.login.split()[1]) == b"me:sesame"
+    assert not [each for each in tmp_path.glob("home/conda-meta/*") if "sesame" in each.read_text()]
+
+
+@pytest.mark.parametrize(
+    "url", ["me:sesame@{}/x", "me:a@ sesame@{}/x", "{}/t/sesame/x", "me:sesame@{}x"]
+)
+def test_a_failure_shows_no_credentials(channel, tmp_path, monkeypatch, capfd, url):
+    address = f"127.0.0.1:{channel.server_port}"
+    monkeypatch.setenv(conda.CHANNEL_VARIABLE, "http://" + url.format(address))
+    with pytest.raises(BadUsage, match=address) as failure:
+        installation.download(tmp_path / "home")
+    assert "sesame" not in "".join(
+        (*traceback.format_exception(failure.value), *capfd.readouterr())
+    )
 
 
 def test_offline_it_names_what_is_missing_and_the_remedies(empty_cache, tmp_path):
