@@ -19,9 +19,15 @@ _SCHEMA = (
     "create unlogged table scratch as select 7 n",
     "select lo_from_bytea(4242, 'large')",
     "create view replicas as select count(*) from aurora_replica_status()",
+    "create extension pg_stat_statements",
+    "create function noted() returns event_trigger language plpgsql as 'begin notify ddl; end'",
+    "create event trigger noted on ddl_command_end execute function noted()",
+    "select pg_replication_origin_create('feed'), pg_replication_origin_advance('feed', '1/23')",
 )
 _CONTENTS = """select (select md5(string_agg(t::text, '' order by id)) from t),
-  (select last_value > 20000 from t_id_seq), lo_get(4242)"""
+  (select last_value > 20000 from t_id_seq), lo_get(4242),
+  (select evtowner::regrole::text from pg_event_trigger),
+  pg_replication_origin_progress('feed', false)"""
 _UPGRADE = ("upgrade", "--to=18", "--allow-major-version-upgrade")
 _ENDED = {Upgrade.COMPLETED, Upgrade.FAILED}
 
@@ -53,6 +59,7 @@ def test_aws_upgrades_a_cluster_whose_snapshot_and_backup_still_restore(fleet, r
     assert described["DBClusterParameterGroup"] == "default.aurora-postgresql18"
     assert (major_of(shop), shop.query(_CONTENTS)) == (18, contents)
     assert shop.query("select n, nextval('t_id_seq') from scratch, replicas") == [(7, 20002)]
+    shop.query("alter extension pg_stat_statements update")
     shop.query("create extension amcheck")
     assert shop.query("select bt_index_check('t_pkey', true)::text") == [("",)]
     assert shop.query("select * from verify_heapam('t', check_toast => true)") == []
@@ -73,12 +80,21 @@ def test_a_refusal_and_a_failure_leave_the_old_version_serving_and_say_why(fleet
     assert "logical replication slots: feed" in shop.boreal(*_UPGRADE, check=False)
     shop.query("select pg_drop_replication_slot('feed')")
 
-    shop.query("create table handlers (f regproc)")
-    assert "public.handlers.f" in shop.boreal(*_UPGRADE, check=False)
+    # The rehearsal's dump has its snapshot before this commits, so only pg_upgrade fails.
+    with shop.connect() as late:
+        late.execute("begin; create view stale as select buffers_backend from pg_stat_bgwriter")
+        late.execute("lock table t")
+        request = UpgradeRequest(name=name, to="18", allow_major=True)
+        shop.catalog(lambda catalog: catalog.upgrade(request))
+        until(lambda: shop.query("select 1 from pg_locks where not granted"), "the dump")
+        late.execute("commit")
+    until(lambda: shop.entry().spec.upgrade.stage == Upgrade.FAILED, "the failure")
+    assert "buffers_backend" in shop.boreal("maintenance")
     assert (major_of(shop), shop.query(_CONTENTS)) == (16, contents)
     assert shop.query("select n from scratch") == [(7,)]
 
-    shop.query("drop table handlers")
+    assert "drop the view public.stale" in shop.boreal(*_UPGRADE, check=False)
+    shop.query("drop view stale")
     shop.boreal("add-reader")
     before = now_us()
     with writing(shop):

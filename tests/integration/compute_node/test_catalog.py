@@ -24,11 +24,11 @@ NOW = CatalogVersion()
 @pytest.mark.parametrize(
     ("comment", "migrated"),
     [
-        (None, 8),
-        ("a user's words", 8),
-        ("Boreal itself; catalogs 2 with module", 8),
-        ("Boreal itself; catalogs 5", 8),
-        ("Boreal itself; catalogs 7 with module", 8),
+        (None, 9),
+        ("a user's words", 9),
+        ("Boreal itself; catalogs 2 with module", 9),
+        ("Boreal itself; catalogs 5", 9),
+        ("Boreal itself; catalogs 8 with module", 9),
         ("Boreal itself; catalogs 99", 99),
     ],
 )
@@ -38,7 +38,7 @@ def test_versions_that_need_a_migration(comment, migrated):
     assert str(version.migrated()) == f"Boreal itself; catalogs {migrated} with module"
 
 
-@pytest.mark.parametrize("number", [8, 99])
+@pytest.mark.parametrize("number", [9, 99])
 def test_a_current_or_newer_version_is_left_alone(number):
     version = CatalogVersion.parse(f"Boreal itself; catalogs {number} with module")
     assert version == version.migrated()
@@ -98,3 +98,17 @@ async def test_a_volume_of_an_earlier_release_gets_what_a_new_one_has() -> None:
         postgres.run("create database later template template0")
         for database in ("postgres", "theirs", "later", "template1"):
             assert rights(postgres, database) == new
+
+
+async def test_extensions_that_an_upgrade_left_with_the_admin_role_are_handed_back():
+    with prepared_postgres() as postgres, postgres.connect(user="boreal") as master:
+        master.execute("create extension citext")
+        postgres.run(
+            "create extension hstore version '1.7'",
+            "comment on role boreal_admin is 'Boreal itself; catalogs 8 with module'",
+        )
+        async with admin_sessions(postgres) as server:
+            await migrate(server)
+        owners = dict(postgres.run("select extname, extowner::regrole::text from pg_extension"))
+        assert owners == {"plpgsql": "boreal_admin", "citext": "boreal", "hstore": "rds_superuser"}
+        master.execute("alter extension hstore update; drop extension hstore")

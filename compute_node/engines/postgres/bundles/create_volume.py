@@ -115,7 +115,8 @@ def run_single_user(
     done = subprocess.run(
         [
             *(str(binaries.tool("postgres")), "--single", "-D", str(path)),
-            *("-c", "fsync=off", "-c", "exit_on_error=true", "-c", "log_checkpoints=off", database),
+            *("-c", "fsync=off", "-c", "exit_on_error=true", "-c", "log_checkpoints=off"),
+            *("-c", "search_path=pg_catalog,pg_temp", "--", database),
         ],
         input="".join(f"{statement}\n" for statement in statements),
         env=binaries.environment(),

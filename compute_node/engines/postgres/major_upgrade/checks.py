@@ -4,31 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Final, cast
+from typing import Final
 
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.versions import POSTGIS, release_of, version_of
 from boreal.errors import BadUsage, OversizeRequest
 from compute_node.engines.postgres.bundles.unlogged_transfer import check_size
+from compute_node.engines.postgres.major_upgrade import obstacles
 from compute_node.engines.postgres.server import unlogged
-from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
+from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection, rows
 from compute_node.engines.postgres.server.catalog import open_databases
 from compute_node.engines.postgres.server.conversion_sql import FIRST_USER_OID
 
 # ruff: noqa: S608 - the queries are composed of constants
 
-_OBSTACLES: Final = {
-    "select gid from pg_prepared_xacts": "commit or roll back the prepared transactions",
-    "select slot_name::text from pg_replication_slots where slot_type = 'logical'": (
-        "drop the logical replication slots"
-    ),
-    "select subname::text from pg_subscription": "drop the subscriptions",
-    "select datname::text from pg_database where not datallowconn and datname <> 'template0'": (
-        "allow connections to the databases"
-    ),
-    "select datname::text from pg_database where datconnlimit = -2": "drop the invalid databases",
-}
 _EXTENSIONS: Final = "select extname::text, extversion from pg_extension"
 _USER_FILES: Final = f"""
     select (select oid from pg_database where datname = current_database()), relfilenode
@@ -36,23 +27,32 @@ _USER_FILES: Final = f"""
     and (oid >= {FIRST_USER_OID}
       or relname in ('pg_largeobject', 'pg_largeobject_loid_pn_index'))"""
 _DEFAULT_VERSION: Final = re.compile(r"^default_version\s*=\s*'([^']*)'", re.MULTILINE)
-_SHOWN: Final = 5
+_SHARED_NAMES: Final = """select 'database', namesend(datname) from pg_database
+    union all select 'replication origin', textsend(roname) from pg_replication_origin"""
+"""Each is in the encoding of the database that it was created from. `preserved` needs UTF-8."""
+SHOWN: Final = 5
+"""A refusal names this many objects of a kind."""
 
 UserFiles = frozenset[tuple[int, int]]
 """The database and the file number of each relation whose pages pg_upgrade does not read."""
 
 
-async def check(server: AdminSessions, pgdata: Path, target: PostgresBinaries) -> UserFiles:
+async def check(
+    server: AdminSessions, pgdata: Path, former: PostgresBinaries, target: PostgresBinaries
+) -> UserFiles:
     """Raise BadUsage, with every reason, if the upgrade would fail or lose something."""
-    session, reasons = await server.session(), []
-    for query, remedy in _OBSTACLES.items():
-        if names := [str(name) for (name,) in await _rows(session, query)]:
-            reasons.append(f"{remedy}: {', '.join(names[:_SHOWN])}")
+    session = await server.session()
+    for kind, raw in await rows(session, _SHARED_NAMES):
+        if raw.decode(errors="ignore").encode() != raw:
+            raise BadUsage(f"give the {kind} {raw.decode(errors='backslashreplace')} an ASCII name")
+    reasons = await _remedies(session, obstacles.IN_CLUSTER)
     files = set[tuple[int, int]]()
     for database in await open_databases(session):
         async with server.connect(database) as connection:
-            files.update(cast("list[tuple[int, int]]", await _rows(connection, _USER_FILES)))
-            for name, version in await _rows(connection, _EXTENSIONS):
+            files.update(await rows(connection, _USER_FILES))
+            found = await _remedies(connection, obstacles.in_database(former.major, target.major))
+            reasons += (f"in database {database}, {each}" for each in found)
+            for name, version in await rows(connection, _EXTENSIONS):
                 if problem := _extension_problem(target, str(name), str(version)):
                     reasons.append(f"in database {database}, {problem}")
     try:
@@ -77,5 +77,9 @@ def _extension_problem(target: PostgresBinaries, name: str, installed: str) -> s
     return ""
 
 
-async def _rows(connection: Connection, query: str) -> list[tuple[object, ...]]:
-    return await (await connection.execute(query.encode())).fetchall()
+async def _remedies(connection: Connection, queries: Mapping[str, str]) -> list[str]:
+    return [
+        f"{remedy}: {', '.join(names[:SHOWN])}"
+        for query, remedy in queries.items()
+        if (names := [str(name) for (name,) in await rows(connection, query)])
+    ]

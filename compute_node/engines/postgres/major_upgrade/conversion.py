@@ -35,6 +35,7 @@ from compute_node.engines.postgres.bundles.create_volume import (
 from compute_node.engines.postgres.bundles.unlogged_transfer import save_unlogged
 from compute_node.engines.postgres.major_upgrade.checks import UserFiles
 from compute_node.engines.postgres.major_upgrade.pg_upgrade import Workspace
+from compute_node.engines.postgres.major_upgrade.preserved import Preserved
 from compute_node.engines.postgres.server import pgdata, unlogged
 from compute_node.engines.postgres.server.pgdata import RelationFile
 from compute_node.orders import CREATION_EPOCH
@@ -71,6 +72,7 @@ class Conversion:
         self,
         former: PostgresBinaries,
         target: PostgresBinaries,
+        preserved: Preserved,
         volume: VolumeId,
         members: Sequence[control_pb2.StorageNode],
     ) -> int:
@@ -83,7 +85,7 @@ class Conversion:
             sizes = await self._storage.list_relations(self._end)
             await self._fill_holes(sizes)
             self._progress("running pg_upgrade")
-            await workspace.upgrade(former, target, len(self._user_files))
+            await workspace.upgrade(former, target, len(self._user_files), preserved)
             cluster = await asyncio.to_thread(read_cluster, workspace.new)
             positions = await self._storage.positions()
             encrypted = any(each.encrypted for each in positions.values())

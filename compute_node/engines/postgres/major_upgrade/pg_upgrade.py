@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import tempfile
+from pathlib import Path
 from typing import Final
 
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from compute_node.config import ADMIN, ComputeConfig
 from compute_node.engines.postgres.bundles.create_volume import initdb, run_single_user
+from compute_node.engines.postgres.major_upgrade.preserved import Preserved
 from compute_node.engines.postgres.server import admin_session, catalog, orphans, replica_status
 from compute_node.server_process import ServerProcess, kill_processes_in
 
-_OUTPUT: Final = "output"
+_MAX_OUTPUT_BYTES: Final = 1 << 20
 _FILES_PER_LOCK: Final = 50
 """pg_dump locks all tables at once, and the lock table is 100 times max_locks_per_transaction."""
 _SHOWN_CHARACTERS: Final = 1500
@@ -26,73 +29,101 @@ class Workspace:
 
     def __init__(self, config: ComputeConfig) -> None:
         self._config = config
-        self._root = config.data_dir / "upgrade"
-        self.old = self._root / "old"
-        self.new = self._root / "new"
+        self.root = config.data_dir / "upgrade"
+        self.old = self.root / "old"
+        self.new = self.root / "new"
 
     def take_pgdata(self, binaries: PostgresBinaries) -> None:
         """Make the stopped server's data directory `old`."""
-        self._root.mkdir(mode=0o700)
-        binaries.account.own(self._root)
+        self._create_root(binaries)
         self._config.pgdata.rename(self.old)
         for slot in (self.old / "pg_replslot").iterdir():
             shutil.rmtree(slot)
 
     async def remove(self) -> None:
         """Kill all that runs there, also for an agent that was killed, and delete the files."""
-        if self._root.exists():
-            await kill_processes_in(self._root, "pg_upgrade")
-            await kill_processes_in(self._root, "pg_ctl")
+        if self.root.exists():
+            for program in ("pg_upgrade", "pg_ctl", "pg_dumpall", "pg_dump", "psql"):
+                await kill_processes_in(self.root, program)
             for directory in (self.old, self.new):
                 await orphans.kill_orphans(directory)
-            await asyncio.to_thread(shutil.rmtree, self._root, ignore_errors=True)
+            await asyncio.to_thread(shutil.rmtree, self.root, ignore_errors=True)
 
-    async def upgrade(self, former: PostgresBinaries, target: PostgresBinaries, files: int) -> None:
+    async def upgrade(
+        self, former: PostgresBinaries, target: PostgresBinaries, files: int, preserved: Preserved
+    ) -> None:
         """Make `new`, with hard links to the files of users' relations. ProcessFailed."""
-        await asyncio.to_thread(self._prepare, former, target)
+        await self._create_new(target)
+        _configure(self.old, former)
+        for database, statements in preserved.before.items():
+            await asyncio.to_thread(run_single_user, former, self.old, database, statements)
         options = f"-c max_locks_per_transaction={max(64, files // _FILES_PER_LOCK)}"
-        with (self._root / _OUTPUT).open("wb") as output:
-            process = ServerProcess(
-                [
-                    *(str(target.tool("pg_upgrade")), "--link", "--no-sync", f"--username={ADMIN}"),
-                    *(f"--old-bindir={former.home / 'bin'}", f"--old-datadir={self.old}"),
-                    *(f"--new-bindir={target.home / 'bin'}", f"--new-datadir={self.new}"),
-                    *(f"--old-options={options}", f"--new-options={options}"),
-                    f"--socketdir={self._config.run_dir}",
-                ],
-                env=target.environment({"PGOPTIONS": admin_session.OPTIONS}),
-                cwd=self._root,
+        failed, said = await self.run(
+            target,
+            *("pg_upgrade", "--link", "--no-sync", f"--username={ADMIN}"),
+            *(f"--old-bindir={former.home / 'bin'}", f"--old-datadir={self.old}"),
+            *(f"--new-bindir={target.home / 'bin'}", f"--new-datadir={self.new}"),
+            *(f"--old-options={options}", f"--new-options={options}"),
+            f"--socketdir={self._config.run_dir}",
+        )
+        if failed:
+            explanation = await asyncio.to_thread(self._explanation, said.splitlines())
+            raise ProcessFailed(f"pg_upgrade failed: {explanation}")
+        last = ("template1", catalog.upgraded_sql(target.major))
+        for database, statements in (*preserved.after.items(), last):
+            await asyncio.to_thread(run_single_user, target, self.new, database, statements)
+
+    async def start_empty_server(self, target: PostgresBinaries, port: int) -> None:
+        """Run `new` in pg_upgrade's mode until `remove`, with a socket in `root`. ProcessFailed."""
+        self._create_root(target)
+        await self._create_new(target)
+        options = f"--options=-b -p {port} -k .. -c listen_addresses= -c shared_buffers=16MB"
+        failed, said = await self.run(
+            target, "pg_ctl", "start", "--pgdata=new", "--log=log", options
+        )
+        if failed:
+            said += (self.root / "log").read_text(errors="replace")
+            raise ProcessFailed(f"the new version does not start: {said[-_SHOWN_CHARACTERS:]}")
+
+    async def run(
+        self, binaries: PostgresBinaries, tool: str, *arguments: str, as_agent: bool = False
+    ) -> tuple[int, str]:
+        """Run a program in `root`; return its exit code and output. If cancelled, `remove` ends it.
+
+        It has the server's account, unless it needs the agent's to log in at the writer.
+        """
+        with tempfile.TemporaryFile(dir=self.root) as output:
+            code = await ServerProcess(
+                [str(binaries.tool(tool)), *arguments],
+                env=binaries.environment({"PGOPTIONS": admin_session.OPTIONS}),
+                cwd=self.root,
                 stdout=output,
                 stderr=output,
-                **target.account.popen_arguments(),
-            )
-        if await process.exited():
-            raise ProcessFailed(f"pg_upgrade failed: {await asyncio.to_thread(self._explanation)}")
-        statements = catalog.upgraded_sql(target.major)
-        await asyncio.to_thread(run_single_user, target, self.new, "template1", statements)
+                **({} if as_agent else binaries.account.popen_arguments()),
+            ).exited()
+            output.seek(0)
+            return code, output.read(_MAX_OUTPUT_BYTES).decode(errors="replace")
 
-    def _prepare(self, former: PostgresBinaries, target: PostgresBinaries) -> None:
-        initdb(self.new, target)
-        # Users' views may call these, and pg_upgrade creates each database from template0.
-        functions = replica_status.create_functions_sql().splitlines()
-        run_single_user(target, self.new, "template0", functions)
-        for directory, binaries in ((self.old, former), (self.new, target)):
-            settings = {"dynamic_shared_memory_type": "mmap", "fsync": "off"}
-            if any(_NO_TRIGGERS in each for each in binaries.major.master_grants):
-                settings[_NO_TRIGGERS] = "off"
-            contents = {
-                "postgresql.conf": "".join(f"{k} = {v}\n" for k, v in settings.items()),
-                "postgresql.auto.conf": "",
-                "pg_hba.conf": f"local all {ADMIN} trust\n",  # the socket's directory is private
-            }
-            for name, text in contents.items():
-                (directory / name).unlink(missing_ok=True)
-                (directory / name).write_text(text)
-                binaries.account.own(directory / name)
+    def _create_root(self, binaries: PostgresBinaries) -> None:
+        self.root.mkdir(mode=0o700)
+        binaries.account.own(self.root)
 
-    def _explanation(self) -> str:
-        """Its last words, and what it wrote to the files that those name."""
-        lines = (self._root / _OUTPUT).read_text(errors="replace").splitlines()
+    async def _create_new(self, target: PostgresBinaries) -> None:
+        def create() -> None:
+            initdb(self.new, target)
+            # Users' views may call these, and pg_upgrade creates each database from template0.
+            functions = replica_status.create_functions_sql().splitlines()
+            run_single_user(target, self.new, "template0", functions)
+            _configure(self.new, target)
+
+        creating = asyncio.get_running_loop().run_in_executor(None, create)
+        try:
+            await asyncio.shield(creating)
+        finally:
+            await asyncio.wait([creating])  # else it would write into the next attempt's directory
+
+    def _explanation(self, lines: list[str]) -> str:
+        """pg_upgrade's last lines, and what it wrote to the files that those name."""
         passed = max((n for n, line in enumerate(lines) if line.endswith(" ok")), default=-1)
         said = lines[passed + 1 :]
         logs = self.new / "pg_upgrade_output.d"
@@ -101,5 +132,20 @@ class Workspace:
         for log in logs.glob("*/log/*.log"):
             found = log.read_text(errors="replace").splitlines()
             said += [line for line in found if "error:" in line or "ERROR:" in line][-2:]
-        text = " ".join(" ".join(line for line in said if str(self._root) not in line).split())
+        text = " ".join(" ".join(line for line in said if str(self.root) not in line).split())
         return text[:_SHOWN_CHARACTERS]
+
+
+def _configure(directory: Path, binaries: PostgresBinaries) -> None:
+    settings = {"dynamic_shared_memory_type": "mmap", "fsync": "off"}
+    if any(_NO_TRIGGERS in each for each in binaries.major.master_grants):
+        settings[_NO_TRIGGERS] = "off"
+    contents = {
+        "postgresql.conf": "".join(f"{k} = {v}\n" for k, v in settings.items()),
+        "postgresql.auto.conf": "",
+        "pg_hba.conf": f"local all {ADMIN} trust\n",  # the socket's directory is private
+    }
+    for name, text in contents.items():
+        (directory / name).unlink(missing_ok=True)
+        (directory / name).write_text(text)
+        binaries.account.own(directory / name)

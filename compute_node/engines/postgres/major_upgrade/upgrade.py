@@ -8,14 +8,17 @@ from collections.abc import Callable
 import psycopg
 
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
-from boreal.errors import BadUsage, BorealError, Failed, NotNow
+from boreal.errors import BadUsage, BorealError, Failed, NotNow, ProcessFailed
 from boreal.types import Lsn, VolumeId
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
-from compute_node.engines.postgres.major_upgrade import checks
+from compute_node.engines.postgres.major_upgrade import checks, preserved
 from compute_node.engines.postgres.major_upgrade.conversion import Conversion
+from compute_node.engines.postgres.major_upgrade.rehearsal import rehearse
 from compute_node.engines.postgres.server.admin_session import AdminSessions
 from compute_node.storage.volume_client import VolumeClient
+
+_UNREADABLE = "the writer cannot check its databases"
 
 
 class MajorUpgrade:
@@ -28,17 +31,31 @@ class MajorUpgrade:
         self._binaries = binaries
         self._server = server
         self._target: PostgresBinaries | None = None
-        self._checked: checks.UserFiles | BorealError = Failed("the writer could not be drained")
+        self._rehearsing = asyncio.Lock()
+        self._checked: tuple[checks.UserFiles, preserved.Preserved] | BorealError = Failed(
+            "the writer could not be drained"
+        )
 
     async def check(self, build: str) -> None:
         """Raise BadUsage unless the databases can be upgraded to that build. NotNow."""
         self._target = await asyncio.to_thread(find_binaries, self._config.engine_dir, build)
-        await self._check()
+        try:
+            await self._check()
+            async with self._rehearsing:  # a cancelled call may still be removing the workspace
+                reasons = await rehearse(self._config, self._server, self._target)
+        except psycopg.Error as error:
+            raise NotNow(f"{_UNREADABLE}: {error}") from error
+        except (ProcessFailed, OSError) as error:
+            raise BadUsage(f"the writer cannot try the new version: {error}") from error
+        if reasons:
+            raise BadUsage("; ".join(reasons))
 
     async def check_drained(self) -> None:
         """Check again, now that no client can change anything. `convert` raises a failure."""
         try:
-            self._checked = await self._check()
+            self._checked = await self._check(), await preserved.read(self._server)
+        except psycopg.Error as error:
+            self._checked = NotNow(f"{_UNREADABLE}: {error}")
         except BorealError as error:
             self._checked = error
 
@@ -55,13 +72,11 @@ class MajorUpgrade:
             raise self._checked
         if clean_end is None or self._target is None:
             raise Failed("the writer did not shut down cleanly; its log says why")
-        conversion = Conversion(self._config, storage, clean_end, self._checked, progress)
-        return await conversion.run(self._binaries, self._target, volume, view.members)
+        files, statements = self._checked
+        conversion = Conversion(self._config, storage, clean_end, files, progress)
+        return await conversion.run(self._binaries, self._target, statements, volume, view.members)
 
     async def _check(self) -> checks.UserFiles:
         if self._target is None:
             raise BadUsage("this writer has not checked the new build")
-        try:
-            return await checks.check(self._server, self._config.pgdata, self._target)
-        except psycopg.Error as error:
-            raise NotNow(f"the writer cannot check its databases: {error}") from error
+        return await checks.check(self._server, self._config.pgdata, self._binaries, self._target)

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from types import MappingProxyType
-from typing import Protocol
+from typing import Any, Protocol
 from urllib.parse import quote, urlencode
 
 import psycopg
@@ -141,6 +141,11 @@ async def open_raw_session(
     connection: Connection = psycopg.AsyncConnection(raw)
     await connection.set_autocommit(True)
     return connection
+
+
+async def rows(connection: Connection, query: str, *values: object) -> list[tuple[Any, ...]]:
+    """Run a query, and return all its rows."""
+    return await (await connection.execute(query.encode(), values or None)).fetchall()
 
 
 async def _reopen(connection: Connection) -> bool:

@@ -34,7 +34,7 @@ IAM_USERS = "rds_iam"
 on it, which would make its members token users too; the extension performs the grant.
 """
 
-_NUMBER = 8
+_NUMBER = 9
 """Increment it with every change to the statements below."""
 
 _DATABASES_AT_ONCE = 4
@@ -125,7 +125,23 @@ def database_sql() -> list[str]:
         statement_statistics.create_functions_sql(),
         f"grant execute on function {', '.join(functions)} to {MANAGERS}",
         _AS_INITIAL + f" and pg_proc.oid in ({oids})",
+        # Major upgrades by earlier releases lost the owners, and left no record of them.
+        handover_sql("pg_extension", "extowner", f"'{MANAGERS}'::regrole", "extname <> 'plpgsql'"),
     ]
+
+
+def handover_sql(table: str, column: str, role: int | str, condition: str) -> str:
+    """Give the admin role's objects in a catalog that meet `condition` to `role`, an OID in SQL.
+
+    It is for objects without privileges that ALTER ... OWNER cannot give away.
+    """
+    return (
+        f"with given as (update {table} set {column} = {role}"  # noqa: S608
+        f" where {column} = '{ADMIN}'::regrole and {condition} returning tableoid as class, oid)"
+        " insert into pg_shdepend"
+        f" select d.oid, class, given.oid, 0, 'pg_authid'::regclass, {role}, 'o'"
+        " from given, pg_database d where datname = current_database()"
+    )
 
 
 def role_sql() -> list[str]:

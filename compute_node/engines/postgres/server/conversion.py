@@ -16,7 +16,6 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, cast
 
 import psycopg
 from psycopg import sql
@@ -24,7 +23,7 @@ from psycopg import sql
 from boreal.observability import logs
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.postgres.server import catalog, conversion_sql, imported, master_password
-from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
+from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection, rows
 from compute_node.engines.postgres.server.conversion_sql import BOOTSTRAP, FIRST_USER_OID
 
 # ruff: noqa: S608 - the statements are composed of constants
@@ -82,14 +81,14 @@ async def _load_catalogs(server: AdminSessions) -> None:
 
 
 async def _is_converted(session: Connection) -> bool:
-    ((name, comment),) = await _rows(session, _ADMIN)
+    ((name, comment),) = await rows(session, _ADMIN)
     return name == ADMIN and comment is not None
 
 
 async def _replace_superuser(server: AdminSessions, password: str) -> int:
     """Step 1, unless it is done; return the successor's OID."""
     async with server.connect("template1") as connection, connection.transaction():
-        ((name, _),) = await _rows(connection, _ADMIN)
+        ((name, _),) = await rows(connection, _ADMIN)
         if name == ADMIN:
             return int(await catalog.recorded(connection, _SUCCESSOR) or 0)
         # ALTER ROLE cannot rename the session's user.
@@ -98,7 +97,7 @@ async def _replace_superuser(server: AdminSessions, password: str) -> int:
         )
         creation = sql.SQL("create role {} login superuser").format(sql.Identifier(name))
         await connection.execute(creation)
-        ((successor,),) = await _rows(
+        ((successor,),) = await rows(
             connection, "select oid from pg_authid where rolname = %s", name
         )
         await _run(connection, conversion_sql.shared_sql(successor))
@@ -115,7 +114,7 @@ async def _demote(server: AdminSessions) -> None:
     async with server.connect("template1") as connection, connection.transaction():
         ours = [MASTER, catalog.MANAGERS, catalog.REPLICATORS, catalog.IAM_USERS]
         statements = [f"update pg_authid set rolbypassrls = false where oid <> {BOOTSTRAP}"]
-        for name, is_superuser in await _rows(connection, _IMPORTED_ROLES, ours):
+        for name, is_superuser in await rows(connection, _IMPORTED_ROLES, ours):
             role = sql.Identifier(name).as_string(connection)
             if is_superuser:
                 statements.append(f"alter role {role} nosuperuser createdb createrole")
@@ -127,8 +126,3 @@ async def _demote(server: AdminSessions) -> None:
 async def _run(connection: Connection, statements: list[str]) -> None:
     """In one transaction."""
     await connection.execute(";\n".join(statements).encode())
-
-
-async def _rows(connection: Connection, query: str, *values: object) -> list[tuple[Any, ...]]:
-    result = await connection.execute(query.encode(), values or None)
-    return cast("list[tuple[Any, ...]]", await result.fetchall())

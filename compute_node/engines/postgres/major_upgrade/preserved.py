@@ -1,0 +1,58 @@
+"""What pg_upgrade does not preserve: read from the drained writer, and put back afterwards.
+
+pg_upgrade gives every extension to its own user, fails at an event trigger whose owner is no
+superuser, and drops replication origins. The statements here are for single-user mode, which takes
+one on each line and converts no encoding. So they have names only as hashes or in hexadecimal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from compute_node.engines.postgres.server import catalog
+from compute_node.engines.postgres.server.admin_session import AdminSessions, rows
+from compute_node.engines.postgres.server.conversion_sql import BOOTSTRAP
+
+# ruff: noqa: S608 - the statements are composed of constants, numbers and hexadecimal digits
+
+_OWNED: Final = {"pg_extension": "ext", "pg_event_trigger": "evt"}
+"""Catalogs, and the prefix of their columns. Roles keep their OIDs, and these objects do not."""
+_ORIGINS: Final = """
+    select roident, encode(textsend(roname), 'hex'), remote_lsn::text
+    from pg_replication_origin left join pg_replication_origin_status on local_id = roident"""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Preserved:
+    """Statements by database."""
+
+    before: Mapping[str, Sequence[str]]
+    """For the old data directory, which is only a copy of the volume."""
+    after: Mapping[str, Sequence[str]]
+    """For the new data directory."""
+
+
+async def read(server: AdminSessions) -> Preserved:
+    """The statements that keep the server's present owners and replication origins."""
+    session = await server.session()
+    before: dict[str, list[str]] = {}
+    after: dict[str, list[str]] = {}
+    for database in await catalog.open_databases(session):
+        async with server.connect(database) as connection:
+            for table, prefix in _OWNED.items():
+                key, column = f"md5({prefix}name::text)", f"{prefix}owner"
+                query = f"select {key}, {column} from {table} where {column} <> {BOOTSTRAP}"
+                for digest, owner in await rows(connection, query):
+                    handover = catalog.handover_sql(table, column, owner, f"{key} = '{digest}'")
+                    after.setdefault(database, []).append(handover)
+                    if table == "pg_event_trigger":
+                        before[database] = [f"update {table} set {column} = {BOOTSTRAP}"]
+    for number, encoded, position in await rows(session, _ORIGINS):
+        name = f"convert_from(decode('{encoded}', 'hex'), 'UTF8')"
+        statements = after.setdefault("template1", [])
+        statements.append(f"insert into pg_replication_origin values ({number}, {name})")
+        if position:
+            statements.append(f"select pg_replication_origin_advance({name}, '{position}')")
+    return Preserved(before=before, after=after)
