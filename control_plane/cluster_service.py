@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import AsyncIterator, Collection, Container, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Container, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import NoReturn
 
@@ -343,13 +343,14 @@ class ClusterService:
             await self.changed.wait()
 
     async def Backtrack(
-        self, request: control_pb2.BacktrackRequest
+        self, request: control_pb2.BacktrackRequest, admit: Callable[[], None]
     ) -> control_pb2.BacktrackResponse:
-        """Backtrack the cluster; answer once a writer serves."""
+        """Backtrack the cluster; answer once a writer serves. `admit` may refuse it."""
         wanted = RecoveryTarget(lsn=Lsn(request.lsn), unix_us=request.unix_us)
         if bool(wanted.lsn) == bool(wanted.unix_us):
             raise BadUsage("a backtrack goes to a time or to an LSN")
         await self._check_within_wal(wanted.lsn)
+        admit()  # other calls were handled meanwhile
         last = self._coordinator.state.current.last_event
         switch = self._coordinator.begin_volume_switch(wanted)
         try:

@@ -17,8 +17,8 @@ from boreal.names import FIRST
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, DeleteEntryRequest, Origin
 from boreal.rpc.generated.region_port_pb2 import Envelope
-from control_plane.catalog.blue_green.rules import check_undeployed
 from control_plane.catalog.capacity import is_serverless
+from control_plane.catalog.exclusions import Operation
 from control_plane.catalog.service import CatalogService
 from control_plane.catalog.upgrades.agents import assigned_build, check_major
 from control_plane.catalog.upgrades.driver import take_conversion
@@ -209,9 +209,9 @@ class ControlService(control_pb2_grpc.ControlServicer):
     ) -> control_pb2.BacktrackResponse:
         """Backtrack the cluster to an earlier state."""
         self._check_promoted(request.cluster, "a backtrack")
-        check_undeployed(self._catalog.get(request.cluster).spec, "backtracked")
+        self._catalog.get(request.cluster).admit(Operation.BACKTRACK)
         async with self._catalog_service.held(request.cluster) as entry:
-            return await entry.service.Backtrack(request)
+            return await entry.service.Backtrack(request, lambda: entry.admit(Operation.BACKTRACK))
 
     async def RemoveInstance(
         self, request: control_pb2.RemoveInstanceRequest, context: _Context

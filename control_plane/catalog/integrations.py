@@ -48,15 +48,6 @@ def check_change(
         )
 
 
-def check_no_source(spec: ClusterSpec) -> None:
-    """Raise BadUsage if the cluster cannot be deleted because it has an integration."""
-    if names := sorted(each.name for each in spec.integrations.values()):
-        raise BadUsage(
-            f"{spec.name} is the source of a zero-ETL integration: {', '.join(names)}. Delete that "
-            f"first: boreal integration drop {names[0]}"
-        )
-
-
 def _check_source(spec: ClusterSpec, in_fleet: int, *, is_replica: bool) -> None:
     if spec.snapshot:
         raise BadUsage(f"{spec.name} is a snapshot: restore it to get a source for an integration")

@@ -10,17 +10,15 @@ from typing import Any, Final, Protocol
 
 from grpc import aio
 
-from boreal.client.blue_green import is_deployed
 from boreal.client.capacity import add_instance
-from boreal.client.upgrades import BUSY, is_major
 from boreal.errors import BadUsage, NotNow
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import FIRST
 from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, Origin
 from control_plane.catalog import integrations, new_entry, validation
-from control_plane.catalog.blue_green.rules import check_undeployed
 from control_plane.catalog.blue_green.service import Deployments
+from control_plane.catalog.exclusions import Operation
 from control_plane.catalog.reconciler import Reconciler
 from control_plane.catalog.status import describe, observed
 from control_plane.catalog.store import Catalog, Entry, now_ms
@@ -140,7 +138,9 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         if request.power == ClusterSpec.PAUSED != before.power:
             self._check_pause(entry)
         if request.power == ClusterSpec.STOPPED != before.power:
-            check_undeployed(before, "stopped")
+            entry.admit(Operation.STOP)
+        if request.integrations.keys() - before.integrations.keys():
+            entry.admit(Operation.INTEGRATION)
         validation.check_change(request, before, entry.service.state.current.replica)
         if entry.service.state.current.membership.stage is not Stage.ALONE:
             validation.check_running(request, before)
@@ -162,8 +162,8 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
 
     def _check_pause(self, entry: Entry) -> None:
         """Raise NotNow if a command or another endpoint process may be using the instances."""
-        converts = entry.spec.upgrade.stage in BUSY and is_major(entry.spec.upgrade)
-        if entry.holds or converts or is_deployed(entry.spec):
+        entry.admit(Operation.PAUSE)
+        if entry.holds:
             raise NotNow(f"a command needs the instances of {entry.spec.name}")
         routed = sorted(x for x in entry.service.serving() if x not in entry.service.withheld)
         if routed and self._runtime.has_several_endpoints:
@@ -320,19 +320,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             if request.final_snapshot.name not in {"", spec.final_snapshot.name}:
                 raise BadUsage(f"{spec.name} is being deleted already, without that snapshot")
             return
-        membership = entry.service.state.current.membership
-        if membership.is_primary and membership.record.read_replicas:
-            raise BadUsage(
-                f"{spec.name} is the source of the read replicas in {membership.record.name}; "
-                "promote or delete them first, or use `boreal global detach`"
-            )
-        if membership.is_member and not membership.record.read_replicas:
-            raise BadUsage(
-                f"{spec.name} is a member of the global cluster {membership.record.name}; "
-                "`boreal global detach` takes it out first"
-            )
-        integrations.check_no_source(spec)
-        check_undeployed(spec, "deleted")
+        entry.admit(Operation.DELETION)
         if spec.deletion_protection:
             raise BadUsage(
                 f"{spec.name} has deletion protection. Turn it off first: aws rds "

@@ -33,6 +33,8 @@ from boreal.rpc.generated.catalog_pb2 import (
     RestoreState,
 )
 from boreal.types import VolumeId
+from control_plane.catalog import exclusions
+from control_plane.catalog.exclusions import Operation
 from control_plane.catalog.validation import replica_kind
 from control_plane.cluster.coordinator import OtherClusters
 from control_plane.cluster.event_recorder import EventRecorder
@@ -99,6 +101,10 @@ class Entry:
             and durable.volume is not None
             and (promoted or durable.membership.is_secondary)
         )
+
+    def admit(self, operation: Operation) -> None:
+        """Raise BadUsage or NotNow if one of the cluster's operations excludes this one."""
+        exclusions.check(self.spec, self.service.state.current, operation)
 
     def save(self, spec: ClusterSpec, *events: Event) -> None:
         """Make `spec` the durable spec, as the next generation, and store the events with it."""

@@ -16,6 +16,7 @@ from boreal.rpc.generated.regions_pb2 import (
     GlobalClusterState,
     ListGlobalClustersRequest,
 )
+from control_plane.catalog.exclusions import Operation
 from control_plane.catalog.store import Catalog, new_uid
 from control_plane.catalog.validation import check_running
 from control_plane.cluster.membership import Stage
@@ -239,18 +240,17 @@ def _check_can_be_primary(member: Member, record: GlobalCluster) -> None:
     durable = service.state.current
     if spec.snapshot:
         raise BadUsage(f"{spec.name} is a snapshot, so it cannot be a member of a global cluster")
-    if spec.deleting:
-        raise BadUsage(f"the cluster {spec.name} is being deleted")
     if durable.membership.stage is not Stage.ALONE:
         name = durable.membership.record.name or spec.origin.global_cluster
         raise BadUsage(f"{spec.name} is a member of the global cluster {name} already")
     if record.engine not in {"", spec.engine}:
         raise BadUsage(f"{record.name} has the engine {record.engine}, and {spec.name} has not")
     check_promoted(durable.replica, spec.name, "a global cluster")
+    member.entry.admit(Operation.GLOBAL_CLUSTER)
     check_running(spec, ClusterSpec())
     if spec.pending or not spec.generation:
         raise NotNow(f"the cluster {spec.name} is still being created")
     if durable.switch is not None:
-        raise NotNow(f"a backtrack of {spec.name} is under way")
+        raise NotNow(f"{spec.name} is still starting on another volume")
     if durable.volume is not None and not service.storage.copies():
         raise NotNow(f"no storage node has reported the volume of {spec.name} yet")

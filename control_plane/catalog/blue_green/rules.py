@@ -7,13 +7,11 @@ from copy import deepcopy
 
 from boreal.client.blue_green import (
     is_active,
-    is_deployed,
     pair_up,
     read_only_settings,
     writer_first,
 )
 from boreal.client.capacity import change_range, range_of
-from boreal.client.upgrades import UNDER_WAY
 from boreal.errors import BadUsage
 from boreal.rpc.generated.catalog_pb2 import (
     BlueGreen,
@@ -21,11 +19,11 @@ from boreal.rpc.generated.catalog_pb2 import (
     Configuration,
     InstanceSpec,
     Origin,
-    Upgrade,
 )
+from control_plane.catalog import exclusions
 from control_plane.catalog.capacity import complete_capacity
+from control_plane.catalog.exclusions import Operation
 from control_plane.catalog.upgrades.version_switch import switch_version
-from control_plane.cluster.membership import Stage
 from control_plane.cluster.state import DurableState
 
 
@@ -44,40 +42,22 @@ def check_deletable(green: ClusterSpec, durable: DurableState) -> None:
         raise BadUsage(f"{green.name} has deletion protection; turn that off first")
     if is_active(green):
         raise BadUsage(f"{green.name} has a deployment of its own; delete that first")
-    if green.integrations or durable.membership.is_member:
-        raise BadUsage(obstacle(green, durable))
-
-
-def check_undeployed(spec: ClusterSpec, done: str) -> None:
-    """Raise BadUsage if the cluster is a part of a deployment, whose other one could not follow."""
-    if is_deployed(spec):
-        raise BadUsage(
-            f"{spec.name} is a part of a blue/green deployment, and cannot be {done}; `boreal "
-            "blue-green delete` ends that"
-        )
+    exclusions.check(released(green), durable, Operation.DELETION)
 
 
 def obstacle(spec: ClusterSpec, durable: DurableState) -> str:
     """Why the cluster cannot be switched over now; empty if it can."""
-    if durable.membership.stage is not Stage.ALONE:
-        return f"{spec.name} is a member of a global cluster; `boreal global detach` takes it out"
-    if spec.integrations:
-        return f"{spec.name} is the source of a zero-ETL integration; delete that first"
-    if spec.upgrade.stage in {Upgrade.SCHEDULED, *UNDER_WAY}:
-        return f"{spec.name} is being upgraded, or about to be; `boreal upgrade --cancel` ends that"
-    return ""
+    found = exclusions.refusal(spec, durable, Operation.BLUE_GREEN, part_of=Operation.BLUE_GREEN)
+    return f"{spec.name} cannot be switched over: {found.reason}" if found else ""
 
 
 def check_new(blue: ClusterSpec, durable: DurableState) -> None:
-    """Raise BadUsage unless the cluster can get a deployment."""
-    if blue.snapshot or blue.deleting or blue.power == ClusterSpec.STOPPED or not blue.instances:
+    """Raise BadUsage or NotNow unless the cluster can get a deployment."""
+    if not blue.instances:
         raise BadUsage(f"{blue.name} has no writer; a blue/green deployment needs one")
-    if is_deployed(blue) or blue.blue_green.stage == BlueGreen.INVALID:
-        raise BadUsage(
-            f"{blue.name} is a part of a deployment; `boreal blue-green delete` ends that"
-        )
-    if reason := obstacle(blue, durable):
-        raise BadUsage(reason)
+    if blue.blue_green.stage == BlueGreen.INVALID:
+        raise BadUsage(f"{blue.name} has an invalid deployment; `boreal blue-green delete` ends it")
+    exclusions.check(blue, durable, Operation.BLUE_GREEN)
 
 
 def green_spec(asked: ClusterSpec, blue: ClusterSpec, writer: str) -> ClusterSpec:

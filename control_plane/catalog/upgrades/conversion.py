@@ -8,16 +8,17 @@ from typing import Final
 from boreal.engines import majors
 from boreal.errors import BadUsage, BorealError, NotNow, Refused, UnknownCall
 from boreal.load_aware_timeout import stretched_s
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Configuration, Upgrade
+from boreal.rpc.generated.catalog_pb2 import Configuration, Upgrade
 from boreal.rpc.generated.compute_pb2 import CheckUpgradeRequest
 from boreal.rpc.generated.control_pb2 import VolumeCreatedRequest
 from boreal.types import InstanceName, VolumeId
+from control_plane.catalog import exclusions
+from control_plane.catalog.exclusions import Operation
 from control_plane.catalog.status import is_created
 from control_plane.catalog.store import Catalog, Entry, now_ms
 from control_plane.catalog.upgrades import transitions
 from control_plane.catalog.upgrades.version_switch import restarted, switch_version
 from control_plane.cluster.event_recorder import EventRecorder
-from control_plane.cluster.membership import Stage
 from control_plane.cluster.switchover import serving_writer
 from control_plane.runtime.builds import BUNDLED, Builds
 
@@ -26,15 +27,11 @@ _CHECK_S: Final = 120.0
 
 def obstacle(entry: Entry) -> str:
     """Why the cluster cannot get another major version, whatever its databases hold."""
-    spec = entry.spec
-    if entry.service.state.current.membership.stage is not Stage.ALONE:
-        return "it is a member of a global cluster; `boreal global detach` takes it out"
-    if spec.deleting:
-        return "it is being deleted"
-    if spec.integrations:
-        return "it is the source of a zero-ETL integration; delete that first"
-    if spec.power == ClusterSpec.STOPPED:
-        return "it is stopped, and its writer makes the new volume; start it first"
+    spec, durable = entry.spec, entry.service.state.current
+    part_of = Operation.BLUE_GREEN if spec.green_of else None
+    found = exclusions.refusal(spec, durable, Operation.MAJOR_UPGRADE, part_of=part_of)
+    if found and not found.retryable:  # `check` waits for the end of a backtrack
+        return found.reason
     if all(each.deleting for each in spec.instances):
         return "it has no instance, and its writer makes the new volume; add one first"
     return ""

@@ -8,7 +8,6 @@ from copy import deepcopy
 from dataclasses import replace
 from typing import Final
 
-from boreal.client.blue_green import is_deployed
 from boreal.client.upgrades import BUSY, UNDER_WAY, is_major
 from boreal.errors import BadUsage, NotNow
 from boreal.load_aware_timeout import LoadAwareTimeout
@@ -17,6 +16,8 @@ from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, Upgrade, UpgradeRequest
 from boreal.rpc.generated.control_pb2 import VolumeCreatedRequest
 from boreal.types import InstanceName
+from control_plane.catalog import exclusions
+from control_plane.catalog.exclusions import Operation
 from control_plane.catalog.plan import Observed
 from control_plane.catalog.status import observed, running_versions
 from control_plane.catalog.store import Catalog, Entry, now_ms
@@ -120,12 +121,14 @@ class UpgradeDriver:
         taken = {each.name for each in spec.instances}
         free = (name for name in self._runtime.instance_names(spec.name) if name not in taken)
         has_room = len(taken) < MAX_INSTANCES and not any(each.external for each in spec.instances)
+        durable = self._entry.service.state.current
+        excluded = exclusions.refusal(spec, durable, Operation.MINOR_UPGRADE)
         return Situation(
             seen=seen,
             now_ms=now_ms(),
             builds=self._runtime.builds.known,
             obstacle=_obstacle(self._entry, seen, self._runtime.builds)
-            or _deployment_obstacle(spec),
+            or (excluded.reason if excluded else ""),
             problem=problem,
             failing=self._failing(spec, seen),
             overdue=self.is_busy and self._timeout.is_over(),
@@ -177,12 +180,12 @@ def handle(request: UpgradeRequest, entry: Entry, runtime: Runtime) -> None:
     if request.when == UpgradeRequest.CANCEL:
         _store(entry, transitions.cancel(spec))
         return
-    if reason := _deployment_obstacle(spec):
-        raise BadUsage(f"{spec.name} cannot be upgraded: {reason}")
+    entry.admit(Operation.MINOR_UPGRADE)  # what excludes that excludes every upgrade
     target = target_for(request, entry, runtime.builds)
-    begin(
-        entry, target, at_once=request.when == UpgradeRequest.IMMEDIATE, timeout_s=request.timeout_s
-    )
+    at_once = request.when == UpgradeRequest.IMMEDIATE
+    if not has_major_of(spec, target):
+        entry.admit(Operation.MAJOR_UPGRADE if at_once else Operation.SCHEDULED_MAJOR_UPGRADE)
+    begin(entry, target, at_once=at_once, timeout_s=request.timeout_s)
 
 
 def target_for(request: UpgradeRequest, entry: Entry, builds: Builds) -> EngineBuild:
@@ -232,12 +235,6 @@ def _conversion(entry: Entry) -> str | None:
     if entry.service.state.current.creation is None:
         return None
     return report.status.upgrade_step if report else ""
-
-
-def _deployment_obstacle(spec: ClusterSpec) -> str:
-    if is_deployed(spec):
-        return "it is a part of a blue/green deployment; switch that over or delete it first"
-    return ""
 
 
 def _obstacle(entry: Entry, seen: Observed, builds: Builds) -> str:
