@@ -174,18 +174,6 @@ class ControlClient:
                 request, timeout=stretched_s(_BACKTRACK_DEADLINE_S)
             )
 
-    async def create_empty_cluster(self, name: str, *, owner: str = "") -> None:
-        """Make a cluster whose first instance will make its database."""
-        request = control_pb2.CreateClusterRequest(name=name, empty=True, owner=owner)
-        with calling(CONTROL, "CreateCluster"):
-            await self._control.CreateCluster(request, timeout=stretched_s(_SETTINGS_DEADLINE_S))
-
-    async def drop_cluster(self, name: str) -> None:
-        """Forget a cluster whose instances are stopped."""
-        request = control_pb2.DropClusterRequest(name=name)
-        with calling(CONTROL, "DropCluster"):
-            await self._control.DropCluster(request, timeout=stretched_s(_SETTINGS_DEADLINE_S))
-
     async def clusters(self) -> Sequence[control_pb2.ClusterSummary]:
         """Every cluster that the storage nodes serve."""
         request = control_pb2.ListClustersRequest()

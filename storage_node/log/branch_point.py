@@ -122,18 +122,6 @@ def find_point(segment: Segment, wanted: RecoveryTarget) -> BranchPoint:
     )
 
 
-def durable_record_end(segment: Segment, upto: Lsn) -> Lsn:
-    """The last record end at or below both `upto` and the VDL. Call it in a thread.
-
-    BelowLogStart if the WAL has none. CorruptWal.
-    """
-    state, log = segment.state, segment.open_reader()
-    try:
-        return _record_end(segment.log_format, log.read, state.start, min(upto, state.vdl))
-    finally:
-        log.close()
-
-
 def _record_end(log_format: LogFormat, read: ReadWal, start: Lsn, upto: Lsn) -> Lsn:
     """The last record end in [start, upto]. BelowLogStart if there is none."""
     if upto > start:
