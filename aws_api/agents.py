@@ -18,7 +18,7 @@ from aws_api.rds.resources import Instance, Inventory
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.rpc.edge import calling
-from boreal.tasks import TaskGroup
+from boreal.tasks import Backoff, TaskGroup
 
 _FIRST_RETRY_S: Final = 0.1
 _LONGEST_RETRY_S: Final = 2.0
@@ -73,17 +73,19 @@ def _targets(inventory: Inventory, wanted: Wanted) -> dict[_Target, Instance]:
 async def _repeat(
     context: RdsContext, what: str, work: Work, instance: Instance, address: str
 ) -> NoReturn:
-    loop, delay_s, last_failure = asyncio.get_running_loop(), _FIRST_RETRY_S, ""
+    loop, last_failure = asyncio.get_running_loop(), ""
+    backoff = Backoff(_FIRST_RETRY_S, _LONGEST_RETRY_S)
     async with context.control.open_channel(address) as channel:
         while True:
             began = loop.time()
             failure = await _attempt(what, work, instance, channel)
             if loop.time() - began > _LONGEST_RETRY_S:
-                delay_s, last_failure = _FIRST_RETRY_S, ""
+                last_failure = ""
+                backoff.reset()
             if failure and failure != last_failure:
                 _log.warning(f"{what} is interrupted", instance=instance.name, why=failure)
-            await asyncio.sleep(delay_s)
-            delay_s, last_failure = min(2 * delay_s, _LONGEST_RETRY_S), failure
+            last_failure = failure
+            await backoff.wait()
 
 
 async def _attempt(what: str, work: Work, instance: Instance, channel: aio.Channel) -> str:

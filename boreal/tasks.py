@@ -1,4 +1,4 @@
-"""Structured concurrency for every service: task groups that keep cancellations."""
+"""Structured concurrency for every service: task groups and retries that keep cancellations."""
 
 from __future__ import annotations
 
@@ -118,6 +118,26 @@ def raise_if_cancelled() -> None:
     """Call it before a retry: an error during the clean-up takes the place of a cancellation."""
     if (task := asyncio.current_task()) and task.cancelling():
         raise asyncio.CancelledError
+
+
+class Backoff:
+    """The delays between the attempts of a retry loop. Each is twice the last, up to a limit."""
+
+    def __init__(self, first_s: float, longest_s: float) -> None:
+        self._first_s = first_s
+        self._longest_s = longest_s
+        self.delay_s = first_s
+        """How long the next `wait` takes."""
+
+    def reset(self) -> None:
+        """Begin with the first delay again, after an attempt that made progress."""
+        self.delay_s = self._first_s
+
+    async def wait(self) -> None:
+        """Wait before a retry. A task that has been cancelled ends here instead."""
+        raise_if_cancelled()
+        await asyncio.sleep(self.delay_s)
+        self.delay_s = min(2 * self.delay_s, self._longest_s)
 
 
 class Signal:

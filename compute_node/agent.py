@@ -25,7 +25,7 @@ from boreal.quorum import epoch_of
 from boreal.regions import RPO_SETTING, parse_rpo
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
-from boreal.tasks import TaskGroup, task_group
+from boreal.tasks import Backoff, TaskGroup, task_group
 from boreal.types import VolumeId
 from compute_node.aws_tunnel import AwsTunnelService
 from compute_node.build_switch import BuildSwitch
@@ -255,7 +255,7 @@ class Agent:
 
     async def _supervise(self) -> None:
         failures = _FAILURES + self.engine.errors
-        backoff_s = _MIN_BACKOFF_S
+        backoff = Backoff(_MIN_BACKOFF_S, _MAX_BACKOFF_S)
         while not self._stopping.is_set():
             began, failed = time.monotonic(), False
             try:
@@ -270,10 +270,9 @@ class Agent:
             self._incarnation, self._orders = Incarnation(self._heartbeats.report_now), Orders()
             self._heartbeats.report_now()
             if not failed or time.monotonic() - began > _BACKOFF_RESET_S:
-                backoff_s = _MIN_BACKOFF_S
+                backoff.reset()
             if failed:
-                await asyncio.sleep(backoff_s)
-                backoff_s = min(2 * backoff_s, _MAX_BACKOFF_S)
+                await backoff.wait()
 
     async def _kill_orphans(self) -> None:
         """Retry without limit: a process that waits for a hung disk cannot be killed."""

@@ -10,6 +10,7 @@ from boreal.errors import BorealError, DiskFull, Failed
 from boreal.observability import logs
 from boreal.rpc.edge import calling, volume_ref
 from boreal.rpc.generated import control_pb2
+from boreal.tasks import Backoff
 from compute_node.replicator.replica_job import ReplicaJob
 from compute_node.replicator.replica_volume import ReplicaVolume
 
@@ -25,7 +26,7 @@ _log = logs.Log()
 
 async def retry(job: ReplicaJob, step: Callable[[], Awaitable[_T]]) -> _T:
     """Repeat `step` until it succeeds, and report why it does not. Raises no retryable error."""
-    pause_s, state = _FIRST_RETRY_S, job.state
+    backoff, state = Backoff(_FIRST_RETRY_S, _MAX_RETRY_S), job.state
     while True:
         try:
             result = await step()
@@ -42,8 +43,7 @@ async def retry(job: ReplicaJob, step: Callable[[], Awaitable[_T]]) -> _T:
         else:
             state.error = ""
             return result
-        await asyncio.sleep(pause_s)
-        pause_s = min(2 * pause_s, _MAX_RETRY_S)
+        await backoff.wait()
 
 
 async def watch(job: ReplicaJob, volume: ReplicaVolume) -> NoReturn:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
 
 from boreal.observability import logs
 from boreal.rpc.generated import catalog_pb2, replicator_pb2
-from boreal.tasks import cause_of
+from boreal.tasks import Backoff, cause_of
 from compute_node.replicator.context import Context
 
 _FIRST_RETRY_S = 0.5
@@ -37,7 +36,7 @@ class ReplicaJob:
 
     async def run(self, fill: Callable[[ReplicaJob], Awaitable[None]]) -> None:
         """Call `fill` until it returns. A retryable error is retried; any other ends the job."""
-        pause_s = _FIRST_RETRY_S
+        backoff = Backoff(_FIRST_RETRY_S, _MAX_RETRY_S)
         while True:
             try:
                 await fill(self)
@@ -55,5 +54,4 @@ class ReplicaJob:
             )
             if not error.retryable:
                 return
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, _MAX_RETRY_S)
+            await backoff.wait()

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from boreal.observability import logs
+from boreal.tasks import Backoff
 from boreal.types import NodeName
 
 _FIRST_PAUSE_SECONDS = 0.5
@@ -86,7 +87,7 @@ class PageSupervisor:
         if self._start is None:
             return
         clock = asyncio.get_running_loop().time
-        pause = _FIRST_PAUSE_SECONDS
+        backoff = Backoff(_FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS)
         try:
             while True:
                 started = clock()
@@ -95,12 +96,11 @@ class PageSupervisor:
                 _log.info("page process started", pid=process.pid)
                 status = await process.ended()
                 if clock() - started >= _HEALTHY_SECONDS:
-                    pause = _FIRST_PAUSE_SECONDS
-                _log.error("page process died", status=status, restart_in_seconds=pause)
+                    backoff.reset()
+                _log.error("page process died", status=status, restart_in_seconds=backoff.delay_s)
                 process.stop()
                 self._process = None
-                await asyncio.sleep(pause)
-                pause = min(2 * pause, _LONGEST_PAUSE_SECONDS)
+                await backoff.wait()
         finally:
             if self._process is not None:
                 self._process.stop()

@@ -15,7 +15,7 @@ from typing import Final
 
 from boreal.errors import BorealError
 from boreal.observability import logs
-from boreal.tasks import TaskGroup
+from boreal.tasks import Backoff, TaskGroup
 from boreal.types import VolumeId
 from storage_node.config import StorageConfig
 from storage_node.log.discard import FOR_DAMAGED, FOR_STRANDED, discard_copy
@@ -146,7 +146,7 @@ class Rebuild:
     # --- one volume's task -----------------------------------------------------------------------
 
     async def _work(self, volume: VolumeId, job: _Job) -> None:
-        pause_s = _FIRST_PAUSE_S
+        backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         while True:
             try:
                 await self._attempt(volume, job)
@@ -159,8 +159,7 @@ class Rebuild:
                 if job.copy.useless:
                     await asyncio.sleep(_LONGEST_PAUSE_S)  # the next copy may fail the same way
                     return
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+                await backoff.wait()
             else:
                 del self._jobs[volume]
                 self._logged.pop(volume, None)

@@ -12,7 +12,7 @@ from typing import NoReturn
 from boreal.errors import BorealError, DiskFull, NotNow
 from boreal.observability import logs
 from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus, StreamStatus
-from boreal.tasks import Signal, raise_if_cancelled
+from boreal.tasks import Backoff, Signal
 from boreal.threads import in_thread
 from warehouse.errors import DatabaseMissing, PositionLost, SourceInactive
 from warehouse.interfaces import Destination, Source
@@ -31,7 +31,6 @@ _log = logs.Log()
 class _Interruption:
     error: BorealError
     since: float
-    attempts: int
 
 
 class Stream:
@@ -161,23 +160,21 @@ class Stream:
         self._interruption = None
 
     async def _retry(self, work: Callable[[], Awaitable[None]]) -> None:
+        backoff = Backoff(self._bounds.first_retry_s, self._bounds.longest_retry_s)
         while True:
             try:
                 return await work()
             except Exception as error:  # noqa: BLE001 - one stream's fault must not end the others
-                attempts = self._interrupted(cause_of(error))
-            raise_if_cancelled()
-            delay_s = self._bounds.first_retry_s * 2 ** min(attempts - 1, 20)
-            await asyncio.sleep(min(delay_s, self._bounds.longest_retry_s))
+                if self._interruption is None:
+                    backoff.reset()
+                self._interrupted(cause_of(error))
+            await backoff.wait()
 
-    def _interrupted(self, error: BorealError) -> int:
-        """Returns how many attempts in a row have failed."""
+    def _interrupted(self, error: BorealError) -> None:
         before = self._interruption
         if before is None or before.error.message != error.message:
             _log.warning("replication is interrupted", stream=self._name, why=error.message)
         self._interruption = _Interruption(
             error=error,
             since=before.since if before else time.monotonic(),
-            attempts=before.attempts + 1 if before else 1,
         )
-        return self._interruption.attempts

@@ -13,6 +13,7 @@ from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.rpc.request_streams import keep_peer_status
+from boreal.tasks import Backoff
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
 from boreal.waiting import until_beat_s
 from compute_node.engines.live_wal import local_call
@@ -102,7 +103,7 @@ class Follower:
                 await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _keep_following(self, address: str) -> NoReturn:
-        backoff_s = _FIRST_BACKOFF_S
+        backoff = Backoff(_FIRST_BACKOFF_S, _LAST_BACKOFF_S)
         async with open_channel(address) as channel:
             stub = compute_pb2_grpc.ComputeStub(channel)
             while True:
@@ -118,9 +119,8 @@ class Follower:
                 except BorealError as error:
                     _log.info("the writer's WAL stream ended", writer=address, why=str(error))
                 if self._source.durable > received:
-                    backoff_s = _FIRST_BACKOFF_S
-                await asyncio.sleep(backoff_s)
-                backoff_s = min(2 * backoff_s, _LAST_BACKOFF_S)
+                    backoff.reset()
+                await backoff.wait()
 
     async def _find_lineage(self, epoch: Epoch) -> None:
         await self._source.new_lineage()

@@ -17,7 +17,7 @@ from boreal.rpc.generated.compute_pb2 import SecondaryProgress
 from boreal.rpc.generated.region_data_pb2 import WalAck
 from boreal.rpc.generated.regions_pb2 import MemberState
 from boreal.rpc.generated.replicator_pb2 import MemberTask
-from boreal.tasks import cause_of, task_group
+from boreal.tasks import Backoff, cause_of, task_group
 from boreal.types import Lsn, VolumeId, wal_segment_start
 from compute_node.replicator.context import Context, Traffic
 from compute_node.replicator.cross_region.final_wal import FinalWal
@@ -203,23 +203,23 @@ class Primary:
                 await tasks.end()
 
     async def _follow_writer(self, wal: FinalWal, address: str) -> NoReturn:
-        pause_s = _FIRST_RETRY_S
+        backoff = Backoff(_FIRST_RETRY_S, _MAX_RETRY_S)
         while True:
             try:
                 async with aclosing(self._writer.pieces(address, wal.end or None)) as pieces:
                     async for piece in pieces:
                         wal.add_live(piece)
-                        self._is_live, self._error, pause_s = True, "", _FIRST_RETRY_S
+                        self._is_live, self._error = True, ""
+                        backoff.reset()
             except Exception as failure:  # noqa: BLE001 - storage is polled meanwhile
                 error = cause_of(failure)
-                if self._is_live or pause_s == _FIRST_RETRY_S:
+                if self._is_live or backoff.delay_s == _FIRST_RETRY_S:
                     _log.info("no WAL from the writer", writer=address, why=error.message)
             finally:
                 if self._is_live:
                     self._is_live = False
                     self._poll_now.set()
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, _MAX_RETRY_S)
+            await backoff.wait()
 
     async def _poll_storage(self, wal: FinalWal) -> NoReturn:
         """Poll while no writer is heard: often at first, and whenever the WAL grows."""

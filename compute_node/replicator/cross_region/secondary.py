@@ -14,7 +14,7 @@ from boreal.quorum import terms
 from boreal.rpc.generated.region_data_pb2 import WalAck
 from boreal.rpc.generated.regions_pb2 import MemberState
 from boreal.rpc.generated.replicator_pb2 import MemberReport, MemberTask
-from boreal.tasks import cause_of, task_group
+from boreal.tasks import Backoff, cause_of, task_group
 from boreal.types import Lsn, format_lsn
 from boreal.waiting import until_beat_s
 from compute_node.replicator.context import Context
@@ -67,7 +67,7 @@ class Secondary:
         self._replica: ReplicaVolume | None = None
         self._error = ""
         self._maintenance_error = ""
-        self._pause_s = _FIRST_RETRY_S
+        self._backoff = Backoff(_FIRST_RETRY_S, _MAX_RETRY_S)
 
     def state(self, step: MemberTask.Step.ValueType) -> MemberState:
         """Its own figures, for a report."""
@@ -103,7 +103,8 @@ class Secondary:
         return await self._until_done(self._follow)
 
     async def _until_done(self, attempt: Callable[[], Awaitable[Outcome | None]]) -> Outcome:
-        self._error, self._pause_s = "", _FIRST_RETRY_S
+        self._error = ""
+        self._backoff.reset()
         while True:
             try:
                 if (outcome := await attempt()) is not None:
@@ -117,8 +118,7 @@ class Secondary:
             name = self._task.spec.name
             _log.info("no WAL from the primary", cluster=name, why=error.message)
         self._error = error.message
-        await asyncio.sleep(self._pause_s)
-        self._pause_s = min(2 * self._pause_s, _MAX_RETRY_S)
+        await self._backoff.wait()
 
     # --- COMPARE ---
 
@@ -198,7 +198,8 @@ class Secondary:
                 return None
 
     def _connected(self) -> None:
-        self._error, self._pause_s = "", _FIRST_RETRY_S
+        self._error = ""
+        self._backoff.reset()
         self._report_now()
 
     def _ack(self) -> WalAck:

@@ -6,11 +6,12 @@ Method: a child fails, and its parent is cancelled some iterations of the event 
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 
 from boreal.errors import Failed
-from boreal.tasks import TaskGroup, run_all
+from boreal.tasks import Backoff, TaskGroup, run_all
 
 
 async def iterations(count):
@@ -88,3 +89,28 @@ async def test_a_group_waits_for_tasks_that_its_tasks_start():
     async with TaskGroup() as group:
         first = group.create_task(start_another())
     assert first.result().result() == "done"
+
+
+async def test_a_backoff_doubles_up_to_its_limit_until_it_is_reset():
+    backoff, delays_s = Backoff(0.001, 0.003), []
+    for _ in range(3):
+        await backoff.wait()
+        delays_s.append(backoff.delay_s)
+    backoff.reset()
+    assert [*delays_s, backoff.delay_s] == [0.002, 0.003, 0.003, 0.001]
+
+
+async def test_a_backoff_ends_a_job_whose_clean_up_hid_the_cancellation():
+    async def job():
+        with suppress(Failed):
+            try:
+                await asyncio.Future()
+            finally:
+                await fail()
+        await Backoff(0, 0).wait()
+
+    task = asyncio.create_task(job())
+    await iterations(1)
+    task.cancel()
+    await asyncio.wait([task])
+    assert task.cancelled()

@@ -19,7 +19,7 @@ from boreal.engines.mysql.native.summary import Summarizer
 from boreal.engines.mysql.volume_state import VolumeFile
 from boreal.errors import CorruptData, MalformedRequest
 from boreal.observability import logs
-from boreal.tasks import task_group
+from boreal.tasks import raise_if_cancelled, task_group
 from boreal.types import BlockNumber, Lsn, format_lsn
 from compute_node.engines.live_wal.follower import Follower, Progress
 from compute_node.engines.live_wal.log_source import LogSource
@@ -96,9 +96,7 @@ class LocalSource:
                     client, _ = await loop.sock_accept(listener)
                     if await self._serve(client, password, start):
                         start = None
-                    # A task group drops a cancellation that arrives while it handles an error.
-                    if (task := asyncio.current_task()) and task.cancelling():
-                        raise asyncio.CancelledError
+                    raise_if_cancelled()
             finally:
                 self._receiver.following(None)
 
