@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from enum import Enum
+from functools import partial
 
 from boreal.observability import logs
 from boreal.observability.histogram import Durations
@@ -193,6 +195,7 @@ class Router:
         self._hangups.open()
         try:
             async with TaskGroup() as tasks:
+                self._sessions.on_cancel = partial(self._spread_cancel, tasks)
                 accepting = [
                     tasks.create_task(self._accept(listener, tasks)) for listener in listeners
                 ]
@@ -203,6 +206,17 @@ class Router:
             self._sessions.close()
             self._hangups.close()
             await self._global.close()
+
+    def _spread_cancel(self, tasks: TaskGroup, carrier: socket.socket, route: Route) -> None:
+        """Pass a cancel request that one instance got within TLS to the others."""
+        others = set(self._table.known) - {(route.host, route.port)}
+
+        async def forward(request: PendingConnection) -> None:
+            with request.client:
+                await self._protocol.forward_cancel(request, others)
+
+        if not self._stopping.is_set():
+            tasks.create_task(forward(PendingConnection(carrier.dup(), Endpoint.INSTANCE)))
 
     async def _accept(self, listener: Listener, tasks: TaskGroup) -> None:
         while True:

@@ -54,6 +54,8 @@ class Sessions:
         self._lost: dict[InstanceName, asyncio.TimerHandle] = {}
         """For each lost instance, the timer that ends its sessions."""
         self._sessions: set[_Session] = set()
+        self.on_cancel: Callable[[socket.socket, Route], None] = lambda _carrier, _route: None
+        """Called with a carrier that holds a cancel request, which its instance has decrypted."""
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -78,9 +80,15 @@ class Sessions:
             carrier_copy.close()
             copy.close()
 
+        def hung_up() -> None:
+            with suppress(OSError):  # the backend was killed
+                if carrier_copy.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT):
+                    self.on_cancel(carrier_copy, route)
+            self._drop(session)
+
         session = _Session(route.instance, route.writer, end, release)
         self._sessions.add(session)
-        self._hangups.watch(carrier_copy, lambda: self._drop(session))
+        self._hangups.watch(carrier_copy, hung_up)
 
     def relayed(self, route: Route) -> Relay:
         """A new relay to the instance of `route`, kept until it ends."""

@@ -11,6 +11,7 @@
  *  - The carrier stays open for as long as the session lasts. Until its EOF the endpoint keeps a
  *    copy of the descriptor, so that it can end the sessions of a writer that was deposed while
  *    frozen.
+ *  - Any further bytes before that EOF are a cancel request, for the other instances.
  *  - We wait 0.1 s at most for the message, which is sent right after connect().
  */
 #pragma once

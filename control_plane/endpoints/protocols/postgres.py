@@ -23,9 +23,11 @@ from control_plane.endpoints.pending_connection import PendingConnection
 from control_plane.endpoints.protocols import Refusal, Request
 
 _HEADER = struct.Struct("!II")
-_CANCEL_BYTES = 16
-"""The header, a process id and a key."""
-_CANCEL_REQUEST = _HEADER.pack(_CANCEL_BYTES, 80877102)
+_CANCEL_CODE = 80877102
+_CANCEL_BYTES = range(16, 269)
+"""The header, a process id and a key, which has up to 256 bytes from protocol 3.2 on."""
+_TLS_HANDSHAKE = b"\x16"
+"""The first byte of a client with sslnegotiation=direct."""
 _SSL_REQUEST = _HEADER.pack(_HEADER.size, 80877103)
 _GSSENC_REQUEST = _HEADER.pack(_HEADER.size, 80877104)
 _GRANTED, _DECLINED = b"S", b"N"
@@ -48,6 +50,8 @@ class PostgresProtocol:
     def __init__(self, tls: ssl.SSLContext | None) -> None:
         """`tls` is used to refuse clients that ask for TLS; None if instances offer no TLS."""
         self._tls = tls
+        if tls:
+            tls.set_alpn_protocols(["postgresql"])
         self._declined = {_GSSENC_REQUEST} if tls else {_GSSENC_REQUEST, _SSL_REQUEST}
 
     async def negotiate(self, connection: PendingConnection, deadline: float) -> Request | None:
@@ -58,25 +62,32 @@ class PostgresProtocol:
                 connection.client.recv(_HEADER.size)
                 connection.client.send(_DECLINED)
                 header = await connection.peek(_HEADER.size, deadline)
-        if header == _CANCEL_REQUEST:
-            return Request.CANCEL if await connection.peek(_CANCEL_BYTES, deadline) else None
-        return Request.SESSION if header else None
+        if header is None:
+            return None
+        length, code = _HEADER.unpack(header)
+        if code == _CANCEL_CODE and length in _CANCEL_BYTES:
+            return Request.CANCEL if await connection.peek(length, deadline) else None
+        return Request.SESSION
 
     async def forward_cancel(
         self, connection: PendingConnection, instances: Iterable[tuple[str, int]]
     ) -> None:
         """Send it to every instance, because only the one that issued the key recognizes it."""
-        request = connection.client.recv(_CANCEL_BYTES)
+        request = connection.client.recv(_CANCEL_BYTES[-1])
         async with TaskGroup() as tasks:
             for host, port in instances:
                 tasks.create_task(_send_cancel(request, host, port))
 
     async def refuse(self, connection: PendingConnection, refusal: Refusal) -> None:
         """Use TLS if the client asked for it: else it would report a server without TLS."""
-        if self._tls is None or await connection.peek(_HEADER.size, 0) != _SSL_REQUEST:
+        header = await connection.peek(_HEADER.size, 0) or b""
+        if self._tls is None or not header.startswith((_SSL_REQUEST, _TLS_HANDSHAKE)):
             self.refuse_now(connection, refusal)
         elif not connection.closed:
             try:
+                if header == _SSL_REQUEST:
+                    connection.client.recv(_HEADER.size)
+                    connection.client.send(_GRANTED)
                 async with asyncio.timeout(_TLS_TIMEOUT_S):
                     await _refuse_over_tls(connection.client, self._tls, refusal)
             except OSError as error:
@@ -102,8 +113,6 @@ async def _refuse_over_tls(client: socket.socket, tls: ssl.SSLContext, refusal: 
     loop = asyncio.get_running_loop()
     reader = asyncio.StreamReader(limit=_MAX_STARTUP_PACKET_LENGTH)
     protocol = asyncio.StreamReaderProtocol(reader)
-    client.recv(_HEADER.size)
-    client.send(_GRANTED)
     transport, _ = await loop.connect_accepted_socket(
         lambda: protocol, client.dup(), ssl=tls, ssl_shutdown_timeout=_TLS_TIMEOUT_S
     )

@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import ssl
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import psycopg
@@ -16,6 +18,7 @@ import pytest
 
 from boreal.certificates import issue
 from boreal.names import HOST
+from boreal.rpc.generated.control_pb2 import Route
 from boreal.rpc.identity import Identity
 from tests.support.endpoints_process import endpoints
 from tests.support.handed_over import HandedOver, handed_over
@@ -23,6 +26,7 @@ from tests.support.waiting import TIMEOUT_S
 
 _TLS_REQUEST = struct.pack("!II", 8, 80877103)
 _GSSAPI_REQUEST = struct.pack("!II", 8, 80877104)
+_DIRECT = {"sslmode": "require", "sslnegotiation": "direct"}
 
 
 @pytest.fixture(scope="module")
@@ -58,6 +62,39 @@ async def test_the_request_is_handed_over_unread(
             assert not session.pgconn.ssl_in_use
 
 
+async def test_a_cancel_request_reaches_the_other_instances(identity, instance, tmp_path):
+    """With protocol 3.2's longer key, and within TLS. The other instance is a plain socket."""
+    arrived = asyncio.Queue()
+
+    async def note(reader, writer):
+        arrived.put_nowait(await reader.read(1000))
+        writer.close()
+
+    async with await asyncio.start_server(note, HOST) as other:
+        route = Route(instance="db-2", host=HOST, postgres_port=other.sockets[0].getsockname()[1])
+        routes = (instance.route(writer=True), route)
+        async with endpoints(tmp_path, *routes, identity=identity) as (process, _):
+            for options in (verified(identity), _DIRECT):
+                async with await process.connect(**options) as session:
+                    await session.cancel_safe(timeout=TIMEOUT_S)
+                    assert arrived.get_nowait()[8:12] == session.info.backend_pid.to_bytes(4)
+            request = struct.pack("!III", 44, 80877102, 1) + bytes(range(32))
+            with socket.create_connection((HOST, process.writer_port)) as client:
+                client.sendall(request)
+                assert await asyncio.wait_for(arrived.get(), TIMEOUT_S) == request
+
+
+@pytest.mark.parametrize(("protocols", "answer"), [(["h2", "postgresql"], b"R"), (["h2"], b"")])
+def test_direct_tls_needs_postgresqls_alpn_name(identity, instance, protocols, answer):
+    context = ssl.create_default_context(cafile=identity.directory / "ca.crt")
+    context.set_alpn_protocols(protocols)
+    plain, received = socket.create_connection((HOST, instance.port), TIMEOUT_S), b""
+    with context.wrap_socket(plain, server_hostname=HOST) as client, suppress(OSError):
+        client.sendall(b"\0\0\0\x17\0\3\0\0user\0postgres\0\0")
+        received = client.recv(1)
+    assert received == answer
+
+
 async def test_gssapi_is_declined_and_tls_may_follow(
     identity: Identity, instance: HandedOver, tmp_path: Path
 ) -> None:
@@ -88,7 +125,7 @@ async def test_a_refusal_reaches_clients_that_require_tls(
 ) -> None:
     timeout = ("--patience", "0.2")
     async with endpoints(tmp_path, arguments=timeout, identity=identity) as (process, _routings):
-        for options in (verified(identity), {"sslmode": "prefer"}, {"sslmode": "disable"}):
+        for options in (verified(identity), _DIRECT, {"sslmode": "prefer"}, {"sslmode": "disable"}):
             with pytest.raises(psycopg.OperationalError, match="has had no writer") as refused:
                 await process.connect(**options)
             assert "SSL" not in str(refused.value)

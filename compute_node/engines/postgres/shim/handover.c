@@ -1,10 +1,14 @@
 #include "handover.h"
 
+#include <poll.h>
+
 #include "carrier.h"
 #include "pg_symbols.h"
 
+enum { CANCEL_TIMEOUT_MS = 3000 };
+
 static struct sockaddr_un handover;				/* empty path: none */
-static int last_client = -1, last_carrier = -1; /* in the postmaster */
+static int last_client = -1, last_carrier = -1; /* a backend inherits its own */
 
 bool
 handover_init(void)
@@ -54,6 +58,17 @@ receive_handover(int carrier, struct sockaddr_storage *peer, socklen_t *peer_len
 	}
 	*peer_length = 0;
 	return closed_connection();
+}
+
+void
+return_cancel_request(const void *packet, size_t length)
+{
+	struct pollfd closed = {.fd = last_carrier, .events = POLLIN};
+
+	if (last_client >= 0 &&
+		NEXT(send)(last_carrier, packet, length, MSG_NOSIGNAL | MSG_DONTWAIT) > 0 &&
+		shutdown(last_carrier, SHUT_WR) == 0)
+		poll(&closed, 1, CANCEL_TIMEOUT_MS);
 }
 
 void

@@ -17,5 +17,11 @@ bool is_handover_socket(int listener);
 /* Returns what accept() is to return. `*peer_length` is 0 if the handover failed. */
 int receive_handover(int carrier, struct sockaddr_storage *peer, socklen_t *peer_length);
 
+/*
+ * In a backend: sends a CancelRequest on the carrier, if there is one, and waits until the endpoint
+ * has passed it to the other instances. Otherwise it could hit the client's next statement.
+ */
+void return_cancel_request(const void *packet, size_t length);
+
 /* The postmaster closes a client's connection after fork(). This closes the carrier with it. */
 void handover_on_close(int fd);

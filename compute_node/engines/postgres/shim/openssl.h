@@ -8,49 +8,41 @@
 #pragma once
 #include "common.h"
 
+typedef int (*AlpnCallback)(void *session, const unsigned char **chosen, unsigned char *length,
+							const unsigned char *offered, unsigned offered_bytes, void *data);
+
 /* What we use of OpenSSL: ssl.h, tls1.h and err.h. */
-#define OPENSSL_FUNCTIONS(function)                                                                \
-	function(int, OPENSSL_init_ssl, (uint64_t options, const void *settings)) function(            \
-		const void *, TLS_server_method, (void) ) function(const void *, TLS_client_method,        \
-														   (void) ) function(void *, SSL_CTX_new,  \
-																			 (const void *method)) \
-		function(long, SSL_CTX_ctrl, (void *context, int command, long number, void *pointer))     \
-			function(uint64_t, SSL_CTX_set_options, (void *context, uint64_t options)) function(   \
-				int, SSL_CTX_use_certificate_chain_file,                                           \
-				(void *context, const char *path)) function(int, SSL_CTX_use_PrivateKey_file,      \
-															(void *context, const char *path,      \
-															 int type))                            \
-				function(int, SSL_CTX_check_private_key, (const void *context)) function(          \
-					int, SSL_CTX_load_verify_locations,                                            \
-					(void *context, const char *file,                                              \
-					 const char *path)) function(void, SSL_CTX_set_verify,                         \
-												 (void *context, int mode, void *callback))        \
-					function(int, SSL_CTX_set_ciphersuites, (void *context, const char *names))    \
-						function(int, SSL_CTX_set_alpn_protos,                                     \
-								 (void *context, const char *names, unsigned length))              \
-							function(void, SSL_CTX_set_default_read_buffer_len,                    \
-									 (void *context, size_t length)) function(void *, SSL_new,     \
-																			  (void *context))     \
-								function(void, SSL_free, (void *session))                          \
-									function(int, SSL_set_fd, (void *session, int fd)) function(   \
-										int, SSL_set1_host,                                        \
-										(void *session, const char *name))                         \
-										function(int, SSL_accept, (void *session))                 \
-											function(int, SSL_connect, (void *session)) function(  \
-												int, SSL_read,                                     \
-												(void *session, void *buffer, int length))         \
-												function(int, SSL_write,                           \
-														 (void *session, const void *buffer,       \
-														  int length)) function(int, SSL_shutdown, \
-																				(void *session))   \
-													function(int, SSL_get_error,                   \
-															 (const void *session, int result))    \
-														function(void, ERR_clear_error, (void) )   \
-															function(unsigned long,                \
-																	 ERR_peek_error, (void) )      \
-																function(const char *,             \
-																		 ERR_reason_error_string,  \
-																		 (unsigned long code))
+/* clang-format off */
+#define OPENSSL_FUNCTIONS(F) \
+	F(int, OPENSSL_init_ssl, (uint64_t options, const void *settings)) \
+	F(const void *, TLS_server_method, (void)) \
+	F(const void *, TLS_client_method, (void)) \
+	F(void *, SSL_CTX_new, (const void *method)) \
+	F(long, SSL_CTX_ctrl, (void *context, int command, long number, void *pointer)) \
+	F(uint64_t, SSL_CTX_set_options, (void *context, uint64_t options)) \
+	F(int, SSL_CTX_use_certificate_chain_file, (void *context, const char *path)) \
+	F(int, SSL_CTX_use_PrivateKey_file, (void *context, const char *path, int type)) \
+	F(int, SSL_CTX_check_private_key, (const void *context)) \
+	F(int, SSL_CTX_load_verify_locations, (void *context, const char *file, const char *path)) \
+	F(void, SSL_CTX_set_verify, (void *context, int mode, void *callback)) \
+	F(int, SSL_CTX_set_ciphersuites, (void *context, const char *names)) \
+	F(int, SSL_CTX_set_alpn_protos, (void *context, const char *names, unsigned length)) \
+	F(void, SSL_CTX_set_alpn_select_cb, (void *context, AlpnCallback choose, void *data)) \
+	F(void, SSL_CTX_set_default_read_buffer_len, (void *context, size_t length)) \
+	F(void *, SSL_new, (void *context)) \
+	F(void, SSL_free, (void *session)) \
+	F(int, SSL_set_fd, (void *session, int fd)) \
+	F(int, SSL_set1_host, (void *session, const char *name)) \
+	F(int, SSL_accept, (void *session)) \
+	F(int, SSL_connect, (void *session)) \
+	F(int, SSL_read, (void *session, void *buffer, int length)) \
+	F(int, SSL_write, (void *session, const void *buffer, int length)) \
+	F(int, SSL_shutdown, (void *session)) \
+	F(int, SSL_get_error, (const void *session, int result)) \
+	F(void, ERR_clear_error, (void)) \
+	F(unsigned long, ERR_peek_error, (void)) \
+	F(const char *, ERR_reason_error_string, (unsigned long code))
+/* clang-format on */
 
 extern struct openssl
 {
@@ -64,6 +56,8 @@ enum {
 	SSL_ERROR_WANT_WRITE = 3,
 	SSL_ERROR_SYSCALL = 5,
 	SSL_ERROR_ZERO_RETURN = 6,
+	SSL_TLSEXT_ERR_OK = 0,
+	SSL_TLSEXT_ERR_NOACK = 3,
 	SSL_FILETYPE_PEM = 1,
 	SSL_VERIFY_PEER = 1,
 	SSL_CTRL_SET_READ_AHEAD = 41,

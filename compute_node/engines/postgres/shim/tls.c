@@ -3,6 +3,7 @@
 #include <limits.h>
 #include <poll.h>
 
+#include "handover.h"
 #include "lease_file.h"
 #include "openssl.h"
 #include "pg_symbols.h"
@@ -20,6 +21,11 @@ enum {
 enum { REQUEST_BYTES = 8 };
 static const unsigned char ssl_request[REQUEST_BYTES] = {0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f};
 static const unsigned char gss_request[REQUEST_BYTES] = {0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30};
+static const unsigned char cancel_code[] = {0x04, 0xd2, 0x16, 0x2e};
+static const char alpn_protocol[] = "postgresql";
+
+/* RFC 8446: a record's type, the length of its header, and the type of the message in it. */
+enum { HANDSHAKE_RECORD = 22, RECORD_HEADER_BYTES = 5, CLIENT_HELLO = 1 };
 
 static void *context; /* NULL: there is no certificate */
 
@@ -29,6 +35,27 @@ static bool negotiated;
 static unsigned char first_packet[REQUEST_BYTES];
 static size_t received; /* bytes of `first_packet` */
 static void *session;	/* NULL: not encrypted */
+static bool has_alpn;
+static bool has_decrypted;
+
+/* An AlpnCallback. Each offered name follows its length; OpenSSL has checked those. */
+static int
+choose_protocol(void *ssl, const unsigned char **chosen, unsigned char *length,
+				const unsigned char *offered, unsigned offered_bytes, void *unused)
+{
+	(void) ssl;
+	(void) unused;
+	for (unsigned at = 0; at < offered_bytes; at += 1u + offered[at])
+		if (offered[at] == strlen(alpn_protocol) &&
+			memcmp(offered + at + 1, alpn_protocol, offered[at]) == 0)
+		{
+			*chosen = offered + at + 1;
+			*length = offered[at];
+			has_alpn = true;
+			return SSL_TLSEXT_ERR_OK;
+		}
+	return SSL_TLSEXT_ERR_NOACK;
+}
 
 void
 tls_init(void)
@@ -52,6 +79,7 @@ tls_init(void)
 	openssl.SSL_CTX_ctrl(context, SSL_CTRL_MODE,
 						 SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER, NULL);
 	openssl.SSL_CTX_ctrl(context, SSL_CTRL_SET_SESS_CACHE_MODE, 0, NULL);
+	openssl.SSL_CTX_set_alpn_select_cb(context, choose_protocol, NULL);
 	openssl.SSL_CTX_set_options(context, SSL_OP_NO_TICKET | SSL_OP_NO_RENEGOTIATION |
 											 SSL_OP_IGNORE_UNEXPECTED_EOF);
 }
@@ -96,26 +124,56 @@ handshake(void *ssl)
 	}
 }
 
-/* Replaces PostgreSQL's one-byte reply. Returns what send() would. */
-static ssize_t
-accept_ssl_request(void)
+/* Performs the handshake. If that fails, sets errno. */
+static bool
+start_session(bool needs_alpn)
 {
-	const char yes = 'S';
-	void *ssl;
+	void *ssl = openssl.SSL_new(context);
 
-	if (NEXT(send)(client, &yes, sizeof yes, MSG_NOSIGNAL) != sizeof yes)
-		return -1;
-	ssl = openssl.SSL_new(context);
-	if (!ssl || openssl.SSL_set_fd(ssl, client) != 1 || !handshake(ssl))
+	if (!ssl || openssl.SSL_set_fd(ssl, client) != 1 || !handshake(ssl) ||
+		(needs_alpn && !has_alpn))
 	{
 		openssl.SSL_free(ssl);
 		errno = ECONNRESET;
-		return -1;
+		return false;
 	}
 	session = ssl;
 	negotiated = true;
 	atexit(shutdown_session);
-	return sizeof yes;
+	return true;
+}
+
+/* Replaces PostgreSQL's one-byte reply. Returns what send() would. */
+static ssize_t
+accept_ssl_request(void)
+{
+	return NEXT(send)(client, "S", 1, MSG_NOSIGNAL) == 1 && start_session(false) ? 1 : -1;
+}
+
+/*
+ * Performs the handshake if a ClientHello is the first that this process receives. If that fails,
+ * or nothing has arrived yet, sets errno. A subscription's worker may receive a ServerHello first.
+ */
+static bool
+accept_direct_tls(int fd, int flags)
+{
+	unsigned char head[RECORD_HEADER_BYTES + 1] = {[RECORD_HEADER_BYTES] = CLIENT_HELLO};
+
+	if (NEXT(recv)(fd, head, sizeof head, flags | MSG_PEEK) < 0)
+		return false;
+	if (head[0] != HANDSHAKE_RECORD || head[RECORD_HEADER_BYTES] != CLIENT_HELLO || !is_tcp(fd))
+		return true;
+	client = fd;
+	return start_session(true);
+}
+
+static void
+inspect_first_decrypted(const unsigned char *data, size_t length)
+{
+	has_decrypted = true;
+	if (length > REQUEST_BYTES &&
+		memcmp(data + sizeof(uint32_t), cancel_code, sizeof cancel_code) == 0)
+		return_cancel_request(data, length);
 }
 
 /* Collects the client's first packet. Unless it requests encryption, the negotiation is over. */
@@ -193,6 +251,8 @@ translate_error(int result)
 ssize_t
 tls_recv(int fd, void *buffer, size_t length, int flags)
 {
+	if (context && client < 0 && !accept_direct_tls(fd, flags))
+		return -1;
 	if (session && fd == client)
 	{
 		int got;
@@ -204,6 +264,8 @@ tls_recv(int fd, void *buffer, size_t length, int flags)
 			got = openssl.SSL_read(session, buffer, length > INT_MAX ? INT_MAX : (int) length);
 		} while (
 			wait_opposite(got, SSL_ERROR_WANT_WRITE, WL_SOCKET_WRITEABLE, WAIT_EVENT_CLIENT_READ));
+		if (got > 0 && !has_decrypted)
+			inspect_first_decrypted(buffer, (size_t) got);
 		return got > 0 ? got : translate_error(got);
 	}
 	else

@@ -9,6 +9,9 @@
  *
  *  - An SSLRequest is accepted only if nothing follows it, so that PostgreSQL still rejects such a
  *    client ("received unencrypted data after SSL request").
+ *  - A client may begin with its ClientHello instead (sslnegotiation=direct), in any major version.
+ *    It must then ask for the ALPN protocol "postgresql", as in ProcessSSLStartup.
+ *  - The endpoint cannot read a CancelRequest within TLS, so it gets a copy (handover.h).
  *  - PostgreSQL calls recv() before it waits for the socket (secure_read), so data that OpenSSL has
  *    buffered is never stuck.
  *  - OpenSSL may need to read before it can write (a partial KeyUpdate), or the reverse. PostgreSQL
