@@ -1,14 +1,22 @@
-"""`python -m db_proxy`: one proxy. Its standard input is a socket to the AWS API, its parent."""
+"""`python -m db_proxy [SOCKET]`: one proxy.
+
+It listens for the AWS API at that Unix socket, and runs until SIGTERM. Without the argument its
+standard input is a socket to the AWS API, and it ends when that closes.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import gc
 import itertools
+import signal
 import socket
 import stat
 import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from os import fstat
+from pathlib import Path
 from typing import Final, NoReturn
 
 import uvloop
@@ -17,72 +25,106 @@ from boreal.files import allow_open_files
 from boreal.observability import logs
 from boreal.rpc import delimited
 from boreal.rpc.generated.proxy_pb2 import FromProxy, TokenAnswer, TokenQuestion, ToProxy
-from boreal.tasks import TaskGroup
+from boreal.tasks import Tasks, task_group
 from db_proxy.proxy import Proxy
 
 _REPORT_S: Final = 1.0
 
 
-class _Parent:
-    """The connection to the AWS API."""
+class _ApiLink:
+    """The connections to the AWS API, one after another. The first one starts the proxy."""
 
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._reader = reader
-        self._writer = writer
+    def __init__(self, tasks: Tasks) -> None:
+        self._tasks = tasks
+        self._proxy: Proxy | None = None
+        self._writer: asyncio.StreamWriter | None = None
+        """Of the present connection, once that has brought a configuration."""
         self._ids = itertools.count()
-        self._questions: dict[int, asyncio.Future[TokenAnswer]] = {}
+        self._questions: dict[int, tuple[TokenQuestion, asyncio.Future[TokenAnswer]]] = {}
 
-    async def serve(self) -> None:
-        """Run the proxy until the parent closes the socket, or ends."""
-        if (first := await delimited.read(self._reader, ToProxy)) is None:
-            return
-        proxy = Proxy(first.config.engine, self._ask)
-        async with TaskGroup() as tasks:
-            running = tasks.create_task(proxy.run()), tasks.create_task(self._keep_reporting(proxy))
-            message: ToProxy | None = first
-            while message:
-                await self._handle(proxy, message)
-                message = await delimited.read(self._reader, ToProxy)
-            for task in running:
-                task.cancel()
+    async def listen(self, path: Path) -> NoReturn:
+        """Serve each connection at a Unix socket."""
+        with _listener(path) as listener:
+            while True:
+                await self.serve((await asyncio.get_running_loop().sock_accept(listener))[0])
 
-    async def _handle(self, proxy: Proxy, message: ToProxy) -> None:
+    async def serve(self, sock: socket.socket) -> None:
+        """Handle messages until the AWS API closes the socket, or ends."""
+        reader, writer = await asyncio.open_connection(sock=sock)
+        with closing(writer):
+            while message := await delimited.read(reader, ToProxy):
+                if self._writer is None:
+                    self._writer = writer
+                    for question, _ in self._questions.values():
+                        self._send(FromProxy(question=question))
+                await self._handle(message)
+        self._writer = None
+
+    async def _handle(self, message: ToProxy) -> None:
         if message.HasField("config"):
-            proxy.configure(message.config)
+            if self._proxy is None:
+                self._proxy = Proxy(message.config.engine, self._ask)
+                self._tasks.spawn(self._proxy.run(), "proxy")
+                self._tasks.spawn(self._keep_reporting(self._proxy), "reports")
+            self._proxy.configure(message.config)
             await asyncio.sleep(0)  # lets new listeners bind
-            self._send(FromProxy(report=proxy.report()))
-        elif (waiting := self._questions.get(message.answer.id)) and not waiting.done():
-            waiting.set_result(message.answer)
+            self._send(FromProxy(report=self._proxy.report()))
+        elif message.answer.id in self._questions:
+            _, waiting = self._questions[message.answer.id]
+            if not waiting.done():
+                waiting.set_result(message.answer)
 
     async def _keep_reporting(self, proxy: Proxy) -> NoReturn:
         while True:
             await asyncio.sleep(_REPORT_S)
-            if not self._writer.transport.get_write_buffer_size():  # the parent may be frozen
+            # The AWS API may be frozen.
+            if self._writer and not self._writer.transport.get_write_buffer_size():
                 self._send(FromProxy(report=proxy.report()))
 
     async def _ask(self, question: TokenQuestion) -> TokenAnswer:
-        question.id = next(self._ids)
-        answer = self._questions[question.id] = asyncio.Future[TokenAnswer]()
+        """An `Ask`. An unanswered question is repeated on the next connection."""
+        if self._writer:
+            with suppress(ConnectionError):
+                await self._writer.drain()
+        question.id, answer = next(self._ids), asyncio.Future[TokenAnswer]()
+        self._questions[question.id] = question, answer
         try:
-            await self._writer.drain()
             self._send(FromProxy(question=question))
             return await answer
         finally:
             del self._questions[question.id]
 
     def _send(self, message: FromProxy) -> None:
-        if not self._writer.is_closing():
+        if self._writer and not self._writer.is_closing():
             self._writer.write(delimited.encode(message))
 
 
-async def _run() -> None:
-    await _Parent(*await asyncio.open_connection(sock=socket.socket(fileno=0))).serve()
+@contextmanager
+def _listener(path: Path) -> Iterator[socket.socket]:
+    path.unlink(missing_ok=True)
+    with socket.create_server(str(path), family=socket.AF_UNIX) as listener:
+        listener.setblocking(False)
+        try:
+            yield listener
+        finally:
+            path.unlink(missing_ok=True)
+
+
+async def _run(path: Path | None) -> None:
+    async with task_group() as tasks:
+        link = _ApiLink(tasks)
+        work = link.listen(path) if path else link.serve(socket.socket(fileno=0))
+        serving = tasks.spawn(work, "link")
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, serving.cancel)
+        await asyncio.wait([serving])
+        await tasks.end()
 
 
 if __name__ == "__main__":
-    if not stat.S_ISSOCK(fstat(0).st_mode):
+    _path = Path(sys.argv[1]) if sys.argv[1:] else None
+    if not (_path.suffix == ".sock" if _path else stat.S_ISSOCK(fstat(0).st_mode)):
         sys.exit("The AWS API starts this program, for `aws rds create-db-proxy`.")
     logs.configure("proxy")
     allow_open_files()
     gc.freeze()
-    uvloop.run(_run())
+    uvloop.run(_run(_path))

@@ -80,6 +80,11 @@ class Connection(asyncio.Protocol):
         taken, self._buffered = self._buffered[:size], self._buffered[size:]
         return taken
 
+    def alpn_protocol(self) -> str | None:
+        """The protocol that its TLS handshake agreed on."""
+        tls: ssl.SSLObject | None = self._transport.get_extra_info("ssl_object")
+        return tls.selected_alpn_protocol() if tls else None
+
     def take_buffered(self) -> bytes:
         """What has arrived beyond the last `read`."""
         taken, self._buffered = self._buffered, b""
@@ -146,6 +151,8 @@ class Destination:
     port: int
     tls: ssl.SSLContext
     init_query: bytes = field(repr=False)
+    reader_only: bool = False
+    """Whether the connection must stay read-only if its instance is promoted."""
 
 
 class Server(Connection, ABC):
@@ -157,6 +164,10 @@ class Server(Connection, ABC):
         self.destination = destination
         self.settings: Settings = ()
         self.max_connections = 0
+        self.instance = b""
+        """The identifier of its DB instance."""
+        self.defaults = b""
+        """A digest of the settings and privileges that it got at its login."""
         self.is_read_only = False
         self.is_reusable = True
         self.last_session = 0
@@ -210,6 +221,16 @@ class RawSocket:
                 raise ConnectionResetError("the connection was closed")
             data += more
         return bytes(data)
+
+    async def peek(self) -> bytes:
+        """The next byte, left unread; empty if the peer has closed. Raises OSError."""
+        sock, readable = self._open(), asyncio.Event()
+        self._loop.add_reader(sock, readable.set)
+        try:
+            await readable.wait()
+        finally:
+            self._loop.remove_reader(sock)
+        return sock.recv(1, socket.MSG_PEEK)
 
     async def closed_by_peer(self) -> None:
         """Wait until the peer sends anything or closes. Raises OSError."""

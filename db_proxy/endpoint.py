@@ -78,12 +78,14 @@ class Endpoint:
         self.log("WARN", session_id, f"Proxy authentication failed. Reason: {rejection.message}")
 
     async def example_server(self, key: Key, client: Connection) -> Server:
-        """A connection with that key, which is not borrowed by this call.
+        """A new connection with that key, which is not borrowed by this call, and may be closed.
 
         It shows that the database accepts the key, and what it tells new clients. Raises Rejection,
         or OSError if the client leaves.
         """
-        if server := self.pool.any_server(key):
+        server = await self.pool.recent_login(key)
+        # MariaDB's JDBC driver gives its first statement 0.5 s, too little to open a connection.
+        if server and not self.pool.would_open(key):
             return server
         waiter = _Waiter(key, self.pool, asyncio.get_running_loop().create_future())
         client.on_lost = waiter.abandoned
@@ -91,7 +93,8 @@ class Endpoint:
         try:
             if client.is_closed:
                 waiter.abandoned()
-            return await waiter.result
+            granted = await waiter.result
+            return server or granted
         finally:
             self.pool.withdraw(waiter)
 

@@ -7,6 +7,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 from typing import Final, Protocol
 
 from db_proxy.connection import Key, Server
@@ -14,6 +15,8 @@ from db_proxy.errors import NO_CONNECTION, DatabaseFull, Rejection, Unavailable
 
 IDLE_S: Final = 60.0
 """An unused connection is closed after this long, so that its cluster can pause."""
+LOGIN_VALID_S: Final = 1.0
+"""For this long, a login to the database stands for those of new clients with its key."""
 _SURPLUS_IDLE_S: Final = 1.0
 _MAX_OPENING: Final = 8
 _OPEN_S: Final = 10.0
@@ -61,6 +64,11 @@ class _Partition:
     opening: int = 0
     retry_at: float = 0.0
     """After a failure to connect, until a success: one attempt at a time, from then on."""
+    newest: Server | None = None
+    """The connection of the last login, which may be closed."""
+    newest_at: float = 0.0
+    defaults: dict[bytes, bytes] = field(default_factory=dict)
+    """By instance: `Server.defaults` of the last login there."""
 
     @property
     def since(self) -> float:
@@ -75,7 +83,7 @@ class _Partition:
 
 
 class Pool:
-    """Invariant: it opens no connection while `size` and those being opened reach `allowed`."""
+    """Invariant: it adds no connection while `size` and those being opened reach `allowed`."""
 
     def __init__(self, connect: Callable[[Key], Awaitable[Server]]) -> None:
         """`connect` raises Rejection."""
@@ -91,6 +99,7 @@ class Pool:
         self._idle: dict[Server, float] = {}
         self._waiting: OrderedDict[Borrower, float] = OrderedDict()
         self._opening: set[asyncio.Task[None]] = set()
+        self._checks: dict[Key, asyncio.Task[Rejection | None]] = {}
         self._last_failure = ""
         self._full_until = 0.0
         self._is_granting = False
@@ -115,10 +124,56 @@ class Pool:
         self.max_connections = setting
         self.allowed = max(1, self._share(self._limits.percent))
 
-    def any_server(self, key: Key) -> Server | None:
-        """An open connection with that key, idle or not."""
-        partition = self._partitions.get(key)
-        return next((x for x in partition.servers if x.is_reusable), None) if partition else None
+    async def recent_login(self, key: Key) -> Server | None:
+        """A connection with that key that the database has just accepted; it may be closed.
+
+        None if `borrow` would open one anyway. Raises the database's Rejection.
+        """
+        while self._any_server(key):
+            partition = self._partitions[key]
+            if self._loop.time() - partition.newest_at < LOGIN_VALID_S:
+                return partition.newest
+            if key not in self._checks:
+                self._checks[key] = asyncio.create_task(self._check_login(key))
+                self._checks[key].add_done_callback(lambda _: self._checks.pop(key))
+            await asyncio.wait([check := self._checks[key]])
+            if not check.cancelled() and (rejection := check.result()):
+                raise Rejection(rejection.error, rejection.message)
+        return None
+
+    async def _check_login(self, key: Key) -> Rejection | None:
+        """Log in and out beyond the limit, so that a busy pool delays no client's login."""
+        try:
+            server = await self.connect(key)
+        except Unavailable:  # the pool may hold every connection that the database allows
+            if spare := self._any_server(key):
+                self._retire(spare)
+            await asyncio.sleep(2 * _RETRY_S)
+        except Rejection as rejection:
+            return rejection
+        else:
+            self._note_login(server)
+            server.quit()
+        return None
+
+    def _note_login(self, server: Server) -> None:
+        """Retire the connections with former defaults. Readers may differ from each other."""
+        partition = self._partition(server.key)
+        has_changed = partition.defaults.get(server.instance) != server.defaults
+        partition.defaults[server.instance] = server.defaults
+        partition.newest, partition.newest_at = server, self._loop.time()
+        for other in [each for each in partition.servers if each.defaults != server.defaults]:
+            if has_changed or other.instance == server.instance:
+                self._retire(other)
+
+    def _any_server(self, key: Key) -> Server | None:
+        """A reusable connection with that key; an idle one if possible."""
+        partition = self._partition(key)
+        return next((x for x in chain(partition.idle, partition.servers) if x.is_reusable), None)
+
+    def would_open(self, key: Key) -> bool:
+        """Whether a request with that key would get a connection that is yet to be opened."""
+        return not self._partition(key).idle and self.borrowed + len(self._waiting) < self.allowed
 
     def borrow(self, borrower: Borrower, preferred: Server | None = None) -> Server | None:
         """An idle connection; or None, and the borrower waits."""
@@ -200,16 +255,22 @@ class Pool:
         if self._waiting:
             self._loop.call_soon(self._grow)
 
-    def retire(self, *, in_use_too: bool) -> None:
-        """Use none of the present connections for another transaction."""
-        for task in self._opening:
+    def retire(self, *, in_use_too: bool, promoted: bytes | None = None) -> None:
+        """Use none of the present connections for another transaction.
+
+        Those to the instance `promoted` are closed even if they are in use.
+        """
+        for task in (*self._opening, *self._checks.values()):
             task.cancel()
         for server in [x for each in self._partitions.values() for x in each.servers]:
-            server.is_reusable = False
-            if server in self._idle:
-                server.quit()
-            elif in_use_too:
+            self._retire(server)
+            if not server.is_closed and (in_use_too or server.instance == promoted):
                 server.close()
+
+    def _retire(self, server: Server) -> None:
+        server.is_reusable = False
+        if server in self._idle:
+            server.quit()
 
     def expire(self) -> None:
         """Call it often: it ends the waits and the idle connections that have lasted too long."""
@@ -292,6 +353,7 @@ class Pool:
         self._last_failure = ""
         if not server.is_closed:
             self.set_max_connections(server.max_connections)
+            self._note_login(server)
             self.size += 1
             partition.servers.add(server)
             self.release(server)
@@ -305,5 +367,5 @@ class Pool:
         """Close every connection."""
         self.set_limits(Limits(refusal="The proxy is shutting down."))
         self.retire(in_use_too=True)
-        if self._opening:
-            await asyncio.wait(self._opening)
+        if tasks := [*self._opening, *self._checks.values()]:
+            await asyncio.wait(tasks)

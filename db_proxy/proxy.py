@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import ssl
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from typing import Final, NamedTuple, NoReturn
 
 from boreal.engines import MYSQL, POSTGRES
@@ -24,6 +22,7 @@ from boreal.rpc.generated.proxy_pb2 import (
     ProxyTarget,
 )
 from boreal.tasks import TaskGroup
+from db_proxy.certificates import Certificates
 from db_proxy.connection import Destination, Key, RawSocket, Server
 from db_proxy.credentials import Ask, Credentials
 from db_proxy.endpoint import Endpoint, Shared
@@ -79,7 +78,7 @@ class Proxy:
         self._shared.now = self._loop.time()
         self._pools = {each: Pool(partial(self._connect, each)) for each in (False, True)}
         """By whether they lead to the readers."""
-        self._database_tls = _client_context("")
+        self._certificates = Certificates()
         self._listeners: dict[str, _Listener] = {}
         self._logins: set[asyncio.Task[None]] = set()
         self._health = ProxyReport.UNCHECKED, ""
@@ -91,9 +90,7 @@ class Proxy:
         """Apply a configuration. Clients keep their sessions if possible. Raises OSError."""
         shared, before = self._shared, self._shared.config
         shared.config, shared.credentials = config, Credentials(config, self._ask)
-        if (config.listeners, config.tls_directory) != (before.listeners, before.tls_directory):
-            shared.tls = _server_context(config.tls_directory)  # the certificate names them
-            self._database_tls = _client_context(config.authority)
+        self._refresh_certificates()
         for read_only, pool in self._pools.items():
             target, former = _target(config, read_only), _target(before, read_only)
             has_moved = (target.cluster, target.address) != (former.cluster, former.address)
@@ -101,13 +98,27 @@ class Proxy:
                 former.writer,
                 before.init_query,
             ):
-                pool.retire(in_use_too=has_moved)
+                pool.retire(in_use_too=has_moved, promoted=target.writer.encode() or None)
             pool.set_limits(_limits(config, target))
         self._set_listeners(config)
         if _checked_part(config) != _checked_part(before):
             self._health = ProxyReport.UNCHECKED, ""
         if self._health[0] != ProxyReport.AVAILABLE:
             self._health_is_due.set()
+
+    def _refresh_certificates(self) -> None:
+        try:
+            self._certificates.refresh(self._shared.config)
+        except OSError as error:  # a renewal replaces the key before the certificate
+            if self._shared.tls is None:  # it must not serve without TLS instead
+                raise
+            self._shared.log("WARN", f"The proxy keeps its former certificate: {error}")
+        self._shared.tls = self._certificates.for_clients
+
+    async def _keep_refreshing_certificates(self) -> NoReturn:
+        while True:
+            await asyncio.sleep(_RECHECK_S)
+            self._refresh_certificates()
 
     def _set_listeners(self, config: ProxyConfig) -> None:
         wanted = {each.id: each for each in config.listeners}
@@ -193,7 +204,11 @@ class Proxy:
         if not host:
             raise Unavailable(NO_CONNECTION, "the control plane has told no address of the target")
         destination = Destination(
-            host=host, port=int(port), tls=self._database_tls, init_query=config.init_query.encode()
+            host=host,
+            port=int(port),
+            tls=self._certificates.for_database,
+            init_query=config.init_query.encode(),
+            reader_only=read_only,
         )
         try:
             async with asyncio.timeout(_CONNECT_S):
@@ -254,6 +269,7 @@ class Proxy:
         try:
             async with TaskGroup() as tasks:
                 tasks.create_task(self._keep_checking_health())
+                tasks.create_task(self._keep_refreshing_certificates())
                 while True:
                     await asyncio.sleep(_TICK_S)
                     shared.now = self._loop.time()
@@ -337,23 +353,3 @@ def _limits(config: ProxyConfig, target: ProxyTarget) -> Limits:
 def _checked_part(config: ProxyConfig) -> object:
     """What a health check's result depends on."""
     return config.writer.cluster, config.logins, config.init_query, config.tokens_by_default
-
-
-def _server_context(directory: str) -> ssl.SSLContext | None:
-    if not directory:
-        return None
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(Path(directory, "server.crt"), Path(directory, "server.key"))
-    context.minimum_version, context.num_tickets = ssl.TLSVersion.TLSv1_2, 0
-    return context
-
-
-def _client_context(authority: str) -> ssl.SSLContext:
-    """The host is not verified: the certificate names those that clients use."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    if authority:
-        context.load_verify_locations(authority)
-    else:
-        context.verify_mode = ssl.CERT_NONE
-    return context

@@ -22,6 +22,18 @@ from db_proxy.mysql.response import Phase, Response
 
 _MAX_PACKET_BYTES: Final = 1 << 20
 _ABOUT: Final = b"select concat_ws(' ', @@max_connections, @@innodb_read_only, @@aurora_server_id)"
+_DEFAULTS: Final = b"""
+    select /*+ set_var(sql_big_selects = 1) */ sum(hash) from (
+        select crc32(concat(variable_name, variable_value)) hash
+        from performance_schema.session_variables
+        where variable_name not in ('timestamp', 'pseudo_thread_id', 'statement_id')
+            and variable_name not like 'gtid%'
+        union all select crc32(current_role())
+        union all select crc32(concat(grantee, privilege_type))
+        from information_schema.user_privileges
+        union all select crc32(concat(grantee, table_schema, privilege_type))
+        from information_schema.schema_privileges) parts"""
+"""A session keeps its roles, and its global and database privileges, after a REVOKE."""
 _SET_COLLATION: Final = (
     b"set character_set_client = %d, character_set_results = %d, collation_connection = %d"
 )
@@ -46,7 +58,6 @@ class MysqlServer(Server):
         """As of the end of the InitQuery."""
         self._thread_id = int.from_bytes(rest[:4], "little")
         self._nonce = rest[4:12] + rest[31:43]
-        self._instance = b""
         self._response = Response(0)
 
     async def log_in(self, password: str) -> None:
@@ -64,7 +75,8 @@ class MysqlServer(Server):
                 raise wire.parse_error(payload)
             if payload != wire.FAST_AUTH:
                 self.write(wire.packet(sequence + 1, self._answer(payload, password)))
-        most, read_only, self._instance = (await self.run(_ABOUT)).split(b" ", 2)
+        self.defaults = await self.run(_DEFAULTS)
+        most, read_only, self.instance = (await self.run(_ABOUT)).split(b" ", 2)
         self.max_connections, self.is_read_only = int(most), read_only == b"1"
         await self._initialize()
         self.initial_status = self._response.status & (wire.AUTOCOMMIT | wire.NO_BACKSLASH_ESCAPES)
@@ -143,7 +155,7 @@ class MysqlServer(Server):
             try:
                 if self.is_closed:
                     return
-                if other._instance == self._instance:  # noqa: SLF001
+                if other.instance == self.instance:
                     await other.run(b"kill query %d" % self._thread_id)
                     return
             finally:

@@ -9,6 +9,7 @@ import secrets
 from typing import Final, cast
 
 from boreal.rpc.generated.proxy_pb2 import ProxyLogin
+from db_proxy.certificates import POSTGRES_ALPN
 from db_proxy.connection import Connection, Key, RawSocket, Read
 from db_proxy.credentials import wrong_password
 from db_proxy.endpoint import LOGIN_S, Endpoint
@@ -20,6 +21,8 @@ from db_proxy.postgres.session import PostgresSession
 _SALT_SEED: Final = secrets.token_bytes()
 """A user's salt stays the same, so that the proxy hashes each password once."""
 _APPLICATION: Final = b"application_name"
+_TLS_HANDSHAKE: Final = b"\x16"
+"""The first byte of a client with sslnegotiation=direct."""
 _FALSE: Final = (b"false", b"off", b"no", b"0")
 
 
@@ -29,10 +32,15 @@ async def serve(endpoint: Endpoint, raw: RawSocket) -> None:
     deadline = asyncio.get_running_loop().time() + LOGIN_S
     try:
         async with asyncio.timeout_at(deadline):
-            code, body = await _decline_encryption(raw, offers_tls=endpoint.shared.tls is not None)
-            if tls := code == wire.SSL_REQUEST:
-                await raw.write(b"S")
+            offers_tls = endpoint.shared.tls is not None
+            tls = is_direct = offers_tls and await raw.peek() == _TLS_HANDSHAKE
+            if not is_direct:
+                code, body = await _decline_encryption(raw, offers_tls=offers_tls)
+                if tls := code == wire.SSL_REQUEST:
+                    await raw.write(b"S")
             client = await raw.into_client(endpoint.shared.tls if tls else None)
+            if is_direct and client.alpn_protocol() != POSTGRES_ALPN:
+                raise malformed(f'direct TLS needs the ALPN protocol "{POSTGRES_ALPN}"')
             if tls:
                 code, body = await _read_startup(client.read)
             if code == wire.CANCEL_REQUEST:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import secrets
 from collections.abc import Awaitable, Callable
 from contextlib import closing
@@ -20,10 +21,13 @@ from db_proxy.postgres import passwords, wire
 from db_proxy.postgres.pipeline import Statement
 
 _MAX_MESSAGE_BYTES: Final = 1 << 20
-_ABOUT: Final = (
-    b"select pg_catalog.concat(pg_catalog.current_setting('max_connections'), ' ', "
-    b"pg_catalog.pg_is_in_recovery())"
-)
+_ABOUT: Final = b"""
+    select pg_catalog.concat_ws(' ', pg_catalog.current_setting('max_connections'),
+        pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('cluster_name'), me,
+        array(select setconfig::pg_catalog.text from pg_catalog.pg_db_role_setting
+            where setrole in (0, me) order by setrole, setdatabase))
+    from cast(pg_catalog.quote_ident(session_user)::pg_catalog.regrole as pg_catalog.oid) me"""
+"""The role's OID tells it from a dropped one of the same name."""
 _TRANSIENT: Final = ("08", "53", "57P", "55000")
 """SQLSTATEs of a server that starts, stops or is full."""
 
@@ -46,11 +50,16 @@ class PostgresServer(Server):
         """Authenticate, and run the InitQuery."""
         key = self.key
         given = [(b"user", key.user), (b"database", key.database), *key.options]
+        if self.destination.reader_only:  # last, so that it overrides the client's
+            given.append((b"boreal.reader_only", b"on"))
         body = b"".join(b"%b\0%b\0" % each for each in given) + b"\0"
         self.write(wire.startup_packet(wire.PROTOCOL_3, body))
         await self._authenticate(password)
         await self._until_ready(self.parameters)
-        most, in_recovery = (await self.run(_ABOUT)).split()
+        most, in_recovery, self.instance, of_role = (await self.run(_ABOUT)).split(b" ", 3)
+        self.defaults = hashlib.sha256(
+            b"%b%r" % (of_role, sorted(self.parameters.items()))
+        ).digest()
         self.max_connections, self.is_read_only = int(most), in_recovery == b"t"
         if query := self.destination.init_query:
             try:
@@ -161,7 +170,7 @@ async def connect(key: Key, destination: Destination, password: str) -> Postgres
 
 
 def _is_transient(error: Rejection) -> bool:
-    """An instance without a role admits no client: its pg_hba.conf has no entry for one."""
+    """An instance without a role rejects every client by its pg_hba.conf."""
     if error.message.startswith("The InitQuery"):
         return error.error.sqlstate.startswith("57P")
-    return error.error.sqlstate.startswith(_TRANSIENT) or "no pg_hba.conf entry" in error.message
+    return error.error.sqlstate.startswith(_TRANSIENT) or "pg_hba.conf rejects" in error.message

@@ -31,6 +31,7 @@ class Database:
 
 class Connection:
     max_connections, is_reusable, is_closed = 20, True, False
+    instance = defaults = b""
 
     def __init__(self, database, key):
         self.database, self.key = database, key
