@@ -40,6 +40,7 @@ from boreal.local import aws, cluster
 from boreal.local import warehouse as local_warehouse
 from boreal.local.fleet import ENGINE
 from boreal.local.proxies import LoopbackProxies
+from boreal.local.proxy_processes import DetachedProxies
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
@@ -138,7 +139,7 @@ async def _serve(config: ServerConfig, context: RdsContext) -> None:
             following = asyncio.create_task(services.keep_running(listeners.run))
             stack.callback(following.cancel)
         about = {"component": aws.NAME, "name": aws.NAME}
-        async with served(config.host, config.metrics_port, list, about=about):
+        async with served(config.host, config.metrics_port, running.metrics, about=about):
             await ended.wait()
 
 
@@ -184,6 +185,7 @@ def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:
         warehouse_address=partial(local_warehouse.address, data_dir),
         start_warehouse=partial(local_warehouse.ensure, data_dir),
         proxy_network=LoopbackProxies(fleet),
+        proxy_runtime=DetachedProxies(fleet.directory),
     )
 
 

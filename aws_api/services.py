@@ -48,6 +48,7 @@ from aws_api.sql_calls import service as sql_calls
 from aws_api.wire.server import Handler, UnsignedHandler
 from aws_api.wire.signature import Caller, IssuedSecrets
 from boreal.observability import logs
+from boreal.observability.metrics import Collect
 
 Loop = Callable[[], Coroutine[Any, Any, object]]
 
@@ -65,6 +66,7 @@ class Services:
     """By signing name. They authorize each call."""
     unsigned: UnsignedHandler
     issued: IssuedSecrets
+    metrics: Collect
 
 
 @asynccontextmanager
@@ -142,6 +144,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             events.run,
             proxies.run,
             proxies.export,
+            proxies.publish,
             log_store.keep_expiring,
             partial(exports.export_logs, context, log_store),
             partial(exports.export_os_metrics, context, log_store),
@@ -155,6 +158,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             handlers=authorization.guarded(context, handlers),
             unsigned=sns.answer_unsigned,
             issued=lambda key, token: principals.secret_of(context.identities(), key, token),
+            metrics=proxies.metrics,
         )
 
 

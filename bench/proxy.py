@@ -41,7 +41,7 @@ from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.files import allow_open_files
 from boreal.local.ports import accepts, free_ports
-from boreal.names import FIRST, HOST
+from boreal.names import FIRST, HOST, is_proxy
 from boreal.waiting import wait_until
 
 _CONNECTIONS = 20
@@ -185,7 +185,7 @@ def main(directory: Path, results: Path, **plan: Any) -> None:
         client = stack.enter_context(aws_client(boreal))
         role = create_role(client, "secretsmanager:GetSecretValue")
         proxy = _create_proxy(client, boreal.target, role, "POSTGRES_SCRAM_SHA_256")
-        (child,) = psutil.Process(boreal.pids()["aws"]).children()
+        (child,) = (psutil.Process(pid) for name, pid in boreal.pids().items() if is_proxy(name))
         with_md5 = _create_proxy(client, boreal.target, role, "POSTGRES_MD5")
         bouncer, process = stack.enter_context(_pgbouncer(engine, boreal, plan["sslmode"]))
         boreal.settle()

@@ -89,6 +89,11 @@ def is_storage_node(name: str) -> bool:
     return bool(_STORAGE_NODE.fullmatch(name))
 
 
+def is_proxy(name: str) -> bool:
+    """Whether a process of a local fleet with this name is an RDS proxy."""
+    return name.startswith("prx-")
+
+
 def by_number(name: str) -> tuple[int, str]:
     """A sort key that puts sn-9 before sn-10."""
     return len(name), name

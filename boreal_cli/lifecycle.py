@@ -12,7 +12,7 @@ from boreal.client.control import connect, if_reachable, of_control_plane
 from boreal.disk_space import release_reserves
 from boreal.errors import BadUsage
 from boreal.identifiers import identifier_of, zone_of
-from boreal.local import aws, cluster, pending_change, warehouse
+from boreal.local import aws, cluster, pending_change, proxy_processes, warehouse
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import (
@@ -35,6 +35,7 @@ from boreal.names import (
     WAREHOUSE,
     ZONE_NAMES,
     by_number,
+    is_proxy,
     is_storage_node,
 )
 from boreal.rpc.generated.catalog_pb2 import InstanceSpec
@@ -203,7 +204,8 @@ def _stop_in_order(
     """
     instances = sorted(filter(is_instance, present), key=by_number)
     nodes = sorted(filter(is_storage_node, present), key=by_number)
-    for group in (_FIRST_TO_STOP, (WAREHOUSE,), instances, (REPLICATOR,), nodes):
+    clients = (*filter(is_proxy, present), WAREHOUSE)
+    for group in (_FIRST_TO_STOP, clients, instances, (REPLICATOR,), nodes):
         names = [name for name in group if name in present]
         if not names:
             continue
@@ -266,6 +268,9 @@ def _restart(
         pid = processes.restart(name, aws.command_line(config, service))
         serve(config)  # waits until it listens
         return pid
+    if is_proxy(name):
+        serve(config)  # it has the proxy's configuration
+        return proxy_processes.restart(config.fleet.directory, name)
     writes = is_instance(name) and asyncio.run(_wrote_last(config, name))
     pid = processes.restart(name, command_line(config, name))
     asyncio.run(Start(config, processes, reporter).await_one(name, pid, writes=writes))

@@ -20,6 +20,7 @@ from boreal.disk_space import refuses_writes
 from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import UnknownCall
 from boreal.identifiers import find_instance, identifier_of, zone_of
+from boreal.local import proxy_list
 from boreal.local.cluster import ClusterConfig
 from boreal.local.process_record import ProcessState, ProcessStatus, look
 from boreal.names import (
@@ -32,6 +33,7 @@ from boreal.names import (
     by_number,
     is_storage_node,
 )
+from boreal.proxy_runtime import ProxySummary
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn
@@ -78,6 +80,8 @@ class Gathered:
     """None if the control plane has no catalog, or does not answer."""
     region: str = ""
     """Known if `entry` is that of a member of a global cluster."""
+    proxies: Sequence[ProxySummary] | None = None
+    """Those of a local fleet. The control plane does not know them."""
 
 
 async def gather(place: Place) -> Gathered:
@@ -153,6 +157,9 @@ def _from_outside(place: RemoteCluster, cluster: control_pb2.ClusterStatus | Non
 async def _from_here(config: ClusterConfig, remote: ControlClient) -> Gathered:
     names = (*config.fleet.services, *config.instance_names)
     processes = {name: look(config.home_of(name), name) for name in names}
+    proxies, proxy_port = proxy_list.read(config.fleet.directory)
+    processes |= {each.id: look(config.fleet.directory, each.id) for each in proxies}
+    ports = config.metrics_ports | {each.id: proxy_port for each in proxies}
 
     def answers(name: str) -> bool:
         return processes[name].state is ProcessState.RUNNING
@@ -172,7 +179,8 @@ async def _from_here(config: ClusterConfig, remote: ControlClient) -> Gathered:
         processes=processes,
         cluster=cluster,
         instances=await remote.instances(list(filter(answers, config.instance_names))),
-        metrics={name: f"{HOST}:{port}" for name, port in config.metrics_ports.items()},
+        metrics={name: f"{HOST}:{port}" for name, port in ports.items()},
+        proxies=proxies,
     )
 
 
@@ -197,6 +205,7 @@ def to_json(found: Gathered) -> Json:
         "endpoints": _endpoints(found),
         "replicator": _process(found, REPLICATOR) if REPLICATOR in found.processes else None,
         "warehouse": _process(found, WAREHOUSE) if WAREHOUSE in found.processes else None,
+        "proxies": _proxies(found),
         "backup": state_json(found.entry),
         "restore": _restore(found.entry),
         "global": _membership(found),
@@ -216,6 +225,16 @@ def to_json(found: Gathered) -> Json:
         ],
         "compute": [_instance(found, member, vdl) for member in found.members],
     }
+
+
+def _proxies(found: Gathered) -> list[Json] | None:
+    if found.proxies is None:
+        return None
+    return [
+        _process(found, proxy.id)
+        | {"identifier": proxy.name, "cluster": proxy.cluster, "addresses": proxy.addresses}
+        for proxy in found.proxies
+    ]
 
 
 def _restore(entry: CatalogEntry | None) -> Json | None:

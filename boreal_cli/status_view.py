@@ -32,7 +32,12 @@ def to_lines(report: Json, width: int) -> list[Line]:
     """The whole of it. Made for terminals of 80 columns and more."""
     legend = (*_LEGEND, _ACU_LEGEND) if _has_serverless(report) else _LEGEND
     parts = (
-        [*services(report, width), *backup(report, width), *_global(report, width)],
+        [
+            *services(report, width),
+            *_proxies(report, width),
+            *backup(report, width),
+            *_global(report, width),
+        ],
         [*instances(report, width), *engines(report, width)],
         [*storage(report, width), *_other_storage(report, width), *_full_disks(report, width)],
         [line(Cell(text, "dim")) for text in legend],
@@ -104,6 +109,28 @@ def services(report: Json, width: int) -> list[Line]:
     ]
     rows += [(each["name"], *_process_cells(each), "", "") for each in _on_demand(report)]
     return table(columns, rows, width)
+
+
+def _proxies(report: Json, width: int) -> list[Line]:
+    """The fleet's RDS proxies, with their default endpoints; nothing if it has none."""
+    columns = (
+        Column("proxy", wraps=True),
+        *_PROCESS[1:],
+        Column("id", spare=1),
+        Column("endpoint"),
+        Column("target", wraps=True),
+    )
+    rows = [
+        (
+            row["identifier"],
+            *_process_cells(row),
+            row["name"],
+            row["addresses"][0],
+            row["cluster"] or Cell("none", "yellow"),
+        )
+        for row in report.get("proxies") or ()
+    ]
+    return [line(), *table(columns, rows, width)] if rows else []
 
 
 def backup(report: Json, width: int) -> list[Line]:

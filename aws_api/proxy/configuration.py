@@ -14,7 +14,9 @@ from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
 from boreal.engines import POSTGRES
 from boreal.errors import Refused
+from boreal.identifiers import find_instance, identifier_of
 from boreal.names import DATABASE
+from boreal.proxy_runtime import ProxySummary
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.proxy_pb2 import ProxyConfig, ProxyListener, ProxyLogin, ProxyTarget
 
@@ -61,12 +63,20 @@ def configuration(context: RdsContext, proxy: DbProxy) -> tuple[ProxyConfig, lis
     return config, [each for each in logins if isinstance(each, str)]
 
 
+def summary(context: RdsContext, proxy: DbProxy) -> ProxySummary:
+    """What `boreal status` shows of the proxy."""
+    cluster = group_of(context.records, proxy).cluster(context.watched) if context.watched else None
+    addresses = [f"{x.host}:{x.listen_port}" for x in endpoints_of(context.records, proxy)]
+    return ProxySummary(proxy.name, proxy.title, cluster.spec.name if cluster else None, addresses)
+
+
 def _targets(cluster: Cluster | None) -> tuple[ProxyTarget, ProxyTarget]:
     """Of the writer and of the readers."""
     if cluster is None:
         return ProxyTarget(refusal=_NO_TARGET), ProxyTarget(refusal=_NO_TARGET)
     placement, is_secondary = cluster.state.placement, cluster.is_secondary
     readers = sum(each.status != DELETING for each in cluster.instances) - (not is_secondary)
+    writer = find_instance(cluster.spec, cluster.state.writer)
     down = cluster.status in {STOPPED, DELETING} and f"The target is {cluster.status}."
     no_writer = is_secondary and "The target is a read-only secondary; use a READ_ONLY endpoint."
     return (
@@ -81,7 +91,7 @@ def _targets(cluster: Cluster | None) -> tuple[ProxyTarget, ProxyTarget]:
             cluster=cluster.resource_id,
             refusal=down or ("" if readers > 0 else _NO_READERS),
             instances=max(readers, 0),
-            writer=cluster.state.writer,
+            writer=identifier_of(writer) if writer else "",
         ),
     )
 

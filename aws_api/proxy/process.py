@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import socket
-import sys
 from collections.abc import Callable
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NoReturn
 
+from boreal.errors import BorealError
 from boreal.observability import logs
+from boreal.proxy_runtime import ProxyRuntime
 from boreal.rpc import delimited
 from boreal.rpc.generated.proxy_pb2 import (
     FromProxy,
@@ -19,21 +19,28 @@ from boreal.rpc.generated.proxy_pb2 import (
     TokenQuestion,
     ToProxy,
 )
+from boreal.tasks import cause_of
 
-_STOP_S: Final = 3.0
 _RESTART_S: Final = 0.5
 
 _log = logs.Log()
 
 
 class ProxyProcess:
-    """`run` keeps it running. The process ends when its socket closes, so it is never orphaned."""
+    """Keeps a proxy's process running and configured, from the first `configure` on."""
 
     def __init__(
         self,
+        proxy_id: str,
+        runtime: ProxyRuntime,
         answer: Callable[[TokenQuestion], TokenAnswer],
         on_report: Callable[[ProxyReport], None],
     ) -> None:
+        self._id = proxy_id
+        self._runtime = runtime
+        self._thread = ThreadPoolExecutor(1, "proxy")
+        """Only one, so that a stop cannot overtake a start."""
+        self._task: asyncio.Task[NoReturn] | None = None
         self._answer = answer
         self._on_report = on_report
         self._config = ProxyConfig()
@@ -50,28 +57,41 @@ class ProxyProcess:
             self._config = config
             self._applied.clear()
             self._send(ToProxy(config=config))
+        self._task = self._task or asyncio.create_task(self._run())
 
     async def applied(self) -> None:
         """Wait until the last configuration is in force."""
-        await self._applied.wait()
+        if self._task:
+            await self._applied.wait()
 
-    async def run(self) -> NoReturn:
-        """Call `configure` first. When this is cancelled, the process is stopped."""
+    async def disconnect(self) -> None:
+        """Leave the process to itself. Whether it then goes on depends on the runtime."""
+        if self._task:
+            self._task.cancel()
+            await asyncio.wait([self._task])
+
+    async def stop(self) -> None:
+        """End the process."""
+        await self.disconnect()
+        try:
+            await asyncio.wrap_future(self._thread.submit(self._runtime.stop, self._id))
+        except (BorealError, OSError) as error:
+            _log.error("a proxy cannot be stopped", proxy=self._id, why=str(error))
+        self._thread.shutdown(wait=False)
+
+    async def _run(self) -> NoReturn:
         while True:
             try:
-                _log.warning("a proxy has ended", exit_code=await self._run_once())
+                await self._run_once()
+                _log.warning("a proxy has ended", proxy=self._id)
             except Exception as error:  # noqa: BLE001 - nothing else would restart it
-                _log.error("a proxy cannot run", exc_info=error)
+                _log.error("a proxy cannot run", proxy=self._id, why=cause_of(error).message)
             await asyncio.sleep(_RESTART_S)
 
-    async def _run_once(self) -> int | None:
-        ours, theirs = socket.socketpair()
-        reader, writer = await asyncio.open_connection(sock=ours)
-        process = None
+    async def _run_once(self) -> None:
+        sock = await asyncio.wrap_future(self._thread.submit(self._runtime.connect, self._id))
+        reader, writer = await asyncio.open_connection(sock=sock)
         try:
-            with theirs:
-                command = (sys.executable, "-P", "-m", "db_proxy")
-                process = await asyncio.create_subprocess_exec(*command, stdin=theirs.fileno())
             self._writer = writer
             self._send(ToProxy(config=self._config))
             while message := await delimited.read(reader, FromProxy):
@@ -79,9 +99,6 @@ class ProxyProcess:
         finally:
             self._writer = self.report = None
             writer.transport.abort()
-            if process:
-                await _await_end(process)
-        return process.returncode
 
     def _handle(self, message: FromProxy) -> None:
         if message.HasField("question"):
@@ -95,12 +112,3 @@ class ProxyProcess:
     def _send(self, message: ToProxy) -> None:
         if self._writer and not self._writer.is_closing():
             self._writer.write(delimited.encode(message))
-
-
-async def _await_end(process: asyncio.subprocess.Process) -> None:
-    try:
-        await asyncio.wait_for(process.wait(), _STOP_S)
-    except TimeoutError:
-        with suppress(ProcessLookupError):
-            process.kill()
-        await process.wait()

@@ -5,19 +5,22 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NoReturn
+
+from prometheus_client import Metric
 
 from aws_api.cloudwatch.collector import PERIOD_S
 from aws_api.cloudwatch.model import Sample
 from aws_api.cloudwatch.store import MetricStore
 from aws_api.logs.store import Destination, LogStore, deliver
 from aws_api.logs.tables import Event, Tables
-from aws_api.proxy import metrics, tokens
-from aws_api.proxy.configuration import configuration
+from aws_api.proxy import metrics, prometheus, tokens
+from aws_api.proxy.children import ChildProxies
+from aws_api.proxy.configuration import configuration, summary
 from aws_api.proxy.model import DEFAULT, DbProxy, DbProxyEndpoint, endpoints_of
 from aws_api.proxy.process import ProxyProcess
 from aws_api.rds.context import RdsContext
@@ -25,12 +28,18 @@ from aws_api.wire.errors import AwsError
 from aws_api.wire.server import Handler
 from aws_api.wire.signature import Caller
 from boreal.errors import BorealError
+from boreal.names import HOST
 from boreal.observability import logs
+from boreal.observability.metrics import served
+from boreal.proxy_runtime import ProxyRuntime, ProxySummary
 from boreal.rpc.generated.proxy_pb2 import ProxyEvent, ProxyReport, TokenAnswer, TokenQuestion
+from boreal.tasks import Signal
 
 _POLL_S: Final = 1.0
 """For changes without a call to this service: a scheduled rotation, IAM in a linked fleet."""
 _APPLY_S: Final = 5.0
+_RENEWAL_S: Final = 3600
+"""How often the certificate is checked for its expiry."""
 _PENDING_EVENTS: Final = 1000
 _READING: Final = ("Describe", "Get", "List", "BatchGet", "Download", "Simulate")
 
@@ -40,10 +49,9 @@ _log = logs.Log()
 @dataclass(slots=True, kw_only=True)
 class _Running:
     process: ProxyProcess
-    task: asyncio.Task[NoReturn]
     problems: list[str] = field(default_factory=list)
-    sampled: ProxyReport = field(default_factory=ProxyReport)
-    """The report of the last metrics."""
+    sampled: ProxyReport | None = None
+    """The report of the last metrics; before those, the first: the process may have run before."""
 
 
 class Supervisor:
@@ -53,11 +61,20 @@ class Supervisor:
         self._context = context
         self._metric_store = metric_store
         self._log_store = log_store
-        self._running: dict[str, _Running] = {}
-        self._stopping: set[asyncio.Task[NoReturn]] = set()
+        self._runtime: ProxyRuntime = context.deployment.proxy_runtime or ChildProxies()
+        self._running = {each: self._supervise(each) for each in self._runtime.started()}
+        self._stopping: set[asyncio.Task[None]] = set()
+        self._summaries: list[ProxySummary] | None = None
+        self._published: list[ProxySummary] | None = None
+        self._changed = Signal()
+        """Of those two."""
         self._events: deque[tuple[str, ProxyEvent]] = deque(maxlen=_PENDING_EVENTS)
-        self._certified: tuple[frozenset[str], str] | None = None
+        self._certified: tuple[object, str] | None = None
         self._has_proxies = asyncio.Event()
+
+    def _supervise(self, proxy_id: str) -> _Running:
+        answer, note = partial(self._answer, proxy_id), partial(self._note, proxy_id)
+        return _Running(process=ProxyProcess(proxy_id, self._runtime, answer, note))
 
     def report_of(self, proxy: DbProxy) -> ProxyReport | None:
         """None while its process starts."""
@@ -86,25 +103,30 @@ class Supervisor:
                     await each.process.applied()
                 if self._stopping:
                     await asyncio.wait(self._stopping)
+                await self._changed.until(lambda: self._published == self._summaries)
 
     def tls_directory(self) -> str:
         """Of the certificate for all endpoints; empty without TLS. Raises BadUsage."""
         hosts = frozenset(each.host for each in self._context.records.every(DbProxyEndpoint))
-        if self._certified is None or self._certified[0] != hosts:
-            self._certified = hosts, self._context.deployment.proxy_network.tls_directory(hosts)
+        wanted = hosts, self._context.clock() // _RENEWAL_S
+        if self._certified is None or self._certified[0] != wanted:
+            self._certified = wanted, self._context.deployment.proxy_network.tls_directory(hosts)
         return self._certified[1]
 
     def _synchronize(self) -> None:
         proxies = {each.name: each for each in self._context.records.every(DbProxy)}
         for gone in self._running.keys() - proxies.keys():
-            task = self._running.pop(gone).task
-            task.cancel()
+            task = asyncio.create_task(self._running.pop(gone).process.stop())
             self._stopping.add(task)
             task.add_done_callback(self._stopping.discard)
         if proxies:
             self._has_proxies.set()
         # Until the catalog has answered, a new process would tell clients that it has no target.
-        for proxy in proxies.values() if self._context.watched else ():
+        if not self._context.watched and proxies:
+            return
+        self._summaries = [summary(self._context, each) for each in proxies.values()]
+        self._changed.notify()
+        for proxy in proxies.values():
             try:
                 self._configure(proxy)
             except BorealError as error:
@@ -114,11 +136,7 @@ class Supervisor:
         config, problems = configuration(self._context, proxy)
         config.tls_directory = self.tls_directory()
         if proxy.name not in self._running:
-            process = ProxyProcess(
-                partial(self._answer, proxy.name), partial(self._note, proxy.name)
-            )
-            task = asyncio.create_task(process.run())
-            self._running[proxy.name] = _Running(process=process, task=task)
+            self._running[proxy.name] = self._supervise(proxy.name)
         running = self._running[proxy.name]
         running.process.configure(config)
         for each in problems:
@@ -146,6 +164,8 @@ class Supervisor:
 
     def _note(self, proxy_id: str, report: ProxyReport) -> None:
         self._events.extend((proxy_id, each) for each in report.events)
+        if running := self._running.get(proxy_id):
+            running.sampled = running.sampled or report
 
     def _warn(self, proxy_id: str, text: str) -> None:
         now_ms = int(self._context.clock() * 1000)
@@ -162,6 +182,25 @@ class Supervisor:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_S):
                     await context.wait_for_listing(after=seen)
+
+    async def publish(self) -> NoReturn:
+        """Tell the runtime of each change to the proxies, and serve their metrics where it says."""
+        while True:
+            summaries, port = self._summaries, None
+            if summaries is not None:
+                port = await asyncio.to_thread(self._runtime.publish, summaries)
+            async with served(HOST, port, self.metrics, about={"component": "aws", "name": "aws"}):
+                self._published = summaries
+                self._changed.notify()
+                await self._changed.until(lambda: self._published != self._summaries)
+
+    def metrics(self) -> Iterator[Metric]:
+        """The proxies' metrics for Prometheus."""
+        records = self._context.records
+        return prometheus.families(
+            {each.title: self.report_of(each) for each in records.every(DbProxy)},
+            {each.name: each.title for each in records.every(DbProxyEndpoint)},
+        )
 
     async def export(self) -> NoReturn:
         """Store the proxies' logs every second, and their metrics in every period."""
@@ -196,16 +235,14 @@ class Supervisor:
             if report := self.report_of(proxy):
                 running, endpoints = self._running[proxy.name], endpoints_of(records, proxy)
                 now = self._context.clock()
-                samples += metrics.samples(proxy, endpoints, running.sampled, report, now)
+                samples += metrics.samples(proxy, endpoints, running.sampled or report, report, now)
                 running.sampled = report
         await self._metric_store.put(samples)
 
     async def close(self) -> None:
-        """Stop the processes."""
-        tasks = [each.task for each in self._running.values()]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, *self._stopping, return_exceptions=True)
+        """Disconnect from the processes."""
+        leaving = [each.process.disconnect() for each in self._running.values()]
+        await asyncio.gather(*leaving, *self._stopping)
 
 
 def _store_events(events: Mapping[Destination, list[Event]], tables: Tables) -> None:

@@ -38,6 +38,7 @@ from boreal.load_aware_timeout import stretched_s
 from boreal.names import FIRST, MASTER_USER
 from boreal.observability import logs
 from boreal.proxy_addresses import ProxyNetwork, PublishedPorts
+from boreal.proxy_runtime import ProxyRuntime
 from boreal.rpc.generated.catalog_pb2 import (
     CatalogEntry,
     CatalogListing,
@@ -90,6 +91,8 @@ class Deployment:
     start_warehouse: Callable[[], str] = no_warehouse
     """Blocks until the warehouse is started, and returns its address. Raises BorealError."""
     proxy_network: ProxyNetwork = field(default_factory=PublishedPorts)
+    proxy_runtime: ProxyRuntime | None = None
+    """None: proxies are children of this process."""
 
 
 @dataclass(slots=True, kw_only=True)

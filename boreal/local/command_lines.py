@@ -6,13 +6,14 @@ import sys
 from collections.abc import Sequence
 
 from boreal.errors import BadUsage
+from boreal.local import proxy_list
 from boreal.local.aws import NAME as AWS
 from boreal.local.aws import find as find_aws
 from boreal.local.aws import keys_file
 from boreal.local.cluster import ClusterConfig, InstanceEntry
 from boreal.local.fleet import StorageEntry
 from boreal.local.process_record import look
-from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE, is_storage_node
+from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE, is_proxy, is_storage_node
 from boreal.regions import DEFAULT_REGION
 
 _AS_MODULE = ("-P", "-m")
@@ -25,6 +26,7 @@ _PROGRAMS = frozenset(
         "compute_node",
         "compute_node.replicator",
         "aws_api",
+        "db_proxy",
         "warehouse",
     }
 )
@@ -37,7 +39,8 @@ def is_command_line(words: Sequence[str]) -> bool:
 
 def is_instance(name: str) -> bool:
     """Whether a process of that name is an instance, one that `cluster.json` forgot included."""
-    return not (name in {CONTROL, ENDPOINTS, AWS, REPLICATOR, WAREHOUSE} or is_storage_node(name))
+    services = {CONTROL, ENDPOINTS, AWS, REPLICATOR, WAREHOUSE}
+    return not (name in services or is_storage_node(name) or is_proxy(name))
 
 
 def control_plane_runs(config: ClusterConfig) -> bool:
@@ -47,7 +50,8 @@ def control_plane_runs(config: ClusterConfig) -> bool:
 
 def check_name(config: ClusterConfig, name: str) -> str:
     """Return `name`; BadUsage, with the names there are, if no process has it."""
-    names = (*config.names, *((AWS,) if find_aws(config.data_dir) else ()))
+    proxies = (each.id for each in proxy_list.read(config.data_dir).proxies)
+    names = (*config.names, *((AWS,) if find_aws(config.data_dir) else ()), *proxies)
     if name not in names:
         raise BadUsage(f"there is no {name} here; the processes are {', '.join(names)}")
     return name

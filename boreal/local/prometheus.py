@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from boreal.files import write_atomic
+from boreal.local import proxy_list
 from boreal.names import CONTROL, ENDPOINTS, FIRST, HOST, REPLICATOR, WAREHOUSE
 
 if TYPE_CHECKING:
@@ -40,6 +41,8 @@ def targets(config: ClusterConfig, started: Container[str] = ()) -> list[dict[st
         groups.append(target(config.fleet.replicator_metrics_port, REPLICATOR, "replicator"))
     if config.fleet.warehouses:
         groups.append(target(config.fleet.warehouse_metrics_port, WAREHOUSE, "warehouse"))
+    if port := proxy_list.read(config.fleet.directory).metrics_port:
+        groups.append(target(port, "aws", "aws"))
     for node in config.fleet.storage:
         groups.append(target(node.metrics_port, node.name, "storage", zone=node.zone))
         if node.keeps_pages:

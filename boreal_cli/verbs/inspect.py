@@ -42,6 +42,8 @@ def status(data_dir: Path, as_json: bool, watch: bool) -> None:
                  and the instances it leads to
       replicator name, process, pid; null if a local fleet has none
       warehouse  likewise
+      proxies    for each RDS proxy of the fleet: name (its id), identifier,
+                 process, pid, cluster, addresses; null with --control
       backup     retention_days, windows and gaps (from, to), lag_bytes (not
                  archived yet), size_bytes, error; null without a backup
       restore    step, done_bytes, total_bytes, error, failed; null unless the

@@ -10,7 +10,7 @@ from boreal.client.durations import Timeout
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
-from boreal.names import CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE, is_storage_node
+from boreal.names import CONTROL, ENDPOINTS, REPLICATOR, WAREHOUSE, is_proxy, is_storage_node
 from boreal_cli.common import GlobalOptions, cluster_option, remote_place
 
 _FOLLOW_POLL_S = 0.1
@@ -113,6 +113,8 @@ def _after_kill(config: ClusterConfig, name: str) -> str:
     where = cluster.where_option(config.data_dir)
     if name == CONTROL:
         return f"Reads and writes go on without it. Start it with `boreal restart{where} control`"
+    if is_proxy(name):
+        return "The AWS API starts it again; its clients must reconnect"
     if name in _MEANWHILE:
         return f"It comes back by itself{_MEANWHILE[name]}"
     if name not in config.instance_names:

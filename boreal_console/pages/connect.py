@@ -13,6 +13,7 @@ from boreal.maintenance import DEFAULT_WINDOW
 from boreal.names import DATABASES, ENGINE_TITLES, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CustomEndpoint, InstanceSpec
 from boreal.rpc.generated.control_pb2 import ChosenSetting
+from boreal_console import proxies
 from boreal_console.commands import boreal
 from boreal_console.dialogs import command_box
 from boreal_console.fleet import Fleet, primary_region_of, shown_name
@@ -46,8 +47,14 @@ def build(tab: Tab) -> None:
         chosen = await fleet.control.of(name).change_settings({}, ())
         return [card("Settings", _settings(chosen, await fleet.entry(name)))]
 
+    async def its_proxies() -> list[Node]:
+        spec = (await fleet.entry(name)).spec
+        return await fleet.with_aws(lambda client: proxies.cards(client, spec))
+
     tab.live(catalog, 2.0)
     tab.live(settings, 5.0)
+    if fleet.setup.aws_variables.get("AWS_ENDPOINT_URL"):
+        tab.live(its_proxies, 5.0)
 
 
 def _endpoints(entry: CatalogEntry) -> Node:

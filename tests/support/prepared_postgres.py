@@ -69,7 +69,7 @@ class PreparedPostgres(StockPostgres):
         """Open a session in autocommit mode."""
         return psycopg.connect(
             host=str(self.socket_directory),
-            port=5432,
+            port=self._settings.get("port", 5432),
             user=user,
             dbname=database,
             autocommit=True,

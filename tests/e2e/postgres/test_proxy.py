@@ -309,10 +309,8 @@ def test_a_cancel_request_stops_a_statement_or_its_wait(cluster, proxy, one_conn
 
 
 def _proxy_process(cluster):
-    (child,) = (
-        x for x in psutil.Process(cluster.pid("aws")).children() if "db_proxy" in x.cmdline()
-    )
-    return child
+    (row,) = cluster.status()["proxies"]
+    return psutil.Process(row["pid"])
 
 
 def test_bad_input_ends_only_its_client_and_memory_stays_bounded(cluster, proxy):
@@ -340,7 +338,7 @@ def test_bad_input_ends_only_its_client_and_memory_stays_bounded(cluster, proxy)
                     continue
             assert one(bystander, "select %s::int", turn) == turn
         assert process.memory_info().rss - before < 32 << 20
-    assert '"exception"' not in (cluster.directory / "logs" / "aws.log").read_text()
+    assert '"exception"' not in (cluster.directory / "logs" / f"{proxy.id}.log").read_text()
 
 
 def test_logins_follow_the_secrets_and_the_options(cluster, account, proxy):
@@ -510,7 +508,7 @@ def test_a_killed_proxy_comes_back(cluster, proxy):
 
     process = _proxy_process(cluster)
     process.kill()
-    process.wait()
+    until(lambda: cluster.status()["proxies"][0]["pid"] != process.pid, "its end")
     until(answers, "the proxy")
 
 

@@ -1,0 +1,46 @@
+"""Proxies as child processes, in a container, where no process can outlive the AWS API."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+from collections.abc import Sequence
+from typing import Final
+
+from boreal.proxy_runtime import ProxySummary
+
+_STOP_S: Final = 3.0
+
+
+class ChildProxies:
+    """A `ProxyRuntime` whose processes end when their connections close."""
+
+    def __init__(self) -> None:
+        self._children: dict[str, subprocess.Popen[bytes]] = {}
+
+    def started(self) -> list[str]:
+        """See `ProxyRuntime`."""
+        return list(self._children)
+
+    def connect(self, proxy_id: str) -> socket.socket:
+        """See `ProxyRuntime`."""
+        self.stop(proxy_id)
+        ours, theirs = socket.socketpair()
+        with ours, theirs:
+            command = (sys.executable, "-P", "-m", "db_proxy")
+            self._children[proxy_id] = subprocess.Popen(command, stdin=theirs.fileno())
+            return ours.dup()
+
+    def stop(self, proxy_id: str) -> None:
+        """See `ProxyRuntime`."""
+        if child := self._children.pop(proxy_id, None):
+            child.terminate()
+            try:
+                child.wait(_STOP_S)
+            except subprocess.TimeoutExpired:
+                child.kill()
+                child.wait()
+
+    def publish(self, proxies: Sequence[ProxySummary]) -> None:
+        """See `ProxyRuntime`. Prometheus scrapes the AWS API's own metrics port."""

@@ -1,0 +1,35 @@
+"""The list of a local fleet's RDS proxies, which the AWS API derives from its records."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from boreal.files import write_atomic
+from boreal.proxy_runtime import ProxySummary
+
+_FILE: Final = "aws/proxies.json"
+
+
+class ProxyList(NamedTuple):
+    """The proxies, and the port of their metrics."""
+
+    proxies: Sequence[ProxySummary] = ()
+    metrics_port: int | None = None
+
+
+def read(fleet: Path) -> ProxyList:
+    """The fleet's list. It is empty if the file is missing or invalid, until that is rewritten."""
+    try:
+        stored = json.loads((fleet / _FILE).read_text())
+        return ProxyList([ProxySummary(**x) for x in stored["proxies"]], stored["metrics_port"])
+    except (OSError, ValueError, KeyError, TypeError):
+        return ProxyList()
+
+
+def write(fleet: Path, listed: ProxyList) -> None:
+    """Replace the fleet's list."""
+    stored = listed._asdict() | {"proxies": [each._asdict() for each in listed.proxies]}
+    write_atomic(fleet / _FILE, json.dumps(stored) + "\n")

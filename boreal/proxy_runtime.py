@@ -1,0 +1,37 @@
+"""How a deployment runs the processes of RDS proxies for the AWS API."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Collection, Sequence
+from typing import NamedTuple, Protocol
+
+
+class ProxySummary(NamedTuple):
+    """What `boreal status` shows of a proxy."""
+
+    id: str
+    name: str
+    cluster: str | None
+    """The name of its target."""
+    addresses: Sequence[str]
+    """HOST:PORT of each endpoint, the default one first."""
+
+
+class ProxyRuntime(Protocol):
+    """Processes by their proxies' ids. The methods block, and raise BorealError or OSError."""
+
+    def started(self) -> Collection[str]:
+        """Those that were started and not stopped, also by an earlier run of the AWS API."""
+
+    def connect(self, proxy_id: str) -> socket.socket:
+        """A connection to the process, which is started if necessary."""
+
+    def stop(self, proxy_id: str) -> None:
+        """End the process, if it runs."""
+
+    def publish(self, proxies: Sequence[ProxySummary]) -> int | None:
+        """Make the proxies known to `boreal status` and to Prometheus.
+
+        Returns the loopback port at which the caller must serve their metrics, if any.
+        """
