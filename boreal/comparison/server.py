@@ -110,9 +110,10 @@ class Pair:
 
     source: Server
     replica: Server
-    has_applied: Callable[[str], Awaitable[bool]]
+    has_applied: Callable[[str], Awaitable[bool]] | None
     """Whether the replica shows the commits up to a position of the source. It may wait briefly,
-    and raises Failed if the replication is broken."""
+    and raises Failed if the replication is broken. None if the caller keeps both servers at one
+    position, so that one round decides."""
     same_columns: bool = True
     """Whether other columns or types make a table differ."""
 

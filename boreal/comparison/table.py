@@ -66,7 +66,7 @@ async def compare_table(pair: Pair, table: Table) -> Result:
                 found: Checksums = {} if match else {_DEFINITION: 1}
                 if definitions and match:
                     found = await _differences(pair, table, definitions, *rounds[-1:])
-            if not found or (is_aligned and rounds):
+            if not found or not pair.has_applied or (is_aligned and rounds):
                 return Result(Verdict.DIFFERENT if found else Verdict.EQUAL, definitions)
             rounds.append(found)
     is_constant = len(rounds) == _ROUNDS and set.intersection(*({*x.items()} for x in rounds))
@@ -75,6 +75,8 @@ async def compare_table(pair: Pair, table: Table) -> Result:
 
 async def catch_up(pair: Pair) -> None:
     """Wait until the replica has all of the source's commits so far. Raises UnknownOutcome."""
+    if not pair.has_applied:
+        return
     timeout, position = LoadAwareTimeout(_CATCH_UP_S), await pair.source.position()
     while not await pair.has_applied(position):
         if timeout.is_over():
@@ -97,7 +99,7 @@ async def _align(pair: Pair, table: Table, snapshots: AsyncExitStack) -> bool:
         async with AsyncExitStack() as opened:
             async with pair.source.writes_blocked(table):
                 deadline, position = time.monotonic() + _BLOCKED_S, await pair.source.position()
-                while not await pair.has_applied(position):
+                while pair.has_applied and not await pair.has_applied(position):
                     if time.monotonic() > deadline:
                         return False
                     await asyncio.sleep(_POLL_S)

@@ -51,7 +51,7 @@ _TABLES: Final = """select oid::regclass::text, 8192::bigint * (relpages + coale
 _RELATION: Final = f"""select oid, relkind = 'p', xmin::text, (select p::text from ({PLATFORM}) p),
     (select max(extcondition[array_position(extconfig, c.oid)]) from pg_extension)
   from pg_class c where oid = to_regclass({{}})
-  and relkind in ('r', 'p', 'm') and relpersistence = 'p' and relispopulated"""
+  and relkind in ('r', 'p', 'm') and relpersistence in ({{}}) and relispopulated"""
 _COLUMNS: Final = """select quote_ident(attname), format_type(atttypid, atttypmod),
     atttypid < 10000, attgenerated::text,
     exists (select from pg_index where indrelid = attrelid and attnum = any (indkey)
@@ -97,6 +97,7 @@ class PostgresServer:
         database: str = DATABASES[POSTGRES],
         row_versions: bool = False,
         scan_as: str = "",
+        unlogged: bool = False,
     ) -> None:
         """It first connects to `database`.
 
@@ -104,11 +105,14 @@ class PostgresServer:
         chooses its bucket, so that rows which change all the time need no lock.
 
         A superuser names a role as `scan_as`, because the planner may call users' functions.
+
+        Without `unlogged`, `describe` takes an unlogged table to be missing.
         """
         self._connect = connect
         self._database = database
         self._row_versions = row_versions
         self._scan_as = scan_as
+        self._persistences = "'p', 'u'" if unlogged else "'p'"
         self._connection: psycopg.AsyncConnection[Any] | None = None
         self._opened = AsyncExitStack()
 
@@ -127,7 +131,8 @@ class PostgresServer:
 
     async def describe(self, table: Table) -> Definition | None:
         """A partitioned table includes its partitions' rows; a parent table has only its own."""
-        found = await self.rows(_RELATION.format(literal(table.name)), table.database)
+        query = _RELATION.format(literal(table.name), self._persistences)
+        found = await self.rows(query, table.database)
         if not found:
             return None
         ((oid, is_partitioned, version, platform, condition),) = found

@@ -121,6 +121,8 @@ class DumpPlan:
         self.databases: dict[str, Locale] = {}
         """Those that the dump creates or puts something into."""
         self.properties: list[Property] = []
+        self.search_paths: dict[str, bytes] = {}
+        """The argument of ALTER DATABASE ... SET search_path TO, by database."""
         self.extensions: set[str] = set()
         self.left_behind: dict[str, dict[str, None]] = {}
         """The names of objects, in order, by kind."""
@@ -294,6 +296,8 @@ class DumpPlan:
             return replace(step, secret=secret, is_optional=True)
         elif not _TO_INTEGRATION.fullmatch(step.text):
             self._postpone(step.text, setting)
+            if not role and (found["setting"] or b"").strip(b'"') == b"search_path":
+                self.search_paths[database] = step.text[found.end() :].partition(b" ")[2]
         return None
 
     def _postpone(self, text: bytes, setting: str) -> None:

@@ -14,6 +14,7 @@ from boreal_cli.imports.files.dump_plan import Step
 from boreal_cli.imports.files.syntax import shown
 from boreal_cli.imports.postgres.contents import refresh_views
 from boreal_cli.imports.postgres.schema import Restore
+from boreal_cli.imports.postgres.search_path import is_path_empty, searching
 from boreal_cli.imports.postgres.server import Session, explained, run, run_secret
 from boreal_cli.reporter import Reporter
 
@@ -36,9 +37,11 @@ _HINTS = {
 class DumpSession:
     """Within pg_dump's output, owners and privileges wait for its end. All else runs in order."""
 
-    def __init__(self, target: Session, reporter: Reporter) -> None:
+    def __init__(self, target: Session, reporter: Reporter, path: str | bytes) -> None:
+        """`path` is the database's search path, for `searching`."""
+        self._path = path
         self._target, self._reporter = target, reporter
-        self._restore = Restore(target, reporter)
+        self._restore = Restore(target, reporter, path)
         self._views: list[bytes] = []
         self._without_triggers = False
 
@@ -52,9 +55,11 @@ class DumpSession:
                 self._run(step)
             except EngineError as error:
                 self._handle(error, step, place)
+        had_no_path = is_path_empty(self._target)
         self._run_postponed()
-        run(self._target, "reset role")
-        run(self._target, "analyze")
+        run(self._target, "reset role" + "; set search_path = ''" * had_no_path)
+        with searching(self._target, self._path):
+            run(self._target, "analyze")
 
     def _run(self, step: Step) -> None:
         if step.without_triggers != self._without_triggers:
@@ -64,6 +69,7 @@ class DumpSession:
         if step.data is not None:
             with (
                 explained(f"cannot restore `{shown(step.text)}`"),
+                searching(self._target, self._path),
                 self._target.cursor().copy(step.text) as sink,
             ):
                 for chunk in step.data:
@@ -85,8 +91,11 @@ class DumpSession:
         if views := [self._decoded(view) for view in self._views]:
             self._views.clear()
             encoding = self._target.info.parameter_status("client_encoding")
-            run(self._target, "reset client_encoding")
-            refresh_views(self._target, views, self._reporter)
+            run(self._target, "set search_path = ''")  # older dumps set one for each object
+            with searching(self._target, self._path):
+                run(self._target, "reset client_encoding")
+                refresh_views(self._target, views, self._reporter)
+            run(self._target, "reset search_path")  # for statements that follow the dump
             self._target.execute("select set_config('client_encoding', %s, false)", (encoding,))
 
     def _handle(self, error: EngineError, step: Step, place: str) -> None:

@@ -25,6 +25,7 @@ from boreal_cli.imports.postgres.contents import phase
 from boreal_cli.imports.postgres.databases import Database, check_database, create_database
 from boreal_cli.imports.postgres.programs import client_for
 from boreal_cli.imports.postgres.roles import create_roles
+from boreal_cli.imports.postgres.search_path import DEFAULT_PATH
 from boreal_cli.imports.postgres.server import Server, Session, explained
 from boreal_cli.imports.source import Finding, Job, left_behind, note, progress, refused
 from boreal_cli.imports.truncation import UNVERIFIED
@@ -65,7 +66,8 @@ class PostgresDump:
                         explained("PostgreSQL"),
                         Server.of(job.target, name).connect() as target,
                     ):
-                        DumpSession(target, job.reporter).run(step for _, step in group)
+                        path = self._plan.search_paths.get(name, DEFAULT_PATH)
+                        DumpSession(target, job.reporter, path).run(step for _, step in group)
         with Server.of(job.target).session() as target:
             for each in self._plan.properties:
                 _apply(target, each, job)

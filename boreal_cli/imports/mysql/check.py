@@ -9,7 +9,6 @@ from boreal.engines.mysql.parameters import PARAMETERS
 from boreal_cli.imports.mysql import grants, inventory
 from boreal_cli.imports.mysql.accounts import read_accounts
 from boreal_cli.imports.mysql.address import Address
-from boreal_cli.imports.mysql.comparison import recomputed_tables
 from boreal_cli.imports.mysql.inventory import USERS_SCHEMAS
 from boreal_cli.imports.mysql.rows import EXPRESSION_SETTINGS
 from boreal_cli.imports.mysql.session import Session, SqlFailed
@@ -162,11 +161,6 @@ def _contents(source: Session, settings: Mapping[str, str]) -> Iterator[Finding]
     )
     yield note(
         "each replicated change scans a table without a primary key", source.column(_WITHOUT_KEY)
-    )
-    yield note(
-        "stored generated columns may depend on a session's time zone or other settings, so the "
-        "cut-over compares these tables, however large",
-        [str(name) for name in recomputed_tables(source)],
     )
     yield note(
         "JSON is copied as text, in which a date becomes a string and a DECIMAL may be a double",

@@ -1,19 +1,24 @@
 """Compares the tables of a cluster that follows its source, and copies those that differ again.
 
-The binlog has the rows that DML changed, but only the text of DDL. Replaying that may give other
-rows, as when it numbers those of a table without a key. So no table that was created or altered
-since the last comparison is taken to be equal, whatever the statement was.
+The binlog lacks changes with `sql_log_bin=0`, and a replica computes DDL, cascades and generated
+columns again. So a table stays equal only while neither server changes it.
 """
 
 from __future__ import annotations
 
+import asyncio
 import json
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import astuple, dataclass
+from typing import Any
 
-from boreal_cli.imports.cutover_budget import BUDGET_BYTES, split_by_budget
+from boreal.comparison.server import Checksums, Pair, Table
+from boreal.comparison.table import Verdict
+from boreal.engines.mysql.compared_server import MysqlServer
+from boreal_cli.imports.comparison import BASELINE, compare, report_still_equal
 from boreal_cli.imports.mysql import inventory, rows
+from boreal_cli.imports.mysql.baseline import Baseline
 from boreal_cli.imports.mysql.dump import identifier
 from boreal_cli.imports.mysql.inventory import USERS_SCHEMAS, Name
 from boreal_cli.imports.mysql.schema import Schema
@@ -21,23 +26,37 @@ from boreal_cli.imports.mysql.session import Session, target_session
 from boreal_cli.imports.source import Job, note
 from boreal_cli.printable import printable
 
-COMPARED = "compared"
-"""A key of `Job.notes`: `Snapshot.defined_until` of the last comparison of all tables, or empty."""
+_SLOW_BYTES = 100_000_000
+"""Comparing this much makes the stall longer by seconds."""
 _COPYING = "copying_again"
 """A key of `Job.notes`: the table that may lack rows and triggers, as JSON, or empty."""
 _TRIGGERS = """SELECT trigger_name FROM information_schema.triggers
     WHERE event_object_schema = %s AND event_object_table = %s"""
-_CASCADING = """SELECT constraint_schema, table_name FROM information_schema.referential_constraints
-    WHERE update_rule IN ('CASCADE', 'SET NULL') OR delete_rule IN ('CASCADE', 'SET NULL')"""
-"""What a foreign key changes in these tables is not in the binlog."""
-_RECOMPUTED = f"""SELECT table_schema, table_name FROM information_schema.columns
-    WHERE table_schema {USERS_SCHEMAS} GROUP BY 1, 2
-    HAVING max(extra LIKE '%STORED GENERATED%') AND max(data_type = 'timestamp'
-        OR generation_expression RLIKE 'unixtime|week|dayname|monthname|_format|aes_| / ')"""  # noqa: S608
-"""A replica computes stored columns again, and not always with the writing session's settings."""
+_VIRTUAL = f"""SELECT concat_ws('.', table_schema, table_name, column_name)
+    FROM information_schema.columns
+    WHERE extra LIKE '%VIRTUAL GENERATED%' AND table_schema {USERS_SCHEMAS} ORDER BY 1"""  # noqa: S608
 _COLUMNS = f"""SELECT table_schema, table_name, column_name, data_type
     FROM information_schema.columns JOIN information_schema.tables USING (table_schema, table_name)
     WHERE table_type = 'BASE TABLE' AND table_schema {USERS_SCHEMAS}"""  # noqa: S608
+
+
+class _InSession(MysqlServer):
+    """A side of the comparison that reads in a given session, and so in its snapshot."""
+
+    def __init__(self, session: Session) -> None:
+        super().__init__(user="")
+        self._session = session
+
+    async def checksums(self, table: Table, query: str) -> Checksums:
+        with self._session.savepoint():
+            return await super().checksums(table, query)
+
+    async def _execute(self, sql: str, arguments: Sequence[object] | None) -> list[Any]:
+        try:
+            return await asyncio.to_thread(self._session.scan, sql, arguments)
+        except asyncio.CancelledError:
+            self._session.disconnect()
+            raise
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,45 +68,50 @@ class Comparison:
     target: Session
     schema: Schema
 
-    def equalize(
-        self, names: Collection[Name], before_copy: Callable[[], None] = lambda: None
-    ) -> set[Name]:
-        """Make these tables equal, or raise Failed. Returns those that were copied again."""
-        began = time.monotonic()
-        differing = [name for name in names if not self.is_equal(name)]
+    def equalize_all(
+        self,
+        before_snapshot: Baseline,
+        tables: Mapping[Name, inventory.Table],
+        before_copy: Callable[[], None],
+    ) -> None:
+        """Make the tables of the source's snapshot equal, and record that. Failed."""
+        ours = Baseline.of(self.target)
+        truncated = self._equalize(tables, before_copy)
+        ours = ours._replace(ddl_statements=ours.ddl_statements + truncated)
+        self.job.remember({BASELINE: json.dumps([before_snapshot, ours])})
+
+    def equalize_changed(self) -> None:
+        """Make those tables equal that may have changed since `equalize_all`. Failed."""
+        tables, equal = inventory.tables(self.source), set[Name]()
+        if baselines := _baselines(self.job):
+            theirs, ours = baselines
+            equal = theirs.unchanged_tables(self.source) & ours.unchanged_tables(self.target)
+        report_still_equal(self.job.reporter, len(equal))
+        self._equalize({name: table for name, table in tables.items() if name not in equal})
+
+    def report_not_compared(self) -> None:
+        """Name the columns that no comparison reads."""
+        if names := self.source.column(_VIRTUAL):
+            self.job.reporter.notice(str(note("not compared: virtual columns", names)))
+
+    def _equalize(
+        self, tables: Mapping[Name, inventory.Table], before_copy: Callable[[], None] = lambda: None
+    ) -> int:
+        """Returns how many were copied again."""
+        source, target = _InSession(self.source), _InSession(self.target)
+        pair = Pair(source=source, replica=target, has_applied=None)
+        sizes_bytes = {Table(*astuple(name)): table.size_bytes for name, table in tables.items()}
+        verdicts = compare(pair, sizes_bytes, self.job.reporter)
+        differing = [Name(*table) for table in verdicts if verdicts[table] is not Verdict.EQUAL]
         if interrupted := self.job.notes.get(_COPYING):
             name = Name(*json.loads(interrupted))
             if name in inventory.table_names(self.source):
                 differing = list(dict.fromkeys([name, *differing]))
         if differing:
-            self.job.remember({COMPARED: ""})  # a repeated --finish must not miss the consequences
             before_copy()
         for name in differing:
             self._copy_again(name)
-        if names:
-            text = f"checksums of {len(names):,} tables are equal"
-            self.job.reporter.phase(text, time.monotonic() - began)
-        return set(differing)
-
-    def equalize_for_cutover(self) -> list[Name]:
-        """`equalize` the tables that may differ, and those within the budget; return the rest."""
-        tables = inventory.tables(self.source)
-        replayed = _altered(self.job, tables) | set(recomputed_tables(self.source))
-        suspect = replayed | _written_only_on_source(self.source, self.target)
-        small, large = split_by_budget(
-            {name: table.size_bytes for name, table in tables.items() if name not in suspect}
-        )
-        differed = self.equalize([*sorted(suspect), *small])
-        more = set(large) if differed else set()
-        if more and differed <= replayed:  # else the cause is unknown
-            more &= {Name(*row) for row in self.source.rows(_CASCADING)}
-        self.equalize(sorted(more))
-        return [name for name in large if name not in more]
-
-    def is_equal(self, name: Name) -> bool:
-        """Whether the table is equal. It stays locked in neither session's transaction."""
-        with self.source.savepoint(), self.target.savepoint():
-            return rows.is_equal(self.source, self.target, name)
+        return len(differing)
 
     def _copy_again(self, name: Name) -> None:
         began = time.monotonic()
@@ -116,31 +140,20 @@ def column_difference(source: Session, target: Session) -> str:
     return str(note(text, sorted({str(Name(*row[:2])) for row in odd}))) if odd else ""
 
 
-def slow_cutover_notes(job: Job, source: Session) -> tuple[str, ...]:
+def is_current(job: Job, source: Session, target: Session) -> bool:
+    """Whether the last comparison of all tables holds for those that were not written to."""
+    baselines = _baselines(job)
+    return bool(baselines) and all(map(Baseline.holds, baselines, (source, target)))
+
+
+def slow_cutover_notes(job: Job, source: Session, target: Session) -> tuple[str, ...]:
     """A warning if the cut-over has much to compare."""
-    tables = inventory.tables(source)
-    altered = sorted(_altered(job, tables))
-    size_bytes = sum(tables[name].size_bytes for name in altered)
-    text = (
-        f"unless you run --verify first, --finish compares {size_bytes / 1e6:,.0f} MB of tables "
-        "that were altered or not compared yet"
-    )
-    return (str(note(text, list(map(str, altered)))),) if size_bytes > BUDGET_BYTES else ()
+    size_bytes = sum(table.size_bytes for table in inventory.tables(source).values())
+    if size_bytes < _SLOW_BYTES or is_current(job, source, target):
+        return ()
+    return (f"unless you run --verify first, --finish compares all {size_bytes / 1e6:,.0f} MB",)
 
 
-def recomputed_tables(source: Session) -> list[Name]:
-    """Those with stored generated columns that may depend on a session's settings."""
-    return sorted(Name(*row) for row in source.rows(_RECOMPUTED))
-
-
-def _altered(job: Job, tables: dict[Name, inventory.Table]) -> set[Name]:
-    compared = int(job.notes.get(COMPARED) or -1)
-    return {name for name, table in tables.items() if table.defined_at > compared}
-
-
-def _written_only_on_source(source: Session, target: Session) -> set[Name]:
-    """Tables whose last write on the source was followed by none here, as with sql_log_bin=0."""
-    ours, theirs = inventory.idle_seconds(target), inventory.idle_seconds(source)
-    uptime_s = int(target.rows("SHOW GLOBAL STATUS LIKE 'Uptime'")[0][1])
-    # The clocks of the two servers begin a second at different moments.
-    return {name for name, idle_s in theirs.items() if idle_s + 1 < ours.get(name, uptime_s)}
+def _baselines(job: Job) -> list[Baseline]:
+    """The source's and the new cluster's, or none."""
+    return [Baseline(*fields) for fields in json.loads(job.notes.get(BASELINE) or "[]")]

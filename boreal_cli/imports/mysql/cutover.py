@@ -5,19 +5,19 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 
 from boreal.errors import BorealError, Failed, NotNow
-from boreal_cli.imports.cutover_budget import UNCONFIRMED, compare_deferred, report_earlier_cutover
+from boreal_cli.imports.comparison import BASELINE, report_earlier_cutover
 from boreal_cli.imports.mysql import inventory
 from boreal_cli.imports.mysql.accounts import read_accounts
+from boreal_cli.imports.mysql.baseline import Baseline
 from boreal_cli.imports.mysql.channel import Channel
-from boreal_cli.imports.mysql.comparison import COMPARED, Comparison, column_difference
+from boreal_cli.imports.mysql.comparison import Comparison, column_difference, is_current
 from boreal_cli.imports.mysql.dump import identifier
 from boreal_cli.imports.mysql.inventory import USERS_SCHEMAS, Name, Position
 from boreal_cli.imports.mysql.rights import check_rights
 from boreal_cli.imports.mysql.schema import Schema
-from boreal_cli.imports.mysql.session import Session, target_session
+from boreal_cli.imports.mysql.session import Session
 from boreal_cli.imports.mysql.snapshot import Snapshot
 from boreal_cli.imports.source import Job
 
@@ -87,6 +87,10 @@ class Cutover:
 
     def verify(self, wait_s: float) -> None:
         """Make all tables equal as of a snapshot of the source, which may be written to."""
+        self._equalize_all(wait_s)
+        self._comparison.report_not_compared()
+
+    def _equalize_all(self, wait_s: float) -> None:
         if not self._channel.resume():
             raise Failed(INTERRUPTED if FINAL in self._job.notes else NOT_FOLLOWING)
         self._check_binlog()
@@ -96,13 +100,13 @@ class Cutover:
             self._copy_accounts()  # the definers of triggers
 
         with self._suspended():
+            baseline = Baseline.of(self._source)
             snapshot = Snapshot(self._address, self._source)
-            self._job.remember({COMPARED: ""})
+            self._job.remember({BASELINE: ""})
             self._channel.catch_up(snapshot.position, wait_s)
             self._check_columns()
-            self._comparison.equalize(snapshot.tables, prepare_copy)
+            self._comparison.equalize_all(baseline, snapshot.tables, prepare_copy)
             self._source.rows("COMMIT")
-            self._job.remember({COMPARED: str(snapshot.defined_until)})
         self._channel.resume()
         check_rights(self._target)
 
@@ -120,37 +124,41 @@ class Cutover:
     def run(self, wait_s: float) -> None:
         """NotNow if the source is still written to, or the cluster is behind, after `wait_s`."""
         if self._channel.resume():
+            self._compare_before_stall(wait_s)
             final = self._await_last_change(wait_s)
             self._check_binlog()  # it may have been reset during the wait
             self._check_prepared_transactions()
-            with self._address.connect() as source, target_session(self._job.target) as target:
-                later = replace(self._comparison, source=source, target=target)
-                with self._suspended():
-                    deferred = self._complete(final, later)
-                self._channel.remove()
-                self._enable_events()
-                compare_deferred(self._job, {name.sql: name for name in deferred}, later.is_equal)
+            with self._suspended():
+                self._complete(final)
+            self._channel.remove()
+            self._enable_events()
         elif FINAL in self._job.notes:
             report_earlier_cutover(self._job)
             self._enable_events()
         else:
             raise Failed(NOT_FOLLOWING)
 
-    def _complete(self, final: Position, later: Comparison) -> list[Name]:
-        """Copy what the binlog does not bring. Returns the tables that are left for `later`."""
+    def _compare_before_stall(self, wait_s: float) -> None:
+        if self._writers() and not is_current(self._job, self._source, self._target):
+            try:
+                self._equalize_all(wait_s)
+            except NotNow as error:
+                self._source.rows("ROLLBACK")
+                text = f"all tables are compared once writes have stopped ({error.message})"
+                self._job.reporter.notice(text)
+
+    def _complete(self, final: Position) -> None:
+        """Copy what the binlog does not bring."""
         self._check_columns()
         self._copy_accounts()
-        deferred = self._comparison.equalize_for_cutover()
+        self._comparison.equalize_changed()
+        self._comparison.report_not_compared()
         self._copy_counters()
         for finding in check_rights(self._target):
             self._job.reporter.notice(f"{finding.severity}: {finding}")
-        for session in (later.source, later.target):
-            session.rows("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
-            session.rows("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY")
         if self._writers() or inventory.position(self._source) != final:
             raise NotNow("the source was written to during the cut-over; stop that and repeat")
-        self._job.remember({FINAL: str(final), UNCONFIRMED: "yes" if deferred else ""})
-        return deferred
+        self._job.remember({FINAL: str(final)})
 
     def _await_last_change(self, wait_s: float) -> Position:
         self._check_binlog()
@@ -161,7 +169,7 @@ class Cutover:
             if failure := self._channel.failure():
                 if is_repaired or not self._channel.has_row_conflict():
                     raise Failed(failure)
-                self.verify(wait_s)
+                self._equalize_all(wait_s)
                 is_repaired, began = True, time.monotonic()
             obstacle = self._writers()
             now, position = time.monotonic(), inventory.position(self._source)
@@ -209,7 +217,7 @@ class Cutover:
         """A rolled back INSERT advances AUTO_INCREMENT, and is in no binlog."""
         theirs, ours = inventory.counters(self._source), inventory.counters(self._target)
         for name, counter in theirs.items():
-            if counter != ours.get(name):
+            if counter > ours.get(name, 0):
                 self._target.rows(f"ALTER TABLE {name.sql} AUTO_INCREMENT = {counter}")
 
     def _copy_accounts(self) -> None:

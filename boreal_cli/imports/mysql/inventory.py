@@ -51,8 +51,6 @@ class Table:
     options: str
     size_bytes: int
     """An estimate."""
-    defined_at: int
-    """The Unix time of its CREATE TABLE, or of its last ALTER TABLE."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,25 +89,14 @@ def databases(session: Session) -> list[str]:
 def tables(session: Session) -> dict[Name, Table]:
     """The users' tables."""
     rows = session.rows(
-        f"""SELECT table_schema, table_name, engine, create_options, data_length,
-            unix_timestamp(create_time)
+        f"""SELECT table_schema, table_name, engine, create_options, data_length
         FROM information_schema.tables
         WHERE table_type = 'BASE TABLE' AND table_schema {USERS_SCHEMAS} ORDER BY 1, 2"""  # noqa: S608
     )
     return {
-        Name(schema, name): Table(
-            engine=engine, options=options or "", size_bytes=size or 0, defined_at=int(defined)
-        )
-        for schema, name, engine, options, size, defined in rows
+        Name(schema, name): Table(engine=engine, options=options or "", size_bytes=size or 0)
+        for schema, name, engine, options, size in rows
     }
-
-
-def idle_seconds(session: Session) -> dict[Name, int]:
-    """The time since the last write to each table, as far as InnoDB remembers one."""
-    question = f"""SELECT table_schema, table_name, timestampdiff(SECOND, update_time, now())
-        FROM information_schema.tables
-        WHERE table_type = 'BASE TABLE' AND table_schema {USERS_SCHEMAS}"""  # noqa: S608
-    return {Name(*row[:2]): row[2] for row in session.rows(question) if row[2] is not None}
 
 
 def definition(session: Session, name: Name) -> str:

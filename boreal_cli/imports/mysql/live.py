@@ -102,7 +102,6 @@ class LiveMysql:
                     cutover.ACCOUNTS: accounts.digest(),
                     cutover.SOURCE_UUID: uuid,
                     cutover.SCHEDULER: scheduler,
-                    comparison.COMPARED: str(snapshot.defined_until),
                     cutover.FIRST: str(snapshot.position),
                 }
             )
@@ -149,7 +148,7 @@ def _status(job: Job, source: Session, target: Session, channel: Channel, proble
     if diverged := cutover.divergence(job, source, channel):
         return Status(problems=(diverged,))
     problems = (problem,) if problem else tuple(cutover.obstacles(source, target, channel))
-    notes = comparison.slow_cutover_notes(job, source)
+    notes = comparison.slow_cutover_notes(job, source, target)
     if target.rows("XA RECOVER"):
         notes += ("the source has prepared XA transactions, which must end before --finish",)
     if channel.has_applied(inventory.position(source)):

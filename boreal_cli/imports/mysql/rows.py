@@ -95,16 +95,11 @@ def _batches(rows: Iterable[Row], name: Name) -> Iterator[tuple[str | None, list
     yield from batches.items()
 
 
-def is_equal(source: Session, target: Session, name: Name) -> bool:
-    """Whether both have the same rows, with the same values of stored generated columns."""
-    return _agree(source, target, name, _stored_columns(source, name))
-
-
 def check_copy(source: Session, target: Session, name: Name) -> None:
     """Failed unless a table that has just been copied is equal."""
-    if is_equal(source, target, name):
+    columns = source.rows(table_checksum.COLUMNS, (name.schema, name.name))
+    if _agree(source, target, name, columns):
         return
-    columns = _stored_columns(source, name)
     odd = [column[0] for column in columns if not _agree(source, target, name, [column])]
     raise Failed(
         printable(
@@ -114,10 +109,6 @@ def check_copy(source: Session, target: Session, name: Name) -> None:
             "import a dump"
         )
     )
-
-
-def _stored_columns(source: Session, name: Name) -> list[Row]:
-    return source.rows(table_checksum.COLUMNS, (name.schema, name.name))
 
 
 def _agree(source: Session, target: Session, name: Name, columns: Sequence[Row]) -> bool:

@@ -88,12 +88,12 @@ class Session:
             cursor.execute(sql)
             return list(cursor.fetchall())
 
-    def scan(self, sql: str) -> list[Row]:
+    def scan(self, sql: str, arguments: Sequence[object] | None = None) -> list[Row]:
         """Run a query that reads a whole table before it answers, past the read timeout."""
         connection: Any = self._connection
         usual_s, connection._read_timeout = connection._read_timeout, _SCAN_TIMEOUT_S  # noqa: SLF001
         try:
-            return self.rows(sql)
+            return self.rows(sql, arguments)
         finally:
             connection._read_timeout = usual_s  # noqa: SLF001
 

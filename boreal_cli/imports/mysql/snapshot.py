@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Collection
 
+from boreal.engines.mysql.compared_server import LONG_STATEMENTS
 from boreal.errors import NotNow
 from boreal_cli.imports.mysql import inventory
 from boreal_cli.imports.mysql.address import Address
@@ -15,9 +16,6 @@ from boreal_cli.imports.source import Job, progress
 
 _LOCK_ATTEMPTS = 10
 _LOCK_WAIT_TIMEOUT = 1205
-_LONG_STATEMENTS = """SELECT id FROM information_schema.processlist
-    WHERE command IN ('Query', 'Execute') AND time > 1 AND info IS NOT NULL
-        AND user != 'system user'"""
 _DEFINITION_CHANGES = """SHOW GLOBAL STATUS WHERE variable_name IN ('Com_alter_table',
     'Com_rename_table', 'Com_create_trigger', 'Com_drop_trigger')"""
 """After one of these, the copy might be wrong although the binlog applies without an error."""
@@ -30,11 +28,6 @@ class Snapshot:
         """Begin it in the session `source`. The source's writes wait for a few round trips."""
         self._source = source
         self._definition_changes = source.rows(_DEFINITION_CHANGES)
-        defined = [table.defined_at for table in inventory.tables(source).values()]
-        # The times have whole seconds, so later DDL could get the current one.
-        last_second: int = source.value("SELECT unix_timestamp() - 1")
-        self.defined_until = min(max(defined, default=0), last_second)
-        """DDL that the snapshot lacks gives a table a later `defined_at` than this."""
         source.rows("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         with address.connect() as lock:
             # The server ends this session, and so its lock, if this process is suspended.
@@ -78,7 +71,7 @@ def _block_writes(lock: Session, source: Session) -> None:
         tables = inventory.table_names(source)
         try:
             # A global lock that waits for a long statement blocks the source.
-            if not lock.rows(_LONG_STATEMENTS):
+            if not lock.rows(LONG_STATEMENTS):
                 _lock(lock, tables)
                 covers_all = inventory.table_names(source) == tables
                 if covers_all and not inventory.has_prepared_transactions(source):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from boreal.engines.postgres.relations import RELATIONS, USER_SCHEMA
+from boreal.errors import BadUsage
 from boreal_cli.imports.postgres.capabilities import Capabilities
 from boreal_cli.imports.postgres.server import Session, column, run
 from boreal_cli.imports.source import Finding, left_behind, note, refused
@@ -30,6 +31,14 @@ def user_objects(catalog: str, condition: str = "true") -> str:
     """
 
 
+EXTENSION_TABLES = """
+select c.oid::regclass::text from pg_class c
+join pg_depend on (classid, objid, deptype) = (c.tableoid, c.oid, 'e')
+join pg_extension e on e.oid = refobjid
+where relkind in ('r', 'p', 'S') and c.oid <> all (coalesce(extconfig, '{}')) order by 1
+"""
+"""Tables and sequences whose contents their extension does not mark as users' data."""
+_DETACH = "run ALTER EXTENSION ... DROP TABLE (or SEQUENCE) on the source"
 NEED_SUPERUSER = (
     user_objects(
         "pg_proc",
@@ -76,6 +85,10 @@ _CHECKS = (
     (
         left_behind("the rows of materialized views, which are computed again after the copy"),
         relations("relkind = 'm' and relispopulated"),
+    ),
+    (
+        left_behind(f"changes to extensions' own tables; for one that you added, {_DETACH}"),
+        EXTENSION_TABLES,
     ),
     (
         left_behind("invalid indexes"),
@@ -146,6 +159,14 @@ def matching(source: Session, *checks: tuple[Finding, str]) -> Iterator[Finding]
     for finding, query in checks:
         if names := column(source, query):
             yield Finding(severity=finding.severity, text=finding.text, objects=tuple(names))
+
+
+def check_extension_tables(source: Session, target: Session) -> None:
+    """BadUsage if CREATE EXTENSION has not made one of them, since pg_dump leaves them out too."""
+    ours = set(column(target, EXTENSION_TABLES)) | set(column(target, relations("true")))
+    if lacking := [name for name in column(source, EXTENSION_TABLES) if name not in ours]:
+        text = "these belong to an extension that does not create them here, and would be lost"
+        raise BadUsage(f"{note(text, lacking)}. Before you import again, {_DETACH}")
 
 
 def check_contents(source: Session, capabilities: Capabilities) -> Iterator[Finding]:

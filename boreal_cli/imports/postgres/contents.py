@@ -7,12 +7,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
+from boreal.engines.postgres.search_path import DATABASE_SETTING
 from boreal.errors import EngineError
 from boreal_cli.imports.postgres import schema, tables
 from boreal_cli.imports.postgres.capabilities import Capabilities
-from boreal_cli.imports.postgres.checks import relations
-from boreal_cli.imports.postgres.comparison import Comparison
+from boreal_cli.imports.postgres.checks import check_extension_tables, relations
+from boreal_cli.imports.postgres.copies import Copies
 from boreal_cli.imports.postgres.databases import configure_database, create_database, read_database
+from boreal_cli.imports.postgres.search_path import DEFAULT_PATH, database_path, searching
 from boreal_cli.imports.postgres.server import Server, Session, column, explained, run, value
 from boreal_cli.imports.source import Job, progress
 from boreal_cli.printable import printable
@@ -41,35 +43,39 @@ def copy_database(server: Server, source: Session, job: Job, capabilities: Capab
     # TRUNCATE and table rewrites would hide rows from the snapshot.
     tables.lock_tables(source, found, "access share")
     views = column(source, relations("relkind = 'm' and relispopulated"))
+    views_path = value(source, DATABASE_SETTING) or DEFAULT_PATH
     snapshot = f"--snapshot={value(source, 'select pg_export_snapshot()')}"
     dump = partial(schema.dump, server, major_version(source), snapshot)
     with Server.of(job.target).session() as target:
         create_database(target, database, capabilities)
     with Server.of(job.target, database.name).session() as target, ExitStack() as dumps:
-        restore = schema.Restore(target, job.reporter)
+        path, copies = database_path(source), Copies(source, target)
+        restore = schema.Restore(target, job.reporter, path)
         with phase(job.reporter, f"{database.name}: schema"):
             restore.run(dumps.enter_context(dump("--section=pre-data")))
+            check_extension_tables(source, target)
             indexes = dumps.enter_context(dump("--section=post-data"))
         with phase(job.reporter, f"{database.name}: rows of {len(found)} tables"):
-            _copy_tables(source, target, found)
+            _copy_tables(copies, found)
             tables.set_sequences(target, tables.read_sequences(source))
             if value(source, LARGE_OBJECTS):
                 with dump("--section=data", "--exclude-table-data=*.*") as large_objects:
                     restore.run(large_objects)
         with phase(job.reporter, f"{database.name}: checksums of {len(found)} tables are equal"):
-            comparison = Comparison(source, target)
             for table in found:
-                comparison.check_copy(table)
+                copies.check_copy(table)
         run(source, "commit")  # the rest takes long, and must not hold up the source's vacuum
         with phase(job.reporter, f"{database.name}: indexes, constraints, privileges"):
             restore.run(each for each in indexes if not each.startswith(b"REFRESH MATERIALIZED"))
-            run(target, "analyze")
+            with searching(target, path):
+                run(target, "analyze")
             restore.finish()
             configure_database(target, database, job.reporter)
-            refresh_views(target, views, job.reporter)
+            with searching(target, views_path):
+                refresh_views(target, views, job.reporter)
 
 
-def _copy_tables(source: Session, target: Session, found: Sequence[tables.Table]) -> None:
+def _copy_tables(copies: Copies, found: Sequence[tables.Table]) -> None:
     """Progress is in bytes on the source's disk, which a table's text only approximates."""
     with progress("copying rows", sum(table.size_bytes for table in found)) as show:
         before_bytes = 0
@@ -78,14 +84,13 @@ def _copy_tables(source: Session, target: Session, found: Sequence[tables.Table]
             show(before_bytes + min(sent_bytes, table.size_bytes))
 
         for table in found:
-            tables.copy_rows(source, target, table, partial(advance, table))
+            copies.copy(table, partial(advance, table))
             before_bytes += table.size_bytes
 
 
 def refresh_views(target: Session, views: Sequence[str], reporter: Reporter) -> None:
     """Populate materialized views. One that reads another fails until that one is populated."""
-    # Their queries run as their owners, and may depend on both settings.
-    run(target, "reset search_path; set row_security = on")
+    run(target, "set row_security = on")  # their queries run as their owners
     waiting = list(views)
     while waiting:
         errors = {}

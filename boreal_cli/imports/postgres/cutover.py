@@ -1,8 +1,9 @@
 """The cut-over: proves that the new cluster has all that the source has.
 
-It first watches the source until nothing writes. Then it locks the tables in SHARE mode, which lets
-queries go on, so that the source holds still while the last changes arrive. A writer that waits for
-those locks shows that writes have not stopped: the locks are released, and the watch begins again.
+It compares the tables while writes go on, unless the result of a `--verify` still holds, and
+watches the source until nothing writes. Then it locks the tables in SHARE mode, which lets queries
+go on, while the last changes arrive and the tables that may have diverged are compared. A writer
+that waits for those locks shows that writes have not stopped: they are released for another watch.
 The session that holds the locks keeps looking for writers, and the source ends it if it stops.
 """
 
@@ -10,22 +11,23 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
+from functools import partial
 
 from psycopg import errors
 
-from boreal.engines.postgres.relations import RELATIONS, USER_SCHEMA
+from boreal.engines.postgres.relations import USER_SCHEMA
 from boreal.errors import NotNow
-from boreal_cli.imports.cutover_budget import split_by_budget
+from boreal_cli.imports.comparison import report_still_equal
 from boreal_cli.imports.postgres import tables
-from boreal_cli.imports.postgres.checks import THIS_DATABASE
-from boreal_cli.imports.postgres.comparison import Comparison
+from boreal_cli.imports.postgres.checks import THIS_DATABASE, relations
 from boreal_cli.imports.postgres.contents import phase
+from boreal_cli.imports.postgres.copies import Copies
 from boreal_cli.imports.postgres.replication import Replication, flushed_lsn
 from boreal_cli.imports.postgres.server import Session, column, run
-from boreal_cli.printable import printable
+from boreal_cli.imports.postgres.verification import Verification
 from boreal_cli.reporter import Reporter
 
 # ruff: noqa: S608 - the queries are composed of constants
@@ -49,8 +51,8 @@ and relation in (
 and (pid is null or pid in (select pid from pg_stat_activity where usesysid is not null))
 """
 """Sessions that hold or wait for a lock that writing takes. Autovacuum has no user."""
-_FORCED_ROW_SECURITY = f"select name from ({RELATIONS}) r where relforcerowsecurity"
-"""After the cut-over, the master user cannot read all rows of these tables."""
+_LOCKABLE = relations("condition is null or has_table_privilege(oid, 'update, delete, truncate')")
+"""An extension's tables may belong to a superuser."""
 
 
 class _StillWritten(NotNow):
@@ -63,39 +65,38 @@ class Cutover:
     def __init__(
         self,
         replication: Replication,
+        verification: Verification,
         *,
         source: Session,
         observer: Session,
         target: Session,
         reporter: Reporter,
         wait_s: float,
-        was_equal: bool,
     ) -> None:
-        """`was_equal`: the last comparison of all tables found the replicated ones equal."""
-        self._was_equal = was_equal
-        self._comparison = Comparison(observer, target)
+        self._verification, self._wait_s = verification, wait_s
         self._replication, self._reporter = replication, reporter
         self._source, self._observer, self._target = source, observer, target
-        self._deadline = time.monotonic() + wait_s
-        self._tables = tables.read_tables(source)
-        self.deferred: list[tables.Table] = []
-        """Those that have not been compared when `commit` is called."""
 
     def run(self, check_schema: Callable[[], None], commit: Callable[[], None]) -> None:
         """Call `commit` while the source is locked and both have the same rows and sequences.
 
         NotNow if writes go on, or the last ones do not arrive in time.
         """
+        if not self._verification.is_current():
+            check_schema()
+            self._verification.compare_replicated(self._wait_s, only_exact=True)
+        self._verification.report_not_compared()
+        deadline = time.monotonic() + self._wait_s
         for attempt in itertools.count():
             try:
                 with phase(self._reporter, "writes to the source have stopped"):
                     self._await_quiet()
                 with self._locked():
-                    self._equalize(check_schema)
+                    self._equalize(check_schema, deadline)
                     commit()
                     self._report_late_writers()
             except _StillWritten as error:
-                if time.monotonic() > self._deadline:
+                if time.monotonic() > deadline:
                     raise NotNow(
                         f"the source is still written to ({error.message}). Stop its clients and "
                         "repeat --finish; the import goes on meanwhile"
@@ -120,8 +121,8 @@ class Cutover:
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
-        # An extension's tables belong to a superuser, and cannot be locked.
-        ours = [table for table in self._tables if table.condition is None]
+        lockable = set(column(self._source, _LOCKABLE))
+        ours = [table for table in self._verification.tables if table.name in lockable]
         with self._source.transaction():
             run(self._source, f"set local lock_timeout = '{_LOCK_TIMEOUT}'")
             run(self._source, f"set local idle_in_transaction_session_timeout = '{_IDLE_TIMEOUT}'")
@@ -131,20 +132,20 @@ class Cutover:
                 raise _StillWritten("a transaction or a VACUUM holds a lock on a table") from None
             yield
 
-    def _equalize(self, check_schema: Callable[[], None]) -> None:
+    def _equalize(self, check_schema: Callable[[], None], deadline: float) -> None:
         sequences = tables.read_sequences(self._source)
         with phase(self._reporter, "the schema is unchanged"):
             self._watch(check_schema)
         with phase(self._reporter, "the last change has arrived"):
-            self._await_last_change()
-        self._watch(self._compare_tables)
+            self._await_last_change(deadline)
+        self._equalize_tables()
         tables.set_sequences(self._target, sequences)
         self._check_sequences(sequences)
         self._check_no_writer()
 
-    def _await_last_change(self) -> None:
+    def _await_last_change(self, deadline: float) -> None:
         lsn = flushed_lsn(self._observer)
-        until = max(self._deadline, time.monotonic() + _LAST_CHANGE_S)
+        until = max(deadline, time.monotonic() + _LAST_CHANGE_S)
         while lag_bytes := self._replication.lag_bytes(self._observer, lsn):
             self._check_no_writer()
             if time.monotonic() > until:
@@ -154,36 +155,13 @@ class Cutover:
                 )
             time.sleep(_POLL_S)
 
-    def _compare_tables(self) -> None:
-        replicated = {}
-        for table in self._tables:
-            if table.published is tables.Published.ALL:
-                replicated[table] = table.size_bytes
-                continue
-            began = time.monotonic()
-            if self._compare(table):
-                self._reporter.phase(printable(f"{table.name} is equal"), time.monotonic() - began)
-        small, large = split_by_budget(replicated)
-        hidden = set(column(self._observer, _FORCED_ROW_SECURITY))
-        self._compare_replicated(small + [table for table in large if table.name in hidden])
-        large = [table for table in large if table.name not in hidden]
-        self.deferred = large if self._was_equal else []
-        if not self._was_equal:
-            self._compare_replicated(large)
-
-    def _compare_replicated(self, replicated: Sequence[tables.Table]) -> None:
-        if replicated:
-            with phase(self._reporter, f"checksums of {len(replicated)} tables are equal"):
-                for table in replicated:
-                    self._was_equal &= self._compare(table)
-
-    def _compare(self, table: tables.Table) -> bool:
-        """Whether the table was equal. It is afterwards."""
-        if self._comparison.is_equal(table):
-            return True
-        with phase(self._reporter, f"{table.name} is copied again"):
-            self._comparison.copy_again(table)
-        return False
+    def _equalize_tables(self) -> None:
+        unproven = self._verification.unproven()
+        report_still_equal(self._reporter, len(self._verification.tables) - len(unproven))
+        copies = Copies(self._observer, self._target)
+        for table in self._verification.differing(unproven, self._check_no_writer):
+            with phase(self._reporter, f"{table.name} is copied again"):
+                self._watch(partial(copies.copy_again, table))
 
     def _watch(self, work: Callable[[], None]) -> None:
         """Run `work`, and cancel its queries as soon as a writer waits for the locks."""

@@ -9,9 +9,9 @@ from boreal.client.control import Place
 from boreal.engines.majors import Major
 from boreal.errors import BadUsage, BorealError, Failed, NotNow, ProcessFailed, Unreachable
 from boreal.waiting import wait_until
-from boreal_cli.imports.cutover_budget import UNCONFIRMED, compare_deferred, report_earlier_cutover
+from boreal_cli.imports.comparison import report_earlier_cutover
 from boreal_cli.imports.postgres import live_checks
-from boreal_cli.imports.postgres.comparison import Comparison
+from boreal_cli.imports.postgres.checks import check_extension_tables
 from boreal_cli.imports.postgres.contents import BEGIN_SNAPSHOT, copy_database, major_version, phase
 from boreal_cli.imports.postgres.cutover import Cutover
 from boreal_cli.imports.postgres.databases import read_database, reset_read_only, set_read_only
@@ -40,8 +40,8 @@ _CONNECT_S = 30.0
 _STEADY_S = 0.3
 _SCHEMA, _ROLES, _VERIFIED = "schema", "roles", "verified"
 """Keys of `Job.notes`."""
-_COMPARISON, _EQUAL, _DIFFERENT = "comparison", "equal", "different"
-"""The key for the result of the last comparison of all tables, and its values."""
+_SUSPENDED = "comparison"
+"""A key of `Job.notes` that is present once all of `Suspended` is. Earlier releases named it."""
 _SCHEMA_CHANGED = (
     "the source's schema has changed since the copy, or it has large objects now. Logical "
     "replication carries neither; use --abort and import again"
@@ -108,7 +108,7 @@ class LivePostgres(OneShot):
                 for statement in suspended.suspend:
                     run(target, statement)
                 _rehearse_cutover(source, target, suspended.resume)
-                job.remember({_COMPARISON: _EQUAL})
+                job.remember({_SUSPENDED: "yes"})
                 set_read_only(target, self._server.database)
                 replication.subscribe(target, conninfo)
                 wait_until(
@@ -159,38 +159,20 @@ class LivePostgres(OneShot):
             return Status(problems=(error.message,))
 
     def verify(self, job: Job, wait_s: float) -> None:
-        """See `LogicalSource.verify`. Only the cut-over can replace the rows of a table."""
+        """See `LogicalSource.verify`."""
         if problems := self.status(job).problems:
             raise Failed("; ".join(problems))
-        with (
-            self._server.session() as source,
-            self._server.session() as locker,
-            self._target(job).session() as target,
-        ):
+        with self._server.session() as source, self._target(job).session() as target:
             _upgrade(source, target, job)
-            verification = Verification(
-                Replication(job.token), source=source, locker=locker, target=target, wait_s=wait_s
-            )
-            tables = read_tables(source)
-            with phase(job.reporter, f"compared the checksums of {len(tables)} tables"):
-                diverged = [table.name for table in tables if verification.has_diverged(table)]
-        job.remember({_COMPARISON: _DIFFERENT if diverged else _EQUAL})
-        if diverged:
-            text = "--finish will compare all tables and copy these again, because they differ"
-            raise Failed(str(note(text, diverged)))
+            check_extension_tables(source, target)
+            Verification(job, self._server, source, target).verify(wait_s)
 
     def finish(self, job: Job, wait_s: float) -> None:
         """Cut over. Dropping the subscription is the commit; the rest can be repeated."""
         replication = Replication(job.token)
-        with (
-            self._server.session() as source,
-            self._target(job).session() as target,
-            self._server.session() as source_snapshot,
-            self._target(job).session() as target_snapshot,
-        ):
-            later, deferred = Comparison(source_snapshot, target_snapshot), []
+        with self._server.session() as source, self._target(job).session() as target:
             if replication.is_enabled(target) is not None:
-                deferred = self._cut_over(source, target, later, job, wait_s)
+                self._cut_over(source, target, job, wait_s)
             elif _VERIFIED in job.notes:
                 report_earlier_cutover(job)
             else:
@@ -212,12 +194,8 @@ class LivePostgres(OneShot):
                     f"sessions still connected to the source: {sessions}. It accepts writes, and "
                     f"they no longer reach {job.name}"
                 )
-            compare_deferred(job, {table.name: table for table in deferred}, later.was_equal)
 
-    def _cut_over(
-        self, source: Session, target: Session, later: Comparison, job: Job, wait_s: float
-    ) -> list[Table]:
-        """Returns the tables that are left for `later`."""
+    def _cut_over(self, source: Session, target: Session, job: Job, wait_s: float) -> None:
         replication = Replication(job.token)
         replication.lag_bytes(source)  # raises if the slot is lost
         _upgrade(source, target, job)
@@ -225,11 +203,10 @@ class LivePostgres(OneShot):
         def check_schema() -> None:
             if self._has_schema_changed(source, job):
                 raise BadUsage(_SCHEMA_CHANGED)
+            check_extension_tables(source, target)
 
         def commit() -> None:
-            if cutover.deferred:
-                later.begin_snapshots()
-            job.remember({_VERIFIED: "yes", UNCONFIRMED: "yes" if cutover.deferred else ""})
+            job.remember({_VERIFIED: "yes"})
             with target.transaction():
                 replication.unsubscribe(target)
                 reset_read_only(target, read_database(source))
@@ -239,15 +216,14 @@ class LivePostgres(OneShot):
         with self._server.session() as observer:
             cutover = Cutover(
                 replication,
+                Verification(job, self._server, observer, target),
                 source=source,
                 observer=observer,
                 target=target,
                 reporter=job.reporter,
                 wait_s=wait_s,
-                was_equal=job.notes[_COMPARISON] == _EQUAL,
             )
             cutover.run(check_schema, commit)
-        return cutover.deferred
 
     def abort(self, job: Job) -> None:
         """Drop the slot and the publications."""
@@ -267,11 +243,11 @@ class LivePostgres(OneShot):
 
 
 def _upgrade(source: Session, target: Session, job: Job) -> None:
-    """An import that an earlier release began was not compared, and has its NOT VALID checks."""
-    if _COMPARISON not in job.notes:
+    """An import that an earlier release began has its NOT VALID checks."""
+    if _SUSPENDED not in job.notes:
         for statement in read_suspended(source).suspend:
             run(target, statement)
-        job.remember({_COMPARISON: _DIFFERENT})
+        job.remember({_SUSPENDED: "yes"})
 
 
 def _rehearse_cutover(source: Session, target: Session, resume: Sequence[str]) -> None:

@@ -15,7 +15,7 @@ from boreal_cli.imports.postgres.databases import read_database
 from boreal_cli.imports.postgres.replication import Replication
 from boreal_cli.imports.postgres.roles import read_roles
 from boreal_cli.imports.postgres.server import Server, Session, column, value
-from boreal_cli.imports.postgres.tables import Published, read_tables
+from boreal_cli.imports.postgres.tables import read_tables
 from boreal_cli.imports.source import Finding, note, refused
 
 # ruff: noqa: S608 - the queries are composed of constants
@@ -95,10 +95,10 @@ def check_replication(server: Server, source: Session) -> Iterator[Finding]:
             "the source's user needs REPLICATION (on RDS: the role rds_replication) and a free WAL "
             f"sender: {error.message}"
         )
-    if compared := [each for each in read_tables(source) if each.published is not Published.ALL]:
+    if compared := [table for table in read_tables(source) if not table.is_exact]:
         yield note(
-            "unlogged tables and tables without a primary key are compared at the cut-over, and "
-            "copied again if they differ, so it takes longer the larger they are",
+            "tables that are unlogged, lack a primary key or have generated columns are compared "
+            "while writes stall at the cut-over, so it takes longer the larger they are",
             [f"{each.name} ({each.size_bytes / 1e6:.0f} MB)" for each in compared],
         )
     yield note("the source keeps its WAL for the import until --finish or --abort")

@@ -15,6 +15,7 @@ from boreal_cli.imports.postgres.checks import check_contents, matching, relatio
 from boreal_cli.imports.postgres.contents import BEGIN_SNAPSHOT, copy_database, major_version
 from boreal_cli.imports.postgres.databases import check_database, read_database
 from boreal_cli.imports.postgres.roles import check_roles, create_roles, read_roles
+from boreal_cli.imports.postgres.search_path import check_functions
 from boreal_cli.imports.postgres.server import Server, column, run
 from boreal_cli.imports.source import Finding, Job, left_behind, note, refused
 
@@ -88,6 +89,7 @@ class OneShot:
     def _check_database(self, name: str) -> Iterator[Finding]:
         with self._server.at(name).session() as source:
             yield from check_database(read_database(source), self._capabilities)
+            yield from check_functions(self._server.at(name), source, self._major)
             for finding in check_contents(source, self._capabilities):
                 where = "" if self._server.database else f"{name}: "
                 names = tuple(where + each for each in finding.objects)

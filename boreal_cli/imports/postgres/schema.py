@@ -15,7 +15,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import IO
 
+import psycopg
 from psycopg.errors import Diagnostic
+from psycopg.pq import TransactionStatus
 
 from boreal.engines import majors
 from boreal.engines.postgres.relations import USER_SCHEMA
@@ -23,7 +25,8 @@ from boreal.errors import EngineError, ProcessFailed
 from boreal_cli.imports.files.script import Statement, items
 from boreal_cli.imports.postgres.programs import client_for
 from boreal_cli.imports.postgres.roles import ADMIN
-from boreal_cli.imports.postgres.server import Server, Session, column, explained
+from boreal_cli.imports.postgres.search_path import searching
+from boreal_cli.imports.postgres.server import Server, Session, column, explained, needs_search_path
 from boreal_cli.printable import printable
 from boreal_cli.reporter import Reporter
 
@@ -48,6 +51,8 @@ _TABLE_PRIVILEGES = re.compile(
     rb"([A-Z,]+)( ON TABLE.*)" % (_NAME, _NAME),
     re.DOTALL,
 )
+_EVALUATES = re.compile(rb"CREATE |ALTER |INSERT ")
+"""These may run users' functions."""
 _NOT_OURS_TO_GRANT = ("42501", "42883", "42P01")
 """SQLSTATEs for a system object that belongs to the superuser, or that this version lacks."""
 _NOT_GRANTED = ("01006", "01007")
@@ -111,7 +116,9 @@ def without_maintain(statement: bytes) -> list[bytes]:
 class Restore:
     """Runs pg_dump's statements in one database of the new cluster."""
 
-    def __init__(self, target: Session, reporter: Reporter) -> None:
+    def __init__(self, target: Session, reporter: Reporter, path: str | bytes) -> None:
+        """`path` is for `searching`."""
+        self._path = path
         self._target, self._reporter = target, reporter
         self._has_maintain = majors.numbered(target.info.server_version // 10_000).has_maintain
         self._owners: list[bytes] = []
@@ -171,4 +178,12 @@ class Restore:
         # What follows OPTIONS may be a foreign server's password.
         start = statement.partition(b"\n")[0].partition(b" OPTIONS")[0].decode(errors="replace")
         with explained(f"cannot restore `{start[:_SHOWN_CHARACTERS]}`"):
-            self._target.execute(statement)
+            try:
+                self._target.execute(statement)
+            except psycopg.Error as error:
+                # Only now, because a path can change which operators the statement itself means.
+                is_undone = self._target.info.transaction_status is TransactionStatus.IDLE
+                if not (needs_search_path(error) and is_undone and _EVALUATES.match(statement)):
+                    raise
+                with searching(self._target, self._path):
+                    self._target.execute(statement)

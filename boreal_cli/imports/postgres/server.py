@@ -14,6 +14,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.types.json import Jsonb
 
 from boreal.engines.postgres import table_checksum
+from boreal.engines.postgres.compared_server import UNDEFINED_NAME, PostgresServer, connector
 from boreal.errors import BadUsage, BorealError, EngineError, Unreachable
 from boreal.names import DATABASE
 from boreal_cli.imports.source import Target
@@ -112,14 +113,20 @@ class Server:
 
     def connect(self, **more: str) -> Session:
         """A connection in autocommit mode, with no settings changed. Unreachable."""
-        conninfo = make_conninfo(
-            "", **{**CONNECTION_DEFAULTS, **self.parameters, "client_encoding": "UTF8", **more}
-        )
         try:
-            return psycopg.connect(conninfo, autocommit=True, prepare_threshold=None)
+            return psycopg.connect(self._conninfo(**more), autocommit=True, prepare_threshold=None)
         except psycopg.Error as error:
             whom = "the new cluster" if self.is_target else self.address
             raise Unreachable(f"cannot connect to {whom}: {_text(error)}") from None
+
+    def compared(self) -> PostgresServer:
+        """The database's side of a comparison."""
+        return PostgresServer(connector(self._conninfo()), database=self.database, unlogged=True)
+
+    def _conninfo(self, **more: str) -> str:
+        return make_conninfo(
+            "", **{**CONNECTION_DEFAULTS, **self.parameters, "client_encoding": "UTF8", **more}
+        )
 
     def answers(self) -> bool:
         """Whether a session can be opened."""
@@ -156,7 +163,15 @@ def _translated(what: str, error: psycopg.Error) -> BorealError:
         not sqlstate or sqlstate.startswith(_CONNECTION_LOST)
     ):
         return Unreachable(message)
+    if needs_search_path(error):
+        message += ". If a function names it without its schema, use ALTER FUNCTION ... SET "
+        message += "search_path on the source"
     return EngineError(message, sqlstate=sqlstate)
+
+
+def needs_search_path(error: psycopg.Error) -> bool:
+    """Whether a function's body has a name that was not found."""
+    return error.sqlstate in {*UNDEFINED_NAME, "42P01"} and bool(error.diag.internal_query)
 
 
 def _text(error: psycopg.Error) -> str:

@@ -42,7 +42,7 @@ from ({RELATIONS}) r where relkind = 'r' order by 1
 
 
 class Published(StrEnum):
-    """Which changes of a table are replicated. Unless all are, the cut-over compares the table.
+    """Which changes of a table are replicated.
 
     Publishing updates or deletes of a table without a replica identity makes them fail on the
     source. REPLICA IDENTITY FULL without a key is not used either: it scans the table for each
@@ -71,6 +71,14 @@ class Table:
     published: Published
     is_referenced: bool
     size_bytes: int
+
+    @property
+    def is_exact(self) -> bool:
+        """Whether a subscription stores all its changes as the source did.
+
+        Generated columns are computed again, with other settings, libraries and locales.
+        """
+        return self.published is Published.ALL and not self.generated
 
     @property
     def rows(self) -> str:

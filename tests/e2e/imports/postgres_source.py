@@ -18,6 +18,23 @@ from tests.support.stock_postgres import stock_postgres
 
 PASSWORD = "p@ss'w rd-of-the-source"
 _ESCAPED = "p%40ss%27w%20rd-of-the-source"
+UNQUALIFIED = """
+create schema "My lib";
+alter database shop set search_path = public, "My lib";
+set search_path = public, "My lib";
+create function "My lib".plus(int, int) returns int immutable language sql as 'select $1 + $2';
+create function twice(int) returns int immutable language sql as 'select plus($1, $1)';
+create domain small as int check (twice(value) < 99);
+create table checked (n int primary key check (twice(n) > 0));
+create table indexed (n int, owner regclass default 'checked');
+create index on indexed (twice(n));
+create table computed (n int primary key, m int generated always as (twice(n)) stored);
+create table typed (n small[]);
+insert into checked values (1); insert into indexed values (1);
+insert into computed values (1); insert into typed values ('{1}');
+create materialized view viewed as select twice(1);
+"""
+"""For the database `shop`: all uses of a function that needs its search path."""
 _RELATIONS = """
 select format('%I.%I', nspname, relname), relkind from pg_class c
 join pg_namespace n on n.oid = relnamespace

@@ -10,7 +10,6 @@ import subprocess
 
 import pytest
 
-from boreal_cli.imports import cutover_budget
 from boreal_cli.imports.destination import Destination
 from boreal_cli.imports.mysql.live import LiveMysql
 from boreal_cli.summary import Terminal
@@ -76,9 +75,8 @@ def number_in_another_order(source, cluster, table):
 
 
 @pytest.fixture
-def finish(fleet, name, monkeypatch, capsys):
-    """Cut over as if all tables were large; returns the output."""
-    monkeypatch.setattr(cutover_budget, "BUDGET_BYTES", 0)
+def finish(fleet, name, capsys):
+    """Cut over; returns the output."""
 
     def cut_over(source, url):
         source.run("set global super_read_only = on")
@@ -117,9 +115,6 @@ def test_tables_that_come_to_differ_are_copied_again(fleet, name, finish):
             *("insert into shop.visits (`ät`) values ('2026-03-02 02:30')", "commit"),
         )
         await_caught_up(source, cluster)
-        idle = """select 1 from information_schema.tables
-            where table_name = 'prices' and update_time < now() - interval 3 second"""
-        until(lambda: cluster.run("set information_schema_stats_expiry = 0", idle), "an idle table")
         source.run("set sql_log_bin = 0", "update shop.prices set n = 3")
         said = finish(source, url)
         assert copied_again(said) == {"shop.late", "shop.visits", "shop.prices"}
@@ -157,7 +152,6 @@ def test_the_cutover_recovers_from_a_killed_verify_and_a_row_conflict(fleet, nam
         said = finish(source, url)
 
         assert copied_again(said) == {"shop.late", "shop.orders"}
-        assert "checksums of the other" in said
         assert contents(cluster.connect(), "shop") == contents(source.connect(), "shop")
         for question in (QUESTIONS[-1], "select @@system_time_zone"):
             assert cluster.run(question) == source.run(question)

@@ -1,7 +1,7 @@
 """Goal: a database under sysbench moves in from MySQL 8.4 and 8.0, with all rows and counters.
 
 Method: BOREAL_IMPORT_MB of tables are imported while sysbench writes. The time from its end to the
-first commit in the new cluster is printed; the goal is at most 10 s. Then the checksums of all rows
+first commit in the new cluster is printed. Then the checksums of all rows
 and the AUTO_INCREMENT counters are compared.
 """
 

@@ -15,15 +15,17 @@ from datetime import UTC, datetime
 import psycopg
 import pytest
 
-from boreal.errors import Failed
 from boreal.local.cluster import directory_of
-from boreal_cli.imports import cutover_budget, run
+from boreal_cli.imports import run
 from boreal_cli.imports.destination import Destination
 from boreal_cli.imports.postgres.programs import client_for
+from boreal_cli.imports.postgres.server import Server
+from boreal_cli.imports.postgres.verification import Verification
 from boreal_cli.reporter import Silent
 from tests.e2e.imports.json_output import checked_json
 from tests.e2e.imports.postgres_source import (
     PASSWORD,
+    UNQUALIFIED,
     contents,
     import_json,
     imported,
@@ -102,6 +104,8 @@ update parts set n = 12 where n = 1; insert into private values (3, 'clerk');
 delete from edited where n = 1; insert into edited values (1, 'again');
 update tally set n = 3 where n = 2; insert into scratch values (1);
 update old_ledger set n = 2 where n = 1; update stock set id = 3 where id = 1;
+insert into checked values (2); insert into computed values (2);
+update indexed set n = 2; update typed set n = '{2}';
 """
 
 
@@ -158,7 +162,7 @@ def findings(result, severity):
 def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name):
     source.server.run("create database shop template template0 encoding 'LATIN1' locale 'C'")
     with source.connect("shop") as session:
-        session.execute(SHOP.encode())
+        session.execute((UNQUALIFIED + SHOP).encode())
     load = "insert into orders (note) values ('new'); insert into history values (1, '{}')"
     cluster = LocalCluster(directory_of(fleet.directory, name))
     with writing(source, "shop", load):
@@ -183,8 +187,9 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
     finished = fleet.boreal("import", name, "--finish", "--json")
 
     assert checked_json("--finish (postgres)", finished)["stage"] == "finished"
-    assert "public.history is equal" in finished
-    for table in ("tally", "old_ledger", "stock"):
+    assert "public.history" not in finished
+    assert "not compared: materialized views: public.a_count, public.viewed" in finished
+    for table in ("tally", "old_ledger", "stock", "scratch", "indexed"):
         assert f"public.{table} is copied again" in finished
     assert source.leftovers("shop") == []
     assert schema_of(f"{cluster.dsn.rpartition('/')[0]}/shop") == schema_of(source.url("shop"))
@@ -197,7 +202,7 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
             session.execute("set session_replication_role = replica")
             session.execute("alter table private no force row level security")
         assert contents(new) == contents(old)
-        assert new.execute("table a_count").fetchall() == [(2,)]
+        assert new.execute("table a_count union all table viewed").fetchall() == [(2,), (2,)]
         superusers = new.execute("select rolname from pg_roles where rolsuper").fetchall()
         assert superusers == [("boreal_admin",)]
         assert new.execute("select count(*) from pg_subscription").fetchone() == (0,)
@@ -219,31 +224,46 @@ def test_a_copy_that_differs_is_not_reported_as_a_success(fleet, source, name, s
     assert name not in fleet.boreal("clusters")
 
 
-@pytest.mark.heavy
-def test_large_tables_are_compared_while_the_cluster_takes_writes(
-    fleet, source, name, small, monkeypatch
-):
-    monkeypatch.setattr(cutover_budget, "BUDGET_BYTES", 0)
+def test_the_cutover_skips_only_tables_that_cannot_have_diverged(fleet, source, name, small):
     with source.connect(name, "manager") as session:
-        for table in ("emptied", "hidden", "wrong"):
-            session.execute(f"create table {table} (n int primary key)")
-            session.execute(f"insert into {table} values (1)")
-        session.execute("alter table hidden enable row level security, force row level security")
-    fleet.boreal("import", name, "--from", source.url(name), "--yes")
-    with imported(fleet, name, name) as new:
-        new.execute("begin read write; update wrong set n = 2; commit")
+        session.execute("""create extension hstore; create table rebuilt (n int primary key);
+            create function day(timestamptz) returns date immutable return $1::date;
+            create table visits (at timestamptz primary key,
+              day date generated always as (day(at)) stored)""")
+    fleet.boreal("import", name, "--from", small, "--yes")
+    destination, server = Destination(place=fleet.config, name=name), Server.parse(small)
 
-    class Client(Silent):
-        def notice(self, text):
-            if "takes writes now" in text:
-                source.server.run("delete from t", database=name)
-                with imported(fleet, name, name) as new:
-                    new.execute("insert into t default values; truncate emptied")
+    def unproven():
+        job = destination.job(Silent())
+        with server.session() as old, Server.of(job.target, name).session() as new:
+            return [table.name for table in Verification(job, server, old, new).unproven()]
 
-    with pytest.raises(Failed, match=r"source's: public.wrong\. .*not compared: public.emptied\. "):
-        run.finish(Destination(place=fleet.config, name=name), "", TIMEOUT_S, Client())
-    assert source.leftovers(name) == []
-    assert "WARNING: it found tables that differ" in fleet.boreal("import", name, "--finish")
+    with imported(fleet, name, name) as new, source.connect(name) as old:
+        assert "public.t" in unproven()
+        new.execute("set default_transaction_read_only = off")
+        new.execute("drop table rebuilt; create table rebuilt (n int primary key)")
+        with writing(source, name, "insert into t default values"):
+            fleet.boreal("import", name, "--verify")
+        old.execute("insert into rebuilt values (1); set timezone = 'Asia/Tokyo'")
+        old.execute("insert into visits values ('2026-03-02 01:00')")
+        until(lambda: new.execute("table visits").fetchall(), "the last change")
+        assert unproven() == ["public.rebuilt", "public.visits"]
+        refusal = fleet.boreal("import", name, "--finish", check=False)
+        assert "1 tables were equal" in refusal
+        assert "public.visits differs from the source in day" in refusal
+
+        old.execute("delete from visits")
+        old.execute("create table member (n int); alter extension hstore add table member")
+        assert "lost: public.member" in fleet.boreal("import", name, "--finish", check=False)
+        old.execute("alter extension hstore drop table member; drop table member")
+
+        class WritesAfterComparison(Silent):
+            def phase(self, text, _seconds):
+                if "have stopped" in text:
+                    new.execute("update t set n = -1 where n = 1")
+
+        run.finish(destination, "", TIMEOUT_S, WritesAfterComparison())
+        assert contents(new) == contents(old)
 
 
 @pytest.mark.heavy

@@ -7,10 +7,15 @@ from __future__ import annotations
 
 import pytest
 
+from boreal.comparison.server import Pair, Table
+from boreal.comparison.table import Verdict
+from boreal.engines.postgres.compared_server import PostgresServer, connector
 from boreal.errors import Failed
-from boreal_cli.imports.postgres.comparison import Comparison
+from boreal_cli.imports.comparison import compare
+from boreal_cli.imports.postgres.copies import Copies
 from boreal_cli.imports.postgres.server import Server, run
 from boreal_cli.imports.postgres.tables import read_tables
+from boreal_cli.reporter import Silent
 from tests.e2e.imports.postgres_source import running_source
 
 VALUES = {
@@ -39,6 +44,16 @@ VALUES = {
 }
 
 
+def is_equal(old, new, database):
+    table, connect = Table("latin", "public.t"), connector(new.url(database))
+    pair = Pair(
+        source=Server.parse(old.url("latin")).compared(),
+        replica=PostgresServer(lambda _: connect(database)),
+        has_applied=None,
+    )
+    return compare(pair, {table: 0}, Silent()) == {table: Verdict.EQUAL}
+
+
 @pytest.mark.parametrize(
     "major", [16, *(pytest.param(n, marks=pytest.mark.long) for n in (13, 18))]
 )
@@ -57,9 +72,11 @@ def test_checksums_differ_only_if_rows_do(major):
             for database in ("latin", "postgres") if major >= 15 else ("latin",):
                 with Server.parse(new.url(database)).session() as target:
                     run(target, f"create table public.t ({columns})")
-                    comparison = Comparison(source, target)
-                    comparison.copy_again(table)
-                    assert comparison.is_equal(table) or major < 15  # "char" prints differently
+                    copies = Copies(source, target)
+                    copies.copy_again(table)
+                    # "char" prints differently before version 15.
+                    assert is_equal(old, new, database) or major < 15
                     run(target, "update public.t set c2 = 1.5")
+                    assert not is_equal(old, new, database)
                     with pytest.raises(Failed, match=r"in c2\."):
-                        comparison.check_copy(table)
+                        copies.check_copy(table)

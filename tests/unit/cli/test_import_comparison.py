@@ -1,4 +1,4 @@
-"""Goal: an import recognizes its source's time zone, and limits what the cut-over reads.
+"""Goal: an import recognizes its source's time zone.
 
 Method: the pure parts, on literal values.
 """
@@ -10,7 +10,6 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from boreal_cli.imports.cutover_budget import BUDGET_BYTES, split_by_budget
 from boreal_cli.imports.mysql.literals import zone_expression
 from boreal_cli.imports.mysql.time_zone import recognize_zone
 
@@ -46,8 +45,3 @@ def test_an_unknown_zone_is_not_guessed():
 def test_only_stored_columns_and_checks_choose_a_time_zone(line, depends):
     definition = f"CREATE TABLE `t` (\n  `at` timestamp,\n  {line}\n) ENGINE=InnoDB"
     assert (zone_expression(definition, ["at"]) != "NULL") == depends
-
-
-def test_the_budget_covers_the_smallest_tables():
-    sizes_bytes = {"large": BUDGET_BYTES - 1, "half": BUDGET_BYTES // 2, "empty": 0}
-    assert split_by_budget(sizes_bytes) == (["empty", "half"], ["large"])

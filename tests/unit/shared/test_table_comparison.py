@@ -90,3 +90,8 @@ async def test_ddl_between_two_rounds_has_all_buckets_read_again():
     types = ["int"] + ["text"] * 7
     source = Scripted([{1: 5}] + [{2: 5}] * 7, types=types)
     assert await verdict_of(source, Scripted([{}], types=types)) is Verdict.DIFFERENT
+
+
+async def test_one_round_decides_if_the_caller_aligns_the_servers():
+    pair = Pair(source=Scripted([None, {1: 5}, {}]), replica=Scripted([{}]), has_applied=None)
+    assert (await compare_table(pair, Table("d", "t"))).verdict is Verdict.DIFFERENT

@@ -17,6 +17,7 @@ from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
 from boreal.comparison.server import Pair, Server, Table
+from boreal.engines.postgres import search_path
 from boreal.engines.postgres.compared_server import PostgresServer, connector
 from boreal.errors import BadUsage, Failed, NotNow
 from boreal.rpc.generated.compute_pb2 import BlueContents, BlueGreenRequest, BlueGreenResponse
@@ -24,7 +25,7 @@ from boreal.types import format_lsn
 from compute_node.config import ADMIN
 from compute_node.engines.blue_green import NAME, Deployment
 from compute_node.engines.blue_green_comparison import listed
-from compute_node.engines.postgres.blue_green import exactness, limits, search_path, sequences
+from compute_node.engines.postgres.blue_green import exactness, limits, sequences
 from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server import catalog, master_password, unlogged
 from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection

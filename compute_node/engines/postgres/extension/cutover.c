@@ -8,13 +8,16 @@
  *
  * From the start of a switchover's comparison, only that replication may change green. A read-only
  * default does not ensure it, so all other commits are refused while the agent's file exists.
+ * An import reads the count of such commits instead, which shows whether its comparison holds.
  */
 #include "extension.h"
 
+#include <sys/mman.h>
 #include <unistd.h>
 
 #include "access/xact.h"
 #include "miscadmin.h"
+#include "port/atomics.h"
 #include "replication/logicalworker.h"
 #include "replication/worker_internal.h"
 #include "storage/ipc.h"
@@ -24,6 +27,8 @@
 #include "utils/memutils.h"
 
 #define BLOCK_FILE "boreal/block_writes" /* in the data directory */
+
+static pg_atomic_uint64 *client_commits; /* shared; it lasts as long as the postmaster */
 
 static bool
 applies_for(const char *prefix)
@@ -67,14 +72,34 @@ on_transaction(XactEvent event, void *unused)
 		restore_search_path();
 	/* The agent, its subscriptions and autovacuum are superusers. An exit drops temporary tables.
 	 */
-	if (TransactionIdIsValid(GetTopTransactionIdIfAny()) && access(BLOCK_FILE, F_OK) == 0 &&
-		!proc_exit_inprogress && !superuser_arg(GetSessionUserId()))
+	if (!TransactionIdIsValid(GetTopTransactionIdIfAny()) || proc_exit_inprogress ||
+		superuser_arg(GetSessionUserId()))
+		return;
+	if (access(BLOCK_FILE, F_OK) == 0)
 		ereport(ERROR, (errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
 						errmsg("cannot write to the green cluster during a switchover")));
+	if (!applies_for("boreal_import_"))
+		pg_atomic_fetch_add_u64(client_commits, 1);
+}
+
+static const char *
+show_client_commits(void)
+{
+	return psprintf(UINT64_FORMAT, pg_atomic_read_u64(client_commits));
 }
 
 void
 init_cutover(void)
 {
+	static char *unused;
+
+	client_commits = mmap(NULL, sizeof *client_commits, PROT_READ | PROT_WRITE,
+						  MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+	if (client_commits == MAP_FAILED)
+		elog(FATAL, "could not map the count of commits: %m");
+	pg_atomic_init_u64(client_commits, 0);
+	DefineCustomStringVariable("boreal.client_commits", "Counts the clients' commits that wrote.",
+							   NULL, &unused, "", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL,
+							   show_client_commits);
 	RegisterXactCallback(on_transaction, NULL);
 }

@@ -14,10 +14,10 @@ import pytest
 from boreal.errors import Failed
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportSource
-from boreal_cli.imports import cutover_budget
-from boreal_cli.imports.mysql import comparison, cutover, inventory
+from boreal_cli.imports.mysql import cutover, inventory
 from boreal_cli.imports.mysql.accounts import read_accounts
 from boreal_cli.imports.mysql.address import parse
+from boreal_cli.imports.mysql.baseline import Baseline
 from boreal_cli.imports.mysql.channel import Channel
 from boreal_cli.imports.mysql.session import target_session
 from boreal_cli.imports.source import Target
@@ -29,7 +29,7 @@ from tests.integration.compute_node.mysql_replication.servers import (
     restart_as_clone,
 )
 from tests.support.prepared_mysql import PASSWORD, run
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 
 class Import:
@@ -57,13 +57,15 @@ class Import:
             self._notes = {
                 cutover.ACCOUNTS: read_accounts(source).digest(),
                 cutover.SOURCE_UUID: source.value("select @@server_uuid"),
-                comparison.COMPARED: str(source.value("select unix_timestamp()")),
                 cutover.FIRST: str(position),
             }
             Channel(target, self).start(self._address, source, position)
 
     def finish(self, reporter=None):
         self._source.run("set global super_read_only = on")
+        self.run(cutover.Cutover.run, reporter)
+
+    def run(self, step, reporter=None):
         job = SimpleNamespace(
             name="new",
             target=self._target,
@@ -73,7 +75,7 @@ class Import:
         )
         schema = SimpleNamespace(address=self._address)
         with self._address.connect() as source, target_session(self._target) as target:
-            cutover.Cutover(job, source, target, Channel(target, self), schema).run(TIMEOUT_S)
+            step(cutover.Cutover(job, source, target, Channel(target, self), schema), TIMEOUT_S)
 
 
 @pytest.fixture
@@ -150,21 +152,57 @@ def test_a_failed_start_leaves_nothing(server, source):
     assert_no_channel(server)
 
 
-def test_large_tables_are_compared_while_the_cluster_takes_writes(server, source, monkeypatch):
-    monkeypatch.setattr(cutover_budget, "BUDGET_BYTES", 0)
-    source.run("create table d.wrong (n int key)")
-    as_admin(server, "create table d.wrong (n int key)", "insert d.wrong values (1)")
-    made, notices = Import(server, source), []
+def await_next_second(source):
+    """Update times have whole seconds."""
+    now = source.run("select now()")
+    until(lambda: source.run("select now()") != now, "the next second")
+
+
+def test_the_cutover_compares_what_either_server_changed_after_verify(server, source):
+    tables = ("cold", "wrong", "local", "hot")
+    for table in tables:
+        create = f"create table d.{table} (n int auto_increment key, v int as (7)) select 1 n"
+        source.run(create)
+        as_admin(server, create)
+    as_admin(server, "update d.wrong set n = 2", "alter table d.cold auto_increment = 50")
+    made, said = Import(server, source), []
     made.start()
+    await_next_second(source)
+    made.run(cutover.Cutover.verify)
+    assert as_admin(server, "select n from d.wrong") == [(1,)]
+    source.run("set sql_log_bin = 0", "insert d.hot (n) values (2)")
+    source.run("insert d.hot (n) values (3)")
+    made.call(ControlImportRequest.SUSPEND)
+    as_admin(server, "delete from d.local")
 
-    class Client(Silent):
-        def notice(self, text):
-            notices.append(text)
-            if "takes writes now" in text:
-                as_admin(server, "insert d.t values (2)")
+    made.finish(SimpleNamespace(notice=said.append, phase=Silent().phase))
 
-    with pytest.raises(Failed, match=r"the source's: `d`\.`wrong`\. "):
-        made.finish(Client())
-    assert as_admin(server, "table d.t") == [(2,)]
-    made.finish(Client())
-    assert "WARNING" in notices[-1]
+    for table in tables:
+        assert as_admin(server, f"table d.{table}") == source.run(f"table d.{table}")
+    assert "2 tables were equal" in said[0]
+    assert "not compared: virtual columns: d.cold.v" in said[1]
+    assert as_admin(server, "insert d.cold () values ()", "select max(n) from d.cold") == [(50,)]
+
+
+def test_a_baseline_misses_no_change(source):
+    source.run(
+        "use d",
+        "create table child (n int, foreign key (n) references t (n) on delete cascade)",
+        "create table parts (n int) partition by hash (n) partitions 3",
+        *(f"create table {name} (n int)" for name in ("cold", "slow", "replaced")),
+        *(f"insert {name} values (1)" for name in ("t", "child", "cold", "replaced")),
+    )
+    address = parse(f"mysql://boreal_replication:secret@127.0.0.1:{source.port}")
+    with address.connect() as session, address.connect() as slow:
+        slow.rows("begin")
+        slow.rows("insert d.slow values (1)")
+        await_next_second(source)
+        baseline = Baseline.of(session)
+        assert len(baseline.unchanged_tables(session)) == 6
+        slow.rows("commit")
+        source.run("use d", "drop table replaced", "create table replaced (n int)")
+        source.run("use d", "delete from t", "insert parts values (1)", "flush tables")
+        source.run("use d", "analyze table t, parts", "check table child")
+        assert baseline.unchanged_tables(session) == {inventory.Name("d", "cold")}
+        source.run("truncate d.cold")
+        assert baseline.unchanged_tables(session) == set()

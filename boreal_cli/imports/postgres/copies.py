@@ -1,13 +1,15 @@
-"""Compares tables of the source and the new cluster by checksum."""
+"""Copies a table's rows from the source, and checks that fresh copy by its checksum."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 from boreal.engines.postgres.table_checksum import PLATFORM, checksum_query
 from boreal.errors import Failed
 from boreal_cli.imports.postgres import tables
+from boreal_cli.imports.postgres.search_path import database_path, searching
 from boreal_cli.imports.postgres.server import Session, column, explained, literal, run
 from boreal_cli.imports.postgres.tables import Table
 from boreal_cli.printable import printable
@@ -15,50 +17,30 @@ from boreal_cli.printable import printable
 _ONE_BYTE_COLUMNS = """select quote_ident(attname) from pg_attribute
 where attrelid = {}::regclass and atttypid = '"char"'::regtype"""
 """PostgreSQL 15 changed how their values outside ASCII are printed."""
-_IS_REWRITTEN = """select relfilenode <> pg_relation_filenode(oid) from pg_class
-where oid = {}::regclass"""
-"""The function ignores the transaction's snapshot."""
 
 
-class Comparison:
-    """Two sessions, which the caller keeps at the same point of the source's history."""
+class Copies:
+    """Two sessions, of which the caller keeps `source` in one snapshot, or its tables locked."""
 
     def __init__(self, source: Session, target: Session) -> None:
         self._source, self._target = source, target
         theirs, ours = (run(session, PLATFORM).fetchall()[0] for session in (source, target))
         self._portable, self._encoding = theirs != ours, theirs[0]
+        self._path = database_path(source)
 
-    def is_equal(self, table: Table) -> bool:
-        """Whether both have the same rows, with the same values of generated columns."""
-        return self._agree(table, (*table.columns, *table.generated))
-
-    def begin_snapshots(self) -> None:
-        """Keep both sessions at the present point, for `was_equal`."""
-        for session in (self._source, self._target):
-            run(session, "begin isolation level repeatable read, read only; select")
-
-    def was_equal(self, table: Table) -> bool:
-        """`is_equal` in the snapshots. Failed if DDL has removed the rows from one of them."""
-        with (
-            explained(f"cannot compare {table.name}"),
-            self._source.transaction(force_rollback=True),  # it releases the table's lock
-            self._target.transaction(force_rollback=True),
-        ):
-            if self.is_equal(table):
-                return True
-            question = _IS_REWRITTEN.format(literal(table.name))
-            if any(column(each, question) != [False] for each in (self._source, self._target)):
-                raise Failed(printable(f"{table.name} was truncated or rewritten meanwhile"))
-        return False
+    def copy(self, table: Table, advance: Callable[[int], None] = lambda _: None) -> None:
+        """Fill an empty table. `advance` gets the bytes sent so far."""
+        with self._searching():
+            tables.copy_rows(self._source, self._target, table, advance)
 
     def check_copy(self, table: Table) -> None:
         """Failed unless a table that has just been copied is equal."""
-        if self.is_equal(table):
+        if self._agree(table, (*table.columns, *table.generated)):
             return
         # As bytes, since the server's C library decides which values get quotes in a row's text.
         encoding = literal(self._encoding)
         as_bytes = {
-            name: f"convert_to({name}::text, {encoding})"
+            name: f"convert_to({name}::text, {encoding}::name)"
             for name in (*table.columns, *table.generated)
         }
         for name in column(self._source, _ONE_BYTE_COLUMNS.format(literal(table.name))):
@@ -85,13 +67,24 @@ class Comparison:
         can_truncate = not table.is_referenced and table.condition is None
         empty = f"truncate only {table.name}" if can_truncate else f"delete {table.rows}"
         with self._target.transaction():
-            run(self._target, empty)
-            tables.copy_rows(self._source, self._target, table)
+            with self._searching():
+                run(self._target, empty)
+            self.copy(table)
             self.check_copy(table)
+
+    @contextmanager
+    def _searching(self) -> Iterator[None]:
+        """The source's planner inlines its indexes' functions, and both must print names alike."""
+        with searching(self._source, self._path), searching(self._target, self._path):
+            yield
 
     def _agree(self, table: Table, columns: Sequence[str]) -> bool:
         query = checksum_query(columns, table.rows, portable=self._portable)
-        with explained(f"cannot compare {table.name}"), ThreadPoolExecutor(1) as thread:
+        with (
+            explained(f"cannot compare {table.name}"),
+            self._searching(),
+            ThreadPoolExecutor(1) as thread,
+        ):
             theirs = thread.submit(run, self._source, query)
             try:
                 return run(self._target, query).fetchall() == theirs.result().fetchall()
