@@ -10,28 +10,19 @@ import math
 import re
 from collections.abc import Mapping
 from decimal import Decimal
-from functools import cache
 from typing import Final
 
 from aws_api.data import arguments
 from aws_api.data.arguments import Argument
 from aws_api.wire.errors import AwsError
+from boreal.engines.mysql.lexer import NO_BACKSLASH_ESCAPES, spans
+from boreal.engines.sql_spans import Kind
 
 _DECIMAL: Final = re.compile(r"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,3})?")
 _DECIMAL_DIGITS: Final = 65
 _TYPED_LITERALS: Final = ("DATE", "TIME", "TIMESTAMP")
 """The server refuses a bad one, whereas CAST would make it NULL."""
-
-
-@cache
-def _tokens(*, backslashes: bool) -> re.Pattern[str]:
-    """No alternative fails once it has begun, so the time is linear."""
-    strings = (
-        rf"{q}(?:[^{q}\\]|\\.)*(?:{q}|\\?\Z)" if backslashes else rf"{q}[^{q}]*(?:{q}|\Z)"
-        for q in "'\""
-    )
-    others = r"`[^`]*(?:`|\Z)|/\*.*?(?:\*/|\Z)|(?:\#|--(?![^\0- \x7f]))[^\n]*"
-    return re.compile(rf"{'|'.join(strings)}|{others}|(?P<label>\b)?:(?P<name>\w+)", re.DOTALL)
+_PARAMETER: Final = re.compile(r"(?P<label>\b)?:(?P<name>\w+)")
 
 
 def bind(sql: str, values: Mapping[str, Argument], *, backslashes: bool) -> bytes:
@@ -41,12 +32,18 @@ def bind(sql: str, values: Mapping[str, Argument], *, backslashes: bool) -> byte
         name = token["name"]
         if name in values:
             return f" {_literal(name, values[name], backslashes=backslashes)} "
-        if name and token["label"] is None:
+        if token["label"] is None:
             raise arguments.missing(name)
         return token[0]
 
+    pieces, is_versioned = [], False
+    for kind, text in spans(sql, 0 if backslashes else NO_BACKSLASH_ESCAPES):
+        if kind is Kind.VERSION_MARK:  # if the server skips it, a `*/` in a value would end it
+            is_versioned = text != "*/"
+        is_code = kind is Kind.CODE and not is_versioned
+        pieces.append(_PARAMETER.sub(replaced, text) if is_code else text)
     try:
-        return _tokens(backslashes=backslashes).sub(replaced, sql).encode()
+        return "".join(pieces).encode()
     except UnicodeEncodeError:  # a lone surrogate, which JSON allows
         raise AwsError("BadRequestException", "The SQL or a string is not valid Unicode") from None
 

@@ -8,7 +8,7 @@ arguments (`a := 1`). In the slice `a[1:n]` there is one, as on AWS; to mean a c
 A number after an operand is none where SQL has a colon of its own: `a[1:2]`, `json_object('a':1)`.
 `a[:2]` can be either. It is a parameter if the request has a value `2` that nothing else uses.
 
-The lexical rules are those of PostgreSQL's `scan.l`, with standard_conforming_strings on.
+Strings are read as with standard_conforming_strings on.
 """
 
 from __future__ import annotations
@@ -18,20 +18,13 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from boreal.engines.postgres.lexer import spans
+from boreal.engines.sql_spans import Kind
+
 _LETTER = r"A-Za-z_\x80-\U0010ffff"
-_ESCAPED = r"(?:[^'\\]|\\.|'')*(?:'|\\?\Z)"
-# No alternative can fail once it has begun, so there is no backtracking and the time is linear. An
-# unterminated token runs to the end of the text, and PostgreSQL reports it. (Possessive quantifiers
-# would be clearer, but Python 3.11.2 gets them wrong.)
 _TOKEN = re.compile(
     rf"""
-      (?P<escaped>[eE]'{_ESCAPED})
-    | '[^']*(?:'|\Z)                         # two quotes within are the end and a new string
-    | "[^"]*(?:"|\Z)
-    | [{_LETTER}][{_LETTER}0-9$]*            # $ belongs to it: a$b$ begins no dollar quote
-    | --[^\r\n]*
-    | (?P<comment>/\*)
-    | (?P<dollar>\$(?:[{_LETTER}][{_LETTER}0-9]*)?\$)
+      [{_LETTER}][{_LETTER}0-9$]*
     | :(?=:[0-9])                            # no type begins with a digit: a[:1::2] is a slice
     | ::
     | :(?P<name>\w+)
@@ -40,11 +33,6 @@ _TOKEN = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-# A string literal continues after a line break, and E'...' keeps its backslash escapes.
-_CONTINUED = re.compile(
-    rf"[ \t\f\v]*(?:--[^\r\n]*)?[\r\n](?:\s|--[^\r\n]*[\r\n])*'{_ESCAPED}", re.DOTALL
-)
-_COMMENT_EDGE = re.compile(r"/\*|\*/")
 _OPERAND_END = re.compile(rf"""[{_LETTER}0-9$'")\]]""")
 _WORD_END = re.compile(rf"[{_LETTER}0-9$]")
 _BEFORE_OPERAND = re.compile(
@@ -111,20 +99,13 @@ def parse(sql: str, given: Collection[str] = ()) -> Statement:
 
 
 def _tokens(sql: str) -> Iterator[re.Match[str]]:
-    """Yield all tokens but comments and white space; of a dollar quote, only its opening."""
+    """Yield all tokens but comments and white space; of quoted text, only its first character."""
     position = 0
-    while token := _TOKEN.match(sql, position):
-        position = token.end()
-        if token["escaped"]:
-            while more := _CONTINUED.match(sql, position):
-                position = more.end()
-        elif token["comment"]:
-            position = _comment_end(sql, position)
-        elif quote := token["dollar"]:
-            end = sql.find(quote, position)
-            position = len(sql) if end < 0 else end + len(quote)
-        if not (token[0].isspace() or token[0].startswith(("--", "/*"))):
-            yield token
+    for kind, text in spans(sql):
+        if kind is not Kind.COMMENT:
+            end = position + (len(text) if kind is Kind.CODE else 1)
+            yield from (x for x in _TOKEN.finditer(sql, position, end) if not x[0].isspace())
+        position += len(text)
 
 
 def _placeholders(tokens: list[re.Match[str]]) -> Iterator[_Placeholder]:
@@ -156,12 +137,3 @@ def _opened(bracket: str, previous: str) -> _Bracket:
 
 def _ends_operand(token: str) -> bool:
     return bool(_OPERAND_END.match(token[-1:])) and not _BEFORE_OPERAND.fullmatch(token)
-
-
-def _comment_end(sql: str, position: int) -> int:
-    """Find the end of the comment that opens just before `position`. Comments nest."""
-    depth = 1
-    while depth and (edge := _COMMENT_EDGE.search(sql, position)):
-        depth += 1 if edge[0] == "/*" else -1
-        position = edge.end()
-    return position if depth == 0 else len(sql)

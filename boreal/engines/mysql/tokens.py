@@ -1,18 +1,16 @@
-"""A statement of the binlog as tokens, and a cursor over them. Pure.
-
-Source: "Language Structure" in MySQL's reference manual.
-"""
+"""A statement as tokens, and a cursor over them. Pure."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from functools import cache
 from itertools import islice
 from typing import Final, NamedTuple
 
-_ANSI_QUOTES: Final = 1 << 2
-_NO_BACKSLASH_ESCAPES: Final = 1 << 20
+from boreal.engines.mysql.lexer import spans
+from boreal.engines.sql_spans import Kind
+
+_WORD_OR_SYMBOL: Final = re.compile(r"([\w$\x80-\U0010ffff]+)|\S", re.ASCII)
 
 
 def quote_name(name: str) -> str:
@@ -41,47 +39,19 @@ class Token(NamedTuple):
     name: str | None
 
 
-@cache
-def _token_pattern(sql_mode: int) -> re.Pattern[str]:
-    escapes = not sql_mode & _NO_BACKSLASH_ESCAPES
-
-    def quoted(quote: str, has_escapes: bool) -> str:
-        inside = rf"[^{quote}\\]++|\\." if has_escapes else f"[^{quote}]++"
-        return f"{quote}(?:{inside}|{quote}{quote})*+{quote}"
-
-    names, strings = [quoted("`", False)], [quoted("'", escapes)]
-    if sql_mode & _ANSI_QUOTES:
-        names.append(quoted('"', False))
-    else:
-        strings.append(quoted('"', escapes))
-    return re.compile(
-        r"(?P<versioned>/\*!(?:\d{6}(?=\s)|\d{5})?)"
-        r"|/\*.*?(?:\*/|\Z)|(?:\#|--(?![^\0- \x7f]))[^\n]*|\s+"
-        rf"|(?P<name>{'|'.join(names)})|(?P<string>{'|'.join(strings)})"
-        r"|(?P<word>[\w$\x80-\U0010ffff]+)|(?P<symbol>.)",
-        re.DOTALL | re.ASCII,
-    )
-
-
 def tokenize(sql: str, sql_mode: int) -> Iterator[Token]:
     """The tokens of a statement that ran under `sql_mode`.
 
     A comment with `!` is code: the server removes that mark from those that it did not run.
     """
-    pattern = _token_pattern(sql_mode & (_ANSI_QUOTES | _NO_BACKSLASH_ESCAPES))
-    position, in_versioned_comment = 0, False
-    while match := pattern.match(sql, position):
-        text, position = match[0], match.end()
-        if match.lastgroup == "versioned":
-            in_versioned_comment = True
-        elif in_versioned_comment and sql.startswith("*/", match.start()):
-            position, in_versioned_comment = position + 1, False
-        elif match.lastgroup == "word":
-            yield Token(text.upper() if text.isascii() else "`", text)
-        elif match.lastgroup == "name":
+    for kind, text in spans(sql, sql_mode):
+        if kind is Kind.CODE:
+            for found in _WORD_OR_SYMBOL.finditer(text):
+                yield Token(found[0].upper() if found[0].isascii() else "`", found[1])
+        elif kind is Kind.NAME and text.count(text[0]) % 2 == 0:
             name = text[1:-1].replace(text[0] * 2, text[0])
             yield Token("`PRIMARY" if name.upper() == "PRIMARY" else "`", name)
-        elif match.lastgroup:
+        elif kind in {Kind.STRING, Kind.NAME}:  # a name without an end names nothing
             yield Token(text[0], None)
 
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Callable
 from typing import Final
 
 import pymysql
 
+from boreal.engines.mysql.tokens import Parser, tokenize
 from boreal.engines.mysql.volume_state import VolumeState
 from boreal.errors import NotNow
 from compute_node.config import ADMIN
@@ -19,10 +19,19 @@ from compute_node.shipping.disk_full import ServerSteps
 
 _PURGE_WITHIN_S: Final = 25
 """Enough for `BinlogPurger`, unless a reader, an integration or a retention period holds one."""
-_WRITE: Final = re.compile(
-    r"(?>\s|/\*.*?\*/)*+(insert|replace|update|delete|load|create|alter|optimize)\b",
-    re.IGNORECASE | re.DOTALL,
-)
+_WRITES: Final = ("INSERT", "REPLACE", "UPDATE", "DELETE", "LOAD", "CREATE", "ALTER", "OPTIMIZE")
+
+
+def is_write(sql: str) -> bool:
+    """Whether a statement may keep writing for long."""
+    parser = Parser(tokenize(sql, 0))
+    if parser.accept("WITH"):
+        while keyword := parser.take():
+            if keyword == "(":  # a common table's columns, or its query
+                parser.clauses()
+                if parser.keyword not in {"AS", ","}:
+                    break
+    return parser.keyword in _WRITES
 
 
 class MysqlSteps(ServerSteps):
@@ -38,7 +47,7 @@ class MysqlSteps(ServerSteps):
         # Not information_schema.processlist, which needs a temporary table on the disk.
         for session, user, *_, state, sql in await self._execute("SHOW FULL PROCESSLIST"):
             is_client = user not in {ADMIN, "system user"}
-            if is_client and _WRITE.match(sql or "") and "commit" not in (state or ""):
+            if is_client and is_write(sql or "") and "commit" not in (state or ""):
                 await self._execute("KILL QUERY %s", (session,))
 
     async def purge_logs(self) -> None:
