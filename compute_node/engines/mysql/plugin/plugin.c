@@ -12,6 +12,7 @@
  *	disk_full.c			refuses writes while the storage nodes' disks are full
  *	authentication.c	IAM tokens, and the agent's own login
  *	connections.c		reserves connections for Boreal
+ *	session_report.c	tells RDS Proxy what a command has left in its session
  *	throttle.c			the CPU limit of an instance's size or capacity
  *	tokens.c			splits SQL into tokens
  */
@@ -99,7 +100,7 @@ init(void *plugin)
 	init_disk_full();
 	millicores.value = &budget->millicores;
 	return !(init_tokens() && init_replay() && show_role_as_innodb_read_only() &&
-			 register_functions());
+			 init_session_report() && register_functions());
 }
 
 static int
@@ -114,7 +115,10 @@ static int
 notify(Session *session, int event_class, const void *event)
 {
 	if (event_class == EVENT_CONNECTION)
+	{
+		stop_reports();
 		return refuse_connection(session, event);
+	}
 	if (event_class == EVENT_TABLE)
 		return !prepare_change(session, event);
 	if (event_class == EVENT_COMMAND)
@@ -122,7 +126,10 @@ notify(Session *session, int event_class, const void *event)
 		if (((const CommandEvent *) event)->kind == COMMAND_START)
 			watch_settings(session);
 		else
+		{
+			report_session_state(session, event);
 			end_command(session);
+		}
 		return 0;
 	}
 	if (event_class == EVENT_QUERY)
@@ -134,6 +141,7 @@ notify(Session *session, int event_class, const void *event)
 		}
 		if (((const QueryEvent *) event)->kind == QUERY_START)
 			throttle(session);
+		note_session_state(session, event);
 		return refuse_statement(session, event) || refuse_on_full_disk(session, event) ||
 			   !prepare_replay(session, event);
 	}

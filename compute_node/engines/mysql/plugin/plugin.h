@@ -30,7 +30,8 @@ enum { FAULT_STATEMENT_BYTES = 1024 };
 extern Options options;
 extern AuthenticationDescriptor agent_authentication, iam_authentication;
 
-void *innodb_variable(const char *name); /* NULL if there is none */
+void *innodb_variable(const char *name);		 /* NULL if there is none */
+bool is_command(int command, const char *names); /* of sql_statement_names, separated by spaces */
 bool init_replay(void);
 bool prepare_replay(Session *, const QueryEvent *); /* false if the statement must fail */
 bool prepare_change(Session *, const TableEvent *); /* likewise */
@@ -51,6 +52,10 @@ void throttle(Session *);
 bool is_import_applier(Session *);
 bool is_client(Session *); /* or an import's applier; not the agent, a reader or its applier */
 bool refuse_connection(Session *, const ConnectionEvent *);
+bool init_session_report(void);
+void stop_reports(void); /* of this thread's former session */
+void note_session_state(Session *, const QueryEvent *);
+void report_session_state(Session *, const CommandEvent *);
 void init_disk_full(void);
 bool refuse_on_full_disk(Session *, const QueryEvent *);
 bool refuse_statement(Session *, const QueryEvent *);

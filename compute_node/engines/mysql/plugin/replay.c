@@ -108,7 +108,7 @@ init_replay(void)
 		   (stopword_table = innodb_variable("innodb_ft_user_stopword_table"));
 }
 
-static bool
+bool
 is_command(int command, const char *commands)
 {
 	const Text name = sql_statement_names[command];

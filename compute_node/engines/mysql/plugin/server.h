@@ -107,9 +107,13 @@ typedef struct ConnectionEvent
 	int kind, status; /* not 0: the login has failed */
 } ConnectionEvent;
 
+enum { COM_QUIT = 1, COM_STMT_SEND_LONG_DATA = 24, COM_STMT_CLOSE = 25 }; /* have no response */
+
 typedef struct CommandEvent
 {
-	int kind;
+	int kind, status;
+	unsigned long connection_id;
+	int command;
 } CommandEvent;
 
 typedef struct ParseEvent
@@ -249,6 +253,27 @@ int get_session_attribute(Session *, const char *name,
 bool is_in_transaction(Session *) __asm__("_Z25thd_is_transaction_activeP3THD");
 void *statement_malloc(Session *, size_t size) __asm__("_Z9thd_allocP3THDm");
 void set_query(Session *, Text) __asm__("_ZN3THD9set_queryE17MYSQL_LEX_CSTRING");
+
+/* The members of libstdc++'s std::unordered_map. */
+typedef struct HashTable
+{
+	void *buckets;
+	size_t bucket_count;
+	void *first;
+	size_t size;
+	float max_load_factor;
+	size_t next_resize;
+} HashTable;
+
+enum { SESSION_SCOPE = 1, OPTION_NOT_AUTOCOMMIT = 1 << 19 };
+long long thd_test_options(Session *, long long options);
+bool has_transaction_status(Session *) __asm__("_Z36thd_in_active_multi_stmt_transactionPK3THD");
+const void *
+computed_value(void *variable, Session *, int scope, size_t key_length, const char *key) __asm__(
+	"_ZN7sys_var9value_ptrEP3THD13enum_var_typeSt17basic_string_viewIcSt11char_traitsIcEE");
+void *session_protocol(Session *) __asm__("_ZN3THD20get_protocol_classicEv");
+bool write_packet(void *protocol, const void *, size_t) __asm__("_ZN16Protocol_classic5writeEPKhm");
+bool flush_packets(void *protocol) __asm__("_ZN16Protocol_classic5flushEv");
 
 enum { AS_STATEMENT = 1 };
 int flush_row_events(Session *, bool ends_statement,

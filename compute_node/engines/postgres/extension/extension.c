@@ -13,6 +13,8 @@
  *	table_description.c	tables' definitions, for those two
  *	iam_auth.c			IAM database authentication
  *	client_notice.c		tells a reader's agent of logins
+ *	session_report.c	tells RDS Proxy what a transaction has left in its session
+ *	parse_settings.c	the settings under which RDS Proxy prepares a statement again
  *	rds_settings.c		rds.force_ssl and rds.logical_replication
  *	global_rpo.c		rds.global_db_rpo
  *	disk_full.c			refuses writes while the storage nodes' disks are full
@@ -58,6 +60,7 @@ _PG_init(void)
 	init_event_triggers();
 	init_iam_auth(); /* first: an unauthenticated client learns nothing else */
 	init_client_notice();
+	init_session_report();
 	init_replication();
 	init_subscriptions();
 	init_cutover();

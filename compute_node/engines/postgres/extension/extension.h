@@ -30,6 +30,7 @@ extern Oid command_user;
 
 extern void init_iam_auth(void);
 extern void init_client_notice(void);
+extern void init_session_report(void);
 extern void init_rds_settings(void);
 extern void init_global_rpo(void);
 extern void init_disk_full(void);
@@ -91,3 +92,7 @@ extern bool uses_tls(const Port *port);
 
 /* Whether it is the lock by which a blue/green comparison holds back the writers of a table. */
 extern bool is_comparison_lock(const Node *statement);
+
+/* Only in a session of RDS Proxy. Call the second before each message that the proxy is sent. */
+extern void report_to_proxy(const char *name, const char *value);
+extern void track_parse_settings(char response);

@@ -1,0 +1,130 @@
+/*
+ * Tells RDS Proxy what a command has left in its session, also by stored programs and triggers.
+ *
+ * After the statement REQUEST, one more packet follows each response: a Report, which the proxy
+ * does not pass on (db_proxy/mysql/response.py). MySQL's own session trackers miss
+ * LAST_INSERT_ID(), GET_LOCK(), savepoints and SELECT INTO @a, and an error carries none of them.
+ */
+#include "plugin.h"
+
+#include <endian.h>
+#include <malloc.h>
+#include <string.h>
+
+#define REQUEST "do 'boreal.proxied'"
+
+enum { MAX_HASH_TABLES = 16, INITIAL_BUCKETS = 11 };
+enum { SESSION_HASH_TABLES = 3 }; /* at least */
+
+typedef struct __attribute__((packed)) Report
+{
+	uint64_t last_insert_id, sql_mode; /* little-endian */
+	bool in_transaction, has_changed_state;
+} Report;
+
+/* A session keeps its thread. */
+static __thread struct
+{
+	Session *session; /* NULL unless it is a proxy's */
+	bool has_savepoint, has_changed_state;
+	const HashTable *tables[MAX_HASH_TABLES];
+	size_t sizes[MAX_HASH_TABLES], table_count;
+} proxied;
+
+static void *last_insert_id;
+
+bool
+init_session_report(void)
+{
+	last_insert_id = find_variable("last_insert_id", strlen("last_insert_id"));
+	return last_insert_id != NULL;
+}
+
+void
+stop_reports(void)
+{
+	memset(&proxied, 0, sizeof proxied);
+}
+
+/*
+ * A session has its user variables, named locks, handlers and prepared statements in hash tables.
+ * No function tells their sizes, and their offsets depend on the build, so they are found by their
+ * initial shape. If that fails there are no reports, and the proxy shares no connection.
+ */
+static void
+start_reports(Session *session)
+{
+	const char *last = (char *) session + malloc_usable_size(session) - sizeof(HashTable);
+
+	stop_reports();
+	for (const char *at = (char *) session; at <= last; at += sizeof(void *))
+	{
+		const HashTable *table = (const HashTable *) at;
+
+		if (table->bucket_count == INITIAL_BUCKETS && table->next_resize == INITIAL_BUCKETS &&
+			table->max_load_factor == 1.0f && proxied.table_count < MAX_HASH_TABLES)
+			proxied.tables[proxied.table_count++] = table;
+	}
+	if (proxied.table_count >= SESSION_HASH_TABLES)
+		proxied.session = session;
+}
+
+static bool
+names_user_variable(Lexer lexer)
+{
+	for (Token token; (token = next_token(&lexer)).kind != TOKEN_END;)
+		if (is_symbol(token, '@') && !accept_symbol(&lexer, '@'))
+			return true;
+	return false;
+}
+
+void
+note_session_state(Session *session, const QueryEvent *event)
+{
+	if (session != proxied.session)
+	{
+		if (event->query.length == strlen(REQUEST) &&
+			memcmp(event->query.start, REQUEST, strlen(REQUEST)) == 0)
+			start_reports(session);
+		return;
+	}
+
+	Lexer lexer = open_lexer(session, event->query);
+
+	if (is_command(event->command, "savepoint"))
+		proxied.has_savepoint = true;
+	else if (is_command(event->command, "commit rollback"))
+		proxied.has_savepoint = false;
+	else if (accept_keyword(&lexer, "set use lock flush xa") ||
+			 (accept_keyword(&lexer, "create") && accept_keyword(&lexer, "temporary")) ||
+			 (event->kind == NESTED_QUERY_START && names_user_variable(lexer)))
+		proxied.has_changed_state = true;
+}
+
+void
+report_session_state(Session *session, const CommandEvent *event)
+{
+	if (session != proxied.session || event->command == COM_QUIT ||
+		event->command == COM_STMT_SEND_LONG_DATA || event->command == COM_STMT_CLOSE)
+		return;
+	for (size_t i = 0; i < proxied.table_count; i++)
+	{
+		proxied.has_changed_state |= proxied.sizes[i] != proxied.tables[i]->size;
+		proxied.sizes[i] = proxied.tables[i]->size;
+	}
+	/* Without autocommit, MySQL counts a transaction only from its first use of a table. */
+	proxied.has_savepoint &= thd_test_options(session, OPTION_NOT_AUTOCOMMIT) != 0;
+
+	const uint64_t *id = computed_value(last_insert_id, session, SESSION_SCOPE, 0, "");
+	const Report report = {
+		.last_insert_id = htole64(*id),
+		.sql_mode = htole64(open_lexer(session, (Text){"", 0}).sql_mode),
+		.in_transaction = has_transaction_status(session) || proxied.has_savepoint,
+		.has_changed_state = proxied.has_changed_state,
+	};
+	void *protocol = session_protocol(session);
+
+	proxied.has_changed_state = false;
+	if (!write_packet(protocol, &report, sizeof report))
+		flush_packets(protocol);
+}

@@ -1,0 +1,254 @@
+/*
+ * Tells RDS Proxy what a transaction has left in its session, also by functions and triggers.
+ *
+ * The proxy logs in with boreal.proxied = on. The reports are ParameterStatus messages, which it
+ * does not pass on (db_proxy/postgres/session.py). They precede an idle session's ReadyForQuery:
+ *
+ *	boreal.pin			the reason why no other client may use the session
+ *	boreal.sequences	lastval() may have changed
+ *
+ * parse_settings.c adds a third. Other sessions run none of this.
+ */
+#include "extension.h"
+
+#include "access/transam.h"
+#include "access/xact.h"
+#include "catalog/objectaccess.h"
+#include "common/hashfn.h"
+#include "executor/executor.h"
+#include "libpq/libpq.h"
+#include "miscadmin.h"
+#include "storage/proc.h"
+#include "tcop/utility.h"
+#include "utils/fmgroids.h"
+#include "utils/guc_tables.h"
+#include "utils/lsyscache.h"
+
+#define PROXIED "boreal.proxied"
+
+static bool is_proxied;
+
+/* Since the last report. */
+static const char *pin_reason;
+static bool may_have_used_sequence;
+
+static const PQcommMethods *plain;
+static ProcessUtility_hook_type next_utility;
+static ExecutorStart_hook_type next_start;
+static object_access_hook_type next_access;
+
+void
+report_to_proxy(const char *name, const char *value)
+{
+	StringInfoData body;
+
+	initStringInfo(&body);
+	appendStringInfo(&body, "%s%c%s%c", name, 0, value, 0);
+	plain->putmessage('S', body.data, body.len);
+	pfree(body.data);
+}
+
+/*
+ * The circular list of the variables that are not at their defaults. guc.c does not export its
+ * head, which is the one node that belongs to no variable. Listing all variables sorts them, and
+ * takes too long for each transaction.
+ */
+static dlist_head *
+find_changed_variables(void)
+{
+	int count;
+	struct config_generic **variables = get_guc_variables(&count);
+	dlist_node *node = &find_option(PROXIED, false, false, ERROR)->nondef_link;
+
+	for (;; node = node->next)
+	{
+		bool is_variable = false;
+
+		for (int i = 0; i < count; i++)
+			is_variable |= node == &variables[i]->nondef_link;
+		if (!is_variable)
+			break;
+	}
+	pfree(variables);
+	return (dlist_head *) node;
+}
+
+static uint64
+hash_text(const char *text, uint64 seed)
+{
+	return hash_bytes_extended((const unsigned char *) text, strlen(text), seed);
+}
+
+/* Whether the session has set or reset a variable since the last call. */
+static bool
+have_settings_changed(void)
+{
+	static dlist_head *variables;
+	static uint64 hash;
+	const uint64 before = hash;
+	dlist_iter each;
+
+	if (!variables)
+		variables = find_changed_variables();
+	hash = 0;
+	dlist_foreach(each, variables)
+	{
+		struct config_generic *variable =
+			dlist_container(struct config_generic, nondef_link, each.cur);
+
+		/* BEGIN sets transaction_isolation and its like, and each transaction resets them. */
+		if (variable->source == PGC_S_SESSION &&
+			!(variable->flags & GUC_NO_RESET && strcmp(variable->name, "seed") != 0))
+		{
+			char *value = ShowGUCOption(variable, false);
+
+			hash += hash_text(value, hash_text(variable->name, 0));
+			pfree(value);
+		}
+	}
+	return hash != before;
+}
+
+/* Outside a transaction, only advisory locks remain. */
+static bool
+holds_locks(void)
+{
+	for (int partition = 0; partition < NUM_LOCK_PARTITIONS; partition++)
+		if (!dlist_is_empty(&MyProc->myProcLocks[partition]))
+			return true;
+	return false;
+}
+
+static void
+report_state(void)
+{
+	if (have_settings_changed())
+		pin_reason = "A statement changed a setting";
+	if (holds_locks())
+		pin_reason = "A statement took an advisory lock";
+	if (pin_reason)
+		report_to_proxy("boreal.pin", pin_reason);
+	if (may_have_used_sequence)
+		report_to_proxy("boreal.sequences", "");
+	pin_reason = NULL;
+	may_have_used_sequence = false;
+}
+
+static int
+put_message(char type, const char *body, size_t length)
+{
+	if (type == 'Z' && body[0] == 'I')
+		report_state();
+	track_parse_settings(type);
+	return plain->putmessage(type, body, length);
+}
+
+static void
+note_utility(const Node *statement)
+{
+	switch (nodeTag(statement))
+	{
+		case T_ListenStmt:
+		case T_LoadStmt:
+		case T_PrepareStmt:
+		case T_DeallocateStmt:
+			pin_reason = "A statement ran LISTEN, LOAD, PREPARE or DEALLOCATE";
+			break;
+		case T_DeclareCursorStmt:
+			if (((const DeclareCursorStmt *) statement)->options & CURSOR_OPT_HOLD)
+				pin_reason = "A statement declared a cursor WITH HOLD";
+			break;
+		case T_CopyStmt:
+		case T_AlterTableStmt:
+			may_have_used_sequence = true;
+			break;
+		default:
+			break;
+	}
+}
+
+static void
+on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
+		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
+		   QueryCompletion *completion)
+{
+	note_utility(planned->utilityStmt);
+	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
+				 completion);
+}
+
+/* An identity column takes its value without a function call. */
+static void
+on_start(QueryDesc *query, int flags)
+{
+	if (query->operation != CMD_SELECT || query->plannedstmt->hasModifyingCTE)
+		may_have_used_sequence = true;
+	next_start(query, flags);
+}
+
+static bool
+keeps_state(Oid function)
+{
+	char *name;
+	bool connects;
+
+	if (function < FirstNormalObjectId || !(name = get_func_name(function)))
+		return function == F_SETSEED || function == F_PG_BACKUP_START ||
+			   function == F_PG_REPLICATION_ORIGIN_SESSION_SETUP;
+	connects = strcmp(name, "dblink_connect") == 0 || strcmp(name, "dblink_connect_u") == 0;
+	pfree(name);
+	return connects;
+}
+
+static void
+on_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *argument)
+{
+	if (next_access)
+		next_access(access, catalog, object, column, argument);
+	if (access != OAT_FUNCTION_EXECUTE)
+		return;
+	if (object == F_NEXTVAL || object == F_SETVAL_REGCLASS_INT8 ||
+		object == F_SETVAL_REGCLASS_INT8_BOOL)
+		may_have_used_sequence = true;
+	else if (keeps_state(object))
+		pin_reason = "A statement called a function that keeps state in the session";
+}
+
+static void
+on_transaction(XactEvent event, void *unused)
+{
+	(void) unused;
+	if (event == XACT_EVENT_COMMIT && MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE)
+		pin_reason = "A statement used a temporary object";
+}
+
+/* A parallel worker gets the setting too, but has no client. */
+static void
+install_hooks(bool is_wanted, void *unused)
+{
+	static PQcommMethods reporting;
+
+	(void) unused;
+	if (!is_wanted || !MyProcPort || plain)
+		return;
+	plain = PqCommMethods;
+	reporting = *plain;
+	reporting.putmessage = put_message;
+	PqCommMethods = &reporting;
+	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = on_utility;
+	next_start = ExecutorStart_hook ? ExecutorStart_hook : standard_ExecutorStart;
+	ExecutorStart_hook = on_start;
+	next_access = object_access_hook;
+	object_access_hook = on_access;
+	RegisterXactCallback(on_transaction, NULL);
+	may_have_used_sequence = true; /* by this first report the proxy knows that it gets them */
+}
+
+void
+init_session_report(void)
+{
+	DefineCustomBoolVariable(
+		PROXIED, "Reports the session's state to RDS Proxy.", NULL, &is_proxied, false, PGC_BACKEND,
+		GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE, NULL, install_hooks, NULL);
+}
