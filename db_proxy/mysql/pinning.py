@@ -1,6 +1,6 @@
 """Finds the statements that leave state in a MySQL session or read it, by their keywords. Pure.
 
-As on AWS, the bodies of stored programs are not examined when they are called.
+These are AWS's rules. The server reports the state that no keyword shows, such as a trigger's.
 """
 
 from __future__ import annotations
@@ -8,6 +8,8 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
+from boreal.engines.mysql.lexer import spans
+from boreal.engines.sql_spans import Kind
 from db_proxy.connection import Settings
 from db_proxy.keywords import Keywords
 
@@ -20,18 +22,17 @@ _TRACKED: Final = frozenset(
     wait_timeout""".split()
 )
 """The variables that AWS lets a client set without a pin."""
+_NOT_REPEATABLE: Final = frozenset(
+    b"password insert_id last_insert_id identity rand_seed1 rand_seed2 gtid_next".split()
+)
+"""Later statements change these, or they are not the session's."""
 
 _HINTS: Final = Keywords(
     b"""set use kill lock flush temporary prepare handler xa drop rows row warnings errors
-    diagnostics insert replace call load"""
+    diagnostics last"""
 )
 """One is in every statement with an effect, unless that has `@` or an executable comment."""
-_OTHER: Final = rb"|`[^`]*+`?|(?P<comment>(?:#|--(?=[\0- ]))[^\n]*+|/\*(?!!).*?(?:\*/|\Z))"
-_LITERAL: Final = {
-    True: re.compile(rb"""'(?:[^'\\]++|\\.?)*+'?|"(?:[^"\\]++|\\.?)*+"?""" + _OTHER, re.DOTALL),
-    False: re.compile(rb"""'[^']*+'?|"[^"]*+"?""" + _OTHER, re.DOTALL),
-}
-"""By whether a backslash escapes."""
+_BLANKED: Final = {Kind.STRING: "''", Kind.NAME: "''", Kind.COMMENT: " "}
 _START: Final = rb"(?:\A|;)\s*+"
 _PINS: Final = tuple(
     (re.compile(pattern), reason)
@@ -48,9 +49,10 @@ _PINS: Final = tuple(
         (rb"\blast_insert_id\s*+\(\s*+[^)]", "The client set LAST_INSERT_ID"),
     )
 )
-_SETS_VARIABLE: Final = re.compile(_START + rb"set\b|(?<![@'])@(?!@)")
+_SET: Final = re.compile(_START + rb"set\b")
+_USER_VARIABLE: Final = re.compile(rb"(?<![@'])@(?!@)")
+_MAY_ASSIGN: Final = re.compile(rb":=|\binto\s*+@|" + _START + rb"(?:call|load|get)\b")
 _NEXT_TRANSACTION: Final = re.compile(rb"@@transaction_(?:isolation|read_only)\s*+:?=")
-_MAY_INSERT: Final = re.compile(rb"\b(?:insert|replace|load|(call))\s")
 _READS_WARNINGS: Final = re.compile(
     rb"\bshow\s++(?:count\s*+\(\s*+\*\s*+\)\s*+)?(?:warnings|errors)\b"
     rb"|@@(?:session\.)?(?:warning|error)_count\b"
@@ -58,10 +60,16 @@ _READS_WARNINGS: Final = re.compile(
 _READS_COUNTS: Final = re.compile(
     rb"\b(?:found_rows|row_count)\s*+\(|\bget\s[\w\s]{0,20}diagnostics\b"
 )
-_READS_INSERT_ID: Final = re.compile(rb"\blast_insert_id\b|@@(?:session\.)?identity\b")
 _USE: Final = re.compile(rb"(?i)\s*+use(?:\s*+`([ -_a-~]++)`|\s++([\w$]++))[\s;]*+")
 _KILL: Final = re.compile(rb"\s*+kill\s++(?:(query)\s++|connection\s++)?([0-9]{1,20})[\s;]*+")
 _VALUE: Final = rb"(?:-?[\w.]++|(?:'')++)"
+_COMPUTED_WORD: Final = re.compile(rb"=\s*+-?(?:current_|localtime|utc_)")
+_EDITED_MODE: Final = re.compile(
+    rb"(?:concat|replace)\(\s*+@@(?:session\.)?sql_mode(?:\s*+,\s*+''){1,2}\s*+\)"
+)
+_MAX_EDITS: Final = 8
+_SAME_MODE: Final = re.compile(rb"(?<![^@]@)\bsql_mode\s*+=\s*+@@sql_mode\b")
+_READS_MODE: Final = re.compile(rb"(?i)@@(?:session\.)?sql_mode(?!\s*+:?=)")
 _ASSIGNMENT: Final = re.compile(
     rb"""\s*+(?:(?:(?:session|local)\s++|@@(?:session\.|local\.)?)?(?P<name>@?\w++)\s*+:?=\s*+%b
     |(?P<names>names)\s*+%b(?:\s*+collate\s*+%b)?
@@ -80,16 +88,11 @@ class Effect(NamedTuple):
     pin: str = ""
     """The reason to pin it, if there is one."""
     variables: frozenset[bytes] = frozenset()
-    """If it only sets these to constants, it can be run again on any connection."""
+    """If it only sets these, and gives the same values when it is run again on any connection."""
     database: bytes = b""
     """Of USE."""
     kills: int = 0
     kills_query_only: bool = False
-    reads_insert_id: bool = False
-    """Before it may have inserted anything itself."""
-    may_insert: bool = False
-    calls: bool = False
-    """Whether it calls a procedure, whose inserts no response reports."""
     reads_warnings: bool = False
     reads_counts: bool = False
     """Whether it asks for the previous statement's number of rows."""
@@ -98,15 +101,14 @@ class Effect(NamedTuple):
 NONE: Final = Effect()
 
 
-def effect_of(sql: bytes, *, backslash_escapes: bool = True, any_variable: bool = False) -> Effect:
+def effect_of(sql: bytes, *, sql_mode: int = 0, any_variable: bool = False) -> Effect:
     """`any_variable` is the pinning filter EXCLUDE_VARIABLE_SETS."""
     if not (_HINTS.occur_in(sql) or b"@" in sql or b"/*!" in sql):
         return NONE
     if found := _USE.fullmatch(sql):
         return Effect(database=found[1] or found[2])
-    code = _LITERAL[backslash_escapes].sub(
-        lambda each: b" " if each["comment"] else b"''", sql.lower()
-    )
+    pieces = spans(sql.lower().decode("latin-1"), sql_mode)
+    code = "".join(_BLANKED.get(kind, text) for kind, text in pieces).encode("latin-1")
     if found := _KILL.fullmatch(code):
         return Effect(kills=int(found[2]), kills_query_only=bool(found[1]))
     if _NEXT_TRANSACTION.search(code):
@@ -115,37 +117,47 @@ def effect_of(sql: bytes, *, backslash_escapes: bool = True, any_variable: bool 
     if variables and (any_variable or variables <= _TRACKED):
         return Effect(variables=variables)
     reason = next((text for pattern, text in _PINS if pattern.search(code)), "")
-    if not (reason or any_variable) and _SETS_VARIABLE.search(code):
+    uses_variable = _USER_VARIABLE.search(code) and (not any_variable or _MAY_ASSIGN.search(code))
+    if not reason and (uses_variable or _SET.search(code)):
         reason = "The client used a user variable, or set a variable that the proxy does not track"
     # Later statements read what those before them left, and a definition reads nothing.
     first = b"" if code.lstrip().startswith(b"create") else code.partition(b";")[0]
-    inserts = _MAY_INSERT.findall(code)
     return Effect(
         pin=reason,
-        may_insert=bool(inserts),
-        calls=any(inserts),
-        reads_insert_id=bool(_READS_INSERT_ID.search(first if inserts else code)),
         reads_warnings=bool(_READS_WARNINGS.search(first)),
         reads_counts=bool(_READS_COUNTS.search(first)),
     )
 
 
 def _constant_variables(code: bytes) -> frozenset[bytes]:
-    """The variables of a single SET whose values are all constants; else none."""
+    """The variables of a single SET whose values are all constants; else none.
+
+    An edit of `sql_mode` by constants counts too: MariaDB's drivers and Rails log in with one.
+    """
     statement = code.strip().rstrip(b"; \t\r\n")
-    if not re.match(rb"set[\s@]", statement):
+    if not re.match(rb"set[\s@]", statement) or _COMPUTED_WORD.search(statement):
         return frozenset()
     if found := _TRANSACTION.fullmatch(statement, 3):
         return frozenset({b"transaction_isolation" if found[1] else b"transaction_read_only"})
+    for _ in range(_MAX_EDITS):
+        statement = _EDITED_MODE.sub(b"@@sql_mode", statement)
+    statement = _SAME_MODE.sub(b"sql_mode=''", statement)
     assignments = [_ASSIGNMENT.fullmatch(each) for each in statement[3:].split(b",")]
     names = frozenset(
         each and (each["name"] or each["names"] or b"charset") for each in assignments
     )
-    if None in names or b"password" in names:
+    if None in names or names & _NOT_REPEATABLE:
         return frozenset()
     return frozenset(filter(None, names))
 
 
 def with_setting(settings: Settings, variables: frozenset[bytes], statement: bytes) -> Settings:
-    """Append a SET, and leave out those that it overrides."""
-    return (*(each for each in settings if not each[0] <= variables), (variables, statement))
+    """Append a SET. Leave out those that it overrides, unless a later one depends on them."""
+    kept = [(variables, statement)]
+    overridden = variables - {b"sql_mode"} if _READS_MODE.search(statement) else variables
+    for earlier in reversed(settings):
+        if not earlier[0] <= overridden:
+            kept.append(earlier)
+            if not earlier[0] <= _TRACKED:  # a string depends on the character set and the mode
+                overridden -= _TRACKED - {b"autocommit"}
+    return tuple(reversed(kept))

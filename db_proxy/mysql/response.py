@@ -2,13 +2,26 @@
 
 from __future__ import annotations
 
+import struct
 from enum import Enum, auto
-from typing import Final
+from typing import Final, NamedTuple
 
 from db_proxy.mysql import wire
 
 HEAD_BYTES: Final = 24
 """No more of a packet is examined."""
+REPORTS_ON: Final = b"do @boreal_proxied := null"
+REPORT_PACKET: Final = struct.Struct("<4xQQ??")
+
+
+class Report(NamedTuple):
+    """After REPORTS_ON, the plugin's session_report.c sends one behind each response."""
+
+    last_insert_id: int = 0
+    sql_mode: int = 0
+    in_transaction: bool = False
+    has_changed_state: bool = False
+    """Whether the command has changed anything else that lasts, such as a variable or a lock."""
 
 
 class Phase(Enum):
@@ -44,8 +57,6 @@ class Response:
         self.status = status
         """As last reported. An error reports none."""
         self.has_failed = self.has_warnings = False
-        self.insert_id = 0
-        """The last one in this response that is not 0."""
         self.wants_file = False
         """Whether the server waits for the data of LOAD DATA LOCAL."""
         self.next_sequence = 0
@@ -57,7 +68,7 @@ class Response:
         self._may_open_cursor = command == wire.EXECUTE and data[4:5] not in {b"", b"\0"}
         self.phase = FIRST_PHASE[command]
         self.has_failed = self.has_warnings = False
-        self.insert_id, self.next_sequence = 0, 1
+        self.next_sequence = 1
 
     def take(self, length: int, sequence: int, head: bytes) -> None:
         """Take a packet, of whose payload `head` has at least the first HEAD_BYTES."""
@@ -78,8 +89,7 @@ class Response:
     def _begin_result(self, head: bytes) -> None:
         self.wants_file = head[0] == wire.UPLOAD
         if head[0] == wire.OK:
-            insert_id, at = wire.read_integer(head, wire.read_integer(head, 1)[1])
-            self.insert_id = insert_id or self.insert_id
+            _, at = wire.read_integer(head, wire.read_integer(head, 1)[1])
             self._end_result(status=head[at : at + 2], warnings=head[at + 2 : at + 4])
         elif not self.wants_file:
             self.phase = Phase.COLUMNS

@@ -18,7 +18,7 @@ from db_proxy.errors import (
     malformed,
 )
 from db_proxy.mysql import wire
-from db_proxy.mysql.response import Phase, Response
+from db_proxy.mysql.response import REPORT_PACKET, REPORTS_ON, Phase, Report, Response
 
 _MAX_PACKET_BYTES: Final = 1 << 20
 _ABOUT: Final = b"select concat_ws(' ', @@max_connections, @@innodb_read_only, @@aurora_server_id)"
@@ -56,6 +56,9 @@ class MysqlServer(Server):
         self.version, _, rest = greeting[1:].partition(b"\0")
         self.initial_status = 0
         """As of the end of the InitQuery."""
+        self.reports_state = False
+        self.report = Report()
+        """The last one."""
         self._thread_id = int.from_bytes(rest[:4], "little")
         self._nonce = rest[4:12] + rest[31:43]
         self._response = Response(0)
@@ -78,6 +81,7 @@ class MysqlServer(Server):
         self.defaults = await self.run(_DEFAULTS)
         most, read_only, self.instance = (await self.run(_ABOUT)).split(b" ", 2)
         self.max_connections, self.is_read_only = int(most), read_only == b"1"
+        await self._request_reports()
         await self._initialize()
         self.initial_status = self._response.status & (wire.AUTOCOMMIT | wire.NO_BACKSLASH_ESCAPES)
 
@@ -97,6 +101,23 @@ class MysqlServer(Server):
             return clear
         raise malformed(f"the database asks for the authentication plugin {plugin!r}")
 
+    async def _request_reports(self) -> None:
+        """What follows the request's OK is a report, or from an older plugin the ping's OK."""
+        await self.run(REPORTS_ON)
+        self.write(wire.packet(0, bytes([wire.PING])))
+        sequence, _ = await wire.read_packet(self.read, _MAX_PACKET_BYTES)
+        self.reports_state = sequence > 1
+        if self.reports_state:
+            await wire.read_packet(self.read, _MAX_PACKET_BYTES)
+            self.take_report(await self.read(REPORT_PACKET.size))
+
+    def take_report(self, packet: bytes) -> None:
+        """Note the packet that follows a response. Any other announces the connection's end."""
+        if len(packet) == REPORT_PACKET.size == 4 + int.from_bytes(packet[:3], "little"):
+            self.report = Report._make(REPORT_PACKET.unpack(packet))
+        else:
+            self.close()
+
     async def _initialize(self) -> None:
         if not (query := self.destination.init_query):
             return
@@ -114,11 +135,6 @@ class MysqlServer(Server):
         """Run a statement. Returns the last row, if that has one short column."""
         return await self.command(wire.QUERY, sql)
 
-    async def status(self) -> int:
-        """Ask for the session's status flags. Its warnings stay."""
-        await self.command(wire.PING)
-        return self._response.status
-
     async def command(self, command: int, data: bytes = b"") -> bytes:
         """Send a command, and read its response, as `run` does."""
         response, value = self._response, b""
@@ -128,13 +144,15 @@ class MysqlServer(Server):
             was_in_rows = response.phase is Phase.ROWS
             sequence, payload = await wire.read_packet(self.read, _MAX_PACKET_BYTES)
             response.take(len(payload), sequence, payload)
-            if response.has_failed:
-                error = wire.parse_error(payload)
-                if error.error.number in _TRANSIENT:
-                    self.close()
-                raise error
             if was_in_rows and response.phase is Phase.ROWS:
                 value = payload[1:]
+        error = wire.parse_error(payload) if response.has_failed else None
+        if error and error.error.number in _TRANSIENT:
+            self.close()
+        elif self.reports_state:
+            self.take_report(await self.read(REPORT_PACKET.size))
+        if error:
+            raise error
         return value
 
     async def apply(self, settings: Settings) -> None:

@@ -10,25 +10,25 @@ from db_proxy.connection import Connection, Key
 from db_proxy.endpoint import SESSION_IDS, Endpoint
 from db_proxy.errors import CONNECTION_LOST, NOT_SUPPORTED, ErrorCode, Rejection, malformed
 from db_proxy.mysql import pinning, wire
-from db_proxy.mysql.response import FIRST_PHASE, HEAD_BYTES, Phase, Response
+from db_proxy.mysql.response import FIRST_PHASE, HEAD_BYTES, REPORT_PACKET, Phase, Report, Response
 from db_proxy.mysql.server import MysqlServer
-from db_proxy.session import MAX_STATEMENT_BYTES, TOO_LONG, Session
+from db_proxy.session import MAX_STATEMENT_BYTES, TOO_LONG, UNREPORTED, Session
 
 _WARNINGS_S: Final = 0.05
 """A connection is kept this long after a warning, since drivers then send SHOW WARNINGS."""
 _EXAMINED_BYTES: Final = MAX_STATEMENT_BYTES + 1
-_MODES: Final = wire.AUTOCOMMIT | wire.NO_BACKSLASH_ESCAPES
-_SESSION_STATUS: Final = wire.IN_TRANSACTION | _MODES
+_SESSION_STATUS: Final = wire.IN_TRANSACTION | wire.AUTOCOMMIT | wire.NO_BACKSLASH_ESCAPES
 _UNKNOWN_DATABASE: Final = 1049
 _PINNING_COMMANDS: Final = {
     wire.PREPARE: pinning.Effect(pin="The client prepared a statement"),
     wire.SET_OPTION: pinning.Effect(pin="The client changed the option for several statements"),
 }
+_CHANGED_STATE: Final = "A statement left a variable, a lock or another object in the session"
 _NO_SUCH_THREAD: Final = ErrorCode("", 1094)
 _NOT_KEPT: Final = Rejection(
     NOT_SUPPORTED,
     "The previous statement's database connection has served another client since. Through RDS "
-    "Proxy, ask for its warnings, counts or ids within a transaction.",
+    "Proxy, ask for its warnings or counts within a transaction.",
 )
 
 
@@ -46,43 +46,43 @@ class MysqlSession(Session[MysqlServer]):
         self._request_is_continued = False
         self._request_sequence = 0
         self._response_start = b""
-        """Of a packet whose head is incomplete."""
+        """Of a packet whose head is incomplete, or of the report."""
         self._own_reply: bytes | None = None
         """If the current command is dropped: the payload of its reply, or empty for none."""
         self._effect, self._statement = pinning.NONE, b""
         """Of the command whose response is under way."""
         self._awaits_end = False
-        """Whether a response is under way, be it only the rest of its last packet."""
-        self._insert_id: int | None = 0
-        """LAST_INSERT_ID(), as far as responses tell; None after a procedure."""
-        self._modes = status
-        """The `_MODES` that the settings give a connection."""
-        self._server_has_insert_id = self._has_lost_insert_id = False
+        """Whether a response is under way, be it only its report."""
+        self._withheld = b""
+        """The end of a response. It waits for the report, so a client that has it is idle."""
+        self._report = Report()
+        """The one after the client's last command."""
+        self._has_warnings = False
         self._holding: asyncio.TimerHandle | None = None
-
-    def _attached(self, server: MysqlServer) -> None:  # noqa: ARG002
-        self._server_has_insert_id &= self._continues
-        self._has_lost_insert_id |= self._insert_id is None and not self._server_has_insert_id
 
     def _is_between_transactions(self) -> bool:
         is_busy = self._request_rest or self._request_is_continued or self._awaits_end
-        return not (is_busy or self._response.status & wire.IN_TRANSACTION)
+        return not (is_busy or self._report.in_transaction)
 
     def _may_release(self) -> bool:
         return self._holding is None and super()._may_release()
 
     def _awaits_database(self) -> bool:
         is_sending = self._request_rest or self._request_is_continued or self._response.wants_file
-        return self._response.phase is not Phase.NONE and not is_sending
+        return self._awaits_end and not is_sending
 
     def _send_fatal(self, rejection: Rejection) -> None:
-        if not self._response_rest:
+        if self._withheld:
+            self._client.write(self._withheld)
+        elif not self._response_rest:
             is_asked = self._response.phase is not Phase.NONE
             sequence = self._response.next_sequence if is_asked else int(bool(self._input))
             self._client.write(wire.packet(sequence, wire.error_payload(rejection)))
 
     def _reject_request(self, rejection: Rejection) -> None:
         length = int.from_bytes(self._input[:3], "little")
+        if self._server is None:
+            self._last_server = None  # it may have been borrowed, and returned without a statement
         if rejection.error.number == _UNKNOWN_DATABASE and self.key.database:
             self.key = self.key._replace(database=b"")  # it was dropped; the request is tried again
         elif len(self._input) > 4 + length or not self._client.is_reading:
@@ -136,7 +136,7 @@ class MysqlSession(Session[MysqlServer]):
         if command == wire.QUIT:
             self.close()
             return False
-        effect = self._effect_of(command, data, length)
+        effect = self._effect_of(command, data, length, self._report.sql_mode)
         if effect.kills in SESSION_IDS:
             self._own_reply = b""
             self._prepare(partial(self._kill, effect))
@@ -144,29 +144,45 @@ class MysqlSession(Session[MysqlServer]):
         if (reply := self._local_reply(command)) is not None:
             self._own_reply = reply
             return True
-        if (server := self._borrow()) is None or self._restores_state(server, effect):
+        if (server := self._borrow()) is None:
             return False
-        if self._own_reply is None:
-            self._send(command, effect, data)
+        if server.report.sql_mode != self._report.sql_mode:
+            effect = self._effect_of(command, data, length, server.report.sql_mode)
+        return self._pass_on(server, command, effect, data)
+
+    def _pass_on(
+        self, server: MysqlServer, command: int, effect: pinning.Effect, data: bytes
+    ) -> bool:
+        """False if the proxy first restores what the client's last statement has left."""
+        if effect.pin or not server.reports_state:
+            self._pin(effect.pin or UNREPORTED, data)
+        if not self._continues:
+            if effect.reads_counts or (effect.reads_warnings and self._has_warnings):
+                self._own_reply, self._last_server = wire.error_payload(_NOT_KEPT), None
+                return True
+            insert_id = self._report.last_insert_id
+            if effect.reads_warnings or insert_id != server.report.last_insert_id:
+                self._continues = True  # the statement also clears another client's warnings
+                self._prepare(partial(server.run, b"set last_insert_id = %d" % insert_id))
+                return False
+        self._send(command, effect, data)
         return True
 
     def _send(self, command: int, effect: pinning.Effect, data: bytes) -> None:
         """Note a command that is about to be passed on."""
-        if effect.pin:
-            self._pin(effect.pin, data)
         self._stop_holding()
         self._response.expect(command, data)
         self._awaits_end = self._response.phase is not Phase.NONE
         self._effect, self._statement, self._continues = effect, data, True
         self.endpoint.queries += command in {wire.QUERY, wire.EXECUTE}
 
-    def _effect_of(self, command: int, data: bytes, length: int) -> pinning.Effect:
+    def _effect_of(self, command: int, data: bytes, length: int, sql_mode: int) -> pinning.Effect:
         if length > _EXAMINED_BYTES:
             return pinning.Effect(pin=TOO_LONG)
         if command == wire.QUERY:
             return pinning.effect_of(
                 data,
-                backslash_escapes=not self._response.status & wire.NO_BACKSLASH_ESCAPES,
+                sql_mode=sql_mode,
                 any_variable=self.endpoint.shared.config.exclude_variable_sets,
             )
         if command == wire.INIT_DB:
@@ -189,43 +205,13 @@ class MysqlSession(Session[MysqlServer]):
         return wire.ok(self._response.status & _SESSION_STATUS)
 
     def _reset(self) -> None:
-        was_in_transaction = self._response.status & wire.IN_TRANSACTION
+        was_in_transaction = self._report.in_transaction
         self._response, self.settings = Response(self._initial_status), ()
-        self._insert_id, self._last_server, self._modes = 0, None, self._initial_status
-        self._has_lost_insert_id = self._server_has_insert_id = False
+        self._report, self._last_server, self._has_warnings = Report(), None, False
         self._stop_holding()
         if self._server:
             self._server.is_reusable &= not was_in_transaction
             self._release()
-
-    def _restores_state(self, server: MysqlServer, effect: pinning.Effect) -> bool:
-        """Whether the proxy first runs a statement that brings back what this one reads."""
-        reads_previous = effect.reads_warnings or effect.reads_counts
-        lacks_insert_id = not self._server_has_insert_id
-        if self._cannot_answer(effect):
-            self._own_reply = wire.error_payload(_NOT_KEPT)
-            self._last_server = self._last_server if self._continues else None
-        elif reads_previous and not self._continues:
-            self._continues = True
-            self._prepare(partial(server.run, b"do 0"))  # clears another client's warnings
-        elif lacks_insert_id and not reads_previous and self._needs_insert_id(effect):
-            self._server_has_insert_id = True
-            self._prepare(partial(server.run, b"set last_insert_id = %d" % (self._insert_id or 0)))
-        return not self._is_ready()
-
-    def _needs_insert_id(self, effect: pinning.Effect) -> bool:
-        """After a statement that may insert, the proxy could not tell whose value it is."""
-        return effect.reads_insert_id or effect.may_insert or bool(effect.pin) or self.is_pinned
-
-    def _cannot_answer(self, effect: pinning.Effect) -> bool:
-        """Whether it reads something that is lost, and that no statement brings back."""
-        if effect.reads_insert_id and self._has_lost_insert_id:
-            return True
-        if effect.reads_insert_id and not self._server_has_insert_id:
-            return effect.reads_warnings or effect.reads_counts  # restoring it would reset those
-        had_warnings = self._response.has_warnings or self._response.has_failed
-        reads_lost = effect.reads_counts or (effect.reads_warnings and had_warnings)
-        return reads_lost and not self._continues
 
     async def _kill(self, effect: pinning.Effect) -> None:
         """KILL with the id from a greeting, which is the proxy's and not the database's."""
@@ -252,48 +238,46 @@ class MysqlSession(Session[MysqlServer]):
                 break
             response.take(length, data[at + 3], data[at + 4 : head_end])
             at += 4 + length
-        is_complete = response.phase is Phase.NONE
-        self._response_rest = max(0, at - size)
-        self._response_start = b"" if is_complete else data[at:]
-        self._client.write(data[:at])
-        if server and is_complete:
-            if self._awaits_end and not self._response_rest:
-                self._awaits_end = False
+        self._response_rest, self._response_start = max(0, at - size), data[at:]
+        if server is None or response.phase is not Phase.NONE or self._response_rest:
+            self._client.write(data[:at])
+        elif not self._awaits_end:  # the database is about to end the connection
+            server.close()
+        else:
+            self._withheld += data[:at]
+            if size - at >= REPORT_PACKET.size or not server.reports_state:
                 self._end_response(server)
-            if at < size:  # the database is about to end the connection
-                server.close()
 
     def _end_response(self, server: MysqlServer) -> None:
+        if self._response_start:
+            server.take_report(self._response_start)
+        if not server.is_closed:
+            self._client.write(self._withheld)
+            self._withheld = self._response_start = b""
+            self._awaits_end, self._report = False, server.report
+            if not self.is_pinned:
+                self._note_state(server)
+
+    def _note_state(self, server: MysqlServer) -> None:
+        """Record what the command has left, or keep the connection for it."""
         response, effect = self._response, self._effect
-        if effect.calls or response.insert_id:
-            self._insert_id = None if effect.calls else response.insert_id
-            self._has_lost_insert_id = False
-        if self.is_pinned:
-            return
+        self._has_warnings &= effect.reads_warnings
         if response.has_failed or response.has_warnings:
+            self._has_warnings = True
             self._holding = asyncio.get_running_loop().call_later(_WARNINGS_S, self._end_holding)
-        if response.has_failed:  # an error does not say whether it began or ended a transaction
-            response.status |= wire.IN_TRANSACTION
-            self._prepare(partial(self._refresh_status, server))
+        if self._report.has_changed_state and not (effect.database or effect.variables):
+            self._pin(_CHANGED_STATE, self._statement)
+        elif response.has_failed:  # an error has no status, but may begin or end a transaction
+            response.status &= ~wire.IN_TRANSACTION
+            response.status |= wire.IN_TRANSACTION * self._report.in_transaction
         elif effect.database:
             self.key = self.key._replace(database=effect.database)
             self.endpoint.pool.rekey(server, self.key)
         elif effect.variables:
             changed = pinning.with_setting(self.settings, effect.variables, self._statement)
             self.settings = server.settings = changed
-            self._modes = response.status & _MODES
             if len(changed) > pinning.MAX_SETTINGS:
                 self._pin("The client has set too many variables")
-        self._check_modes()
-
-    def _check_modes(self) -> None:
-        """Another client's commits must not depend on what a procedure has set."""
-        if self._response.status & _MODES != self._modes:
-            self._pin("A statement changed autocommit or the SQL mode")
-
-    async def _refresh_status(self, server: MysqlServer) -> None:
-        self._response.status = await server.status()
-        self._check_modes()
 
     def _stop_holding(self) -> None:
         if self._holding:

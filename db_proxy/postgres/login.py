@@ -149,7 +149,7 @@ async def _start_session(
     database, name = parameters.pop(b"database", b""), parameters.pop(_APPLICATION, None)
     key = key._replace(database=database or key.user, options=tuple(sorted(parameters.items())))
     reported = cast("PostgresServer", await endpoint.example_server(key, client)).parameters
-    session = PostgresSession(endpoint, session_id, client, key)
+    session = PostgresSession(endpoint, session_id, client, key, reported)
     if name:
         session.settings = application_name(name)
         reported = {**reported, _APPLICATION: name}

@@ -1,32 +1,24 @@
 """Finds the statements that leave state in a PostgreSQL session, by their keywords. Pure.
 
-As on AWS, the bodies of functions and DO blocks are not examined.
+These are AWS's rules. The server reports the state that no keyword shows, such as a function's.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from boreal.engines.postgres.lexer import spans
+from boreal.engines.sql_spans import Kind
 from db_proxy.keywords import Keywords
 
 _HINTS: Final = Keywords(
     b"""set reset prepare execute deallocate discard declare listen load temp temporary advisory
-    nextval setval currval lastval insert delete truncate merge copy call do"""
+    nextval setval currval lastval prepared"""
 )
-"""One is in every statement that pins, or that may use a column's sequence."""
-_LITERAL_OR_COMMENT: Final = re.compile(
-    rb""""(?:[^"]++|"")*+"?|(?P<comment>--[^\r\n]*+|/\*)
-    |(?P<string>(?<![\w$\x80-\xff])e'|')
-    |(?P<dollars>(?<![\w$\x80-\xff])\$(?:[a-z_\x80-\xff][\w\x80-\xff]*+)?\$)""",
-    re.VERBOSE | re.IGNORECASE,
-)
-"""Also matches a quoted identifier, within which none begins."""
-_PLAIN: Final = re.compile(rb"""['"$]|--|/\*""")
-_STRING_END: Final = re.compile(rb"(?:[^']++|'')*+'?")
-_ESCAPE_STRING_END: Final = re.compile(rb"(?:[^'\\]++|''|\\.?)*+'?", re.DOTALL)
-_COMMENT_MARK: Final = re.compile(rb"/\*|\*/")
+"""One is in every statement that pins."""
+_BLANKED: Final = {Kind.STRING: "''", Kind.COMMENT: " "}
+_RELATIVE_TIMES: Final = Keywords(b"now today tomorrow yesterday")
 
 _COMMAND: Final = re.compile(
     rb"""(?:\A|;)\s*+(?:
@@ -55,18 +47,20 @@ class Effect(NamedTuple):
     """The reason to pin it, if there is one."""
     names: tuple[bytes, ...] = ()
     """The prepared statements that it names."""
+    lists_all: bool = False
     deallocates_all: bool = False
 
 
 NONE: Final = Effect()
-"""Only of text that cannot take a value from a sequence, except within a function."""
 
 
 def effect_of(sql: bytes, *, standard_strings: bool = True) -> Effect:
     """`standard_strings` is `standard_conforming_strings`."""
     if not _HINTS.occur_in(sql):
         return NONE
-    code = b"".join(_code(sql, standard_strings)) if _PLAIN.search(sql) else sql
+    pieces = spans(sql.decode("latin-1"), standard_strings=standard_strings)
+    code = "".join(_BLANKED.get(kind, text) for kind, text in pieces).encode("latin-1")
+    lists_prepared = b"pg_prepared_statement" in code.lower()
     commands = list(_COMMAND.finditer(code))
     functions = [each.lower().decode() for each in _FUNCTION.findall(code)]
     words = [(each["command"] or each["prepared"]).upper().decode() for each in commands]
@@ -76,12 +70,15 @@ def effect_of(sql: bytes, *, standard_strings: bool = True) -> Effect:
         reason = f"The client called {functions[0]}"
     elif _TEMPORARY.search(code):
         reason = "The client created a temporary object"
+    elif lists_prepared:
+        reason = "The client read pg_prepared_statements"
     else:
-        return Effect()
+        return NONE
     names = [each["name"] for each in commands if each["name"]]
     return Effect(
         pin=reason,
         names=tuple(_identifier(each) for each in names if each.lower() != b"all"),
+        lists_all=lists_prepared,
         deallocates_all=bool(re.search(rb"(?i)\b(discard|deallocate(\s+prepare)?)\s+all\b", code)),
     )
 
@@ -90,31 +87,9 @@ def _identifier(text: bytes) -> bytes:
     return (text[1:-1].replace(b'""', b'"') if text.startswith(b'"') else text.lower())[:63]
 
 
-def _code(sql: bytes, standard_strings: bool) -> Iterator[bytes]:
-    """The pieces of the text, with every string made empty and every comment a space."""
-    start = at = 0
-    while found := _LITERAL_OR_COMMENT.search(sql, at):
-        at = found.end()
-        if found["string"]:
-            is_plain = standard_strings and found[0] == b"'"
-            rest = (_STRING_END if is_plain else _ESCAPE_STRING_END).match(sql, at)
-            at = rest.end() if rest else len(sql)
-        elif found["dollars"]:
-            end = sql.find(found[0], at)
-            at = len(sql) if end < 0 else end + len(found[0])
-        elif found[0] == b"/*":
-            at = _comment_end(sql, at)
-        elif not found["comment"]:
-            continue
-        yield sql[start : found.start()] + (b" " if found["comment"] else b"''")
-        start = at
-    yield sql[start:]
-
-
-def _comment_end(sql: bytes, at: int) -> int:
-    depth = 1
-    for mark in _COMMENT_MARK.finditer(sql, at):
-        depth += 1 if mark[0] == b"/*" else -1
-        if not depth:
-            return mark.end()
-    return len(sql)
+def may_fix_time(sql: bytes, *, standard_strings: bool = True) -> bool:
+    """Whether it has a literal such as 'now', whose value is that of the time of parsing."""
+    return _RELATIVE_TIMES.occur_in(sql) and any(
+        kind is Kind.STRING and _RELATIVE_TIMES.occur_in(text.encode())
+        for kind, text in spans(sql.decode("latin-1"), standard_strings=standard_strings)
+    )

@@ -9,7 +9,7 @@ to the next Sync. A *batch* is the messages up to a Sync or a simple query.
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
@@ -27,7 +27,7 @@ _CHANGED_ERROR: Final = wire.error_message(
 """As PostgreSQL words it: drivers then prepare the statement again."""
 _WATCHED: Final = frozenset(
     (wire.READY, wire.ERROR, wire.PARSE_COMPLETE, wire.CLOSE_COMPLETE, wire.COPY_IN)
-)
+) | {wire.PARAMETER_STATUS}
 _WITH_TAGS: Final = _WATCHED | {wire.COMMAND_COMPLETE}
 _WHILE_DESCRIBING: Final = _WITH_TAGS | {wire.PARAMETER_TYPES, wire.ROW_DESCRIPTION, wire.NO_DATA}
 
@@ -39,6 +39,8 @@ class Statement(NamedTuple):
     """The whole Parse message."""
     types: bytes = b""
     """Of its columns, after a mark; empty if it was not described. DDL can change them."""
+    settings: bytes = b""
+    """The server's report of those under which it was parsed, such as the time zone."""
 
 
 class _Kind(Enum):
@@ -72,16 +74,39 @@ _SYNC_BEFORE_COPY_END: Final = _Owed(_Kind.SYNC)
 _DISCARD: Final = _Owed(_Kind.QUERY, is_hidden=True)
 _DISCARD_SEQUENCES: Final = wire.message(wire.QUERY, b"discard sequences\0")
 _UNKNOWN: Final = Statement(b"")
+_OWN_NAME: Final = b"\1"
+"""Of a statement or portal of the proxy's."""
+
+
+@dataclass(slots=True)
+class ServerStatements:
+    """The statements that clients have prepared on one connection."""
+
+    by_name: dict[bytes, Statement] = field(default_factory=dict)
+    settings: bytes = b""
+    """Those that affect parsing, as last reported."""
+    _have_settings_changed: bool = False
+
+    def note_settings(self, settings: bytes) -> None:
+        """Take the server's report of a change."""
+        self._have_settings_changed |= bool(self.by_name)
+        self.settings = settings
+
+    def change_client(self) -> None:
+        """After DDL, PostgreSQL parses a statement again, under the settings of its next use."""
+        if self._have_settings_changed:
+            self.by_name.update(dict.fromkeys(self.by_name, _UNKNOWN))
+            self._have_settings_changed = False
 
 
 class Pipeline:
     """Each request method returns the bytes to send before the client's message."""
 
     def __init__(self) -> None:
-        self.on_server: dict[bytes, Statement] = {}
+        self.on_server = ServerStatements()
         """The record of the borrowed connection."""
         self.watched = self._usually_watched = _WATCHED
-        """The responses that `respond` must see."""
+        """The responses that `respond` must see, and ParameterStatus, which is the session's."""
         self.is_pinned = False
         """If so, a name leaves both records once they agree: SQL may change what it means."""
         self.status = wire.IDLE
@@ -128,12 +153,17 @@ class Pipeline:
 
     def foreign_names(self) -> tuple[bytes, ...]:
         """The connection's statements that are not the client's."""
-        return tuple(name for name, its in self.on_server.items() if its != self._own.get(name))
+        present = self.on_server.by_name
+        return tuple(name for name, its in present.items() if its != self._own.get(name))
+
+    def all_names(self) -> tuple[bytes, ...]:
+        """The connection's named statements, and then the client's."""
+        return tuple(filter(None, self.on_server.by_name | self._own))
 
     def discard_sequences(self) -> bytes:
         """Returns a query of the proxy's own, for a connection that owes nothing."""
         self._owed.append(_DISCARD)
-        self.on_server.pop(UNNAMED, None)
+        self.on_server.by_name.pop(UNNAMED, None)
         self.watched = _WITH_TAGS
         return _DISCARD_SEQUENCES
 
@@ -142,7 +172,7 @@ class Pipeline:
         if self._is_skipping:
             return b""
         # An error before the marker's response means that the server will skip the query.
-        marker = self._hidden_close(b"P\1") if self._is_in_batch else b""
+        marker = self._hidden_close(b"P" + _OWN_NAME) if self._is_in_batch else b""
         self._end_batch(_QUERY)
         return marker
 
@@ -189,7 +219,7 @@ class Pipeline:
             return b""
         own = self._own.get(name)
         just_described, self._just_described = self._just_described, None
-        if own is None or not own.types or own == self.on_server.get(name):
+        if own is None or not own.types or own == self.on_server.by_name.get(name):
             return self._restore(name)
         if just_described == name:
             self._owed.append(_Owed(_Kind.FAILURE))
@@ -214,7 +244,7 @@ class Pipeline:
         """The messages that give the connection the client's statement of that name, or none."""
         if name in self._unconfirmed:
             return b""
-        own, present = self._own.get(name), self.on_server.get(name)
+        own, present = self._own.get(name), self.on_server.by_name.get(name)
         if own == present:
             if self.is_pinned:
                 self._forget(name)
@@ -224,8 +254,15 @@ class Pipeline:
             return closing
         is_for_client = self.is_pinned and forgets
         kept = b"" if is_for_client else own.parse
+        settings = self._hidden_settings(own.settings)
         self._expect(_Owed(_Kind.PARSE, True, name, kept, is_for_client=is_for_client))
-        return closing + own.parse
+        return closing + settings + own.parse
+
+    def _hidden_settings(self, settings: bytes) -> bytes:
+        """The messages by which the extension's parse_settings.c applies them to the next Parse."""
+        self._expect(_Owed(_Kind.PARSE, is_hidden=True))
+        body = b"%b\0--%b %b\0\0\0" % (_OWN_NAME, wire.PARSE_SETTINGS, settings)
+        return wire.message(wire.PARSE, body) + self._hidden_close(b"S" + _OWN_NAME)
 
     def _hidden_close(self, what: bytes, name: bytes | None = None) -> bytes:
         self._expect(_Owed(_Kind.CLOSE, is_hidden=True, name=name))
@@ -253,7 +290,7 @@ class Pipeline:
         if kind == wire.READY:
             self.status, self.is_copying = body, False
             owed = self._take(_BATCH_ENDS)
-            if owed is _QUERY and (UNNAMED in self.on_server or UNNAMED in self._own):
+            if owed is _QUERY and (UNNAMED in self.on_server.by_name or UNNAMED in self._own):
                 self._forget(UNNAMED)
         elif kind == wire.COMMAND_COMPLETE:
             return self._note_tag(body)
@@ -265,7 +302,8 @@ class Pipeline:
         elif kind in {wire.PARSE_COMPLETE, wire.CLOSE_COMPLETE}:
             owed = self._take((_Kind.PARSE if kind == wire.PARSE_COMPLETE else _Kind.CLOSE,))
             if owed and owed.name is not None:
-                self._record(owed, owed.name, Statement(owed.data) if owed.data else None)
+                parsed = Statement(owed.data, b"", self.on_server.settings)
+                self._record(owed, owed.name, parsed if owed.data else None)
             if self._owed and self._owed[0].kind is _Kind.DESCRIBE:
                 self.watched = _WHILE_DESCRIBING
         else:
@@ -291,7 +329,7 @@ class Pipeline:
             self.watched = self._usually_watched
             return b""
         if tag in {b"DEALLOCATE ALL\0", b"DISCARD ALL\0"}:
-            for name in [*self._own, *self.on_server]:
+            for name in [*self._own, *self.on_server.by_name]:
                 self._forget(name)
         return None
 
@@ -300,11 +338,11 @@ class Pipeline:
             self._owed[0].data = body
             return
         owed, self.watched = self._pop(), self._usually_watched
-        if owed.name and (parsed := self.on_server.get(owed.name)):
+        if owed.name and (parsed := self.on_server.by_name.get(owed.name)):
             # PostgreSQL keeps the parameter types that it inferred first.
             end = parsed.parse.index(b"\0", parsed.parse.index(b"\0", 5) + 1) + 1
             typed = wire.message(wire.PARSE, parsed.parse[5:end] + owed.data)
-            self._record(owed, owed.name, Statement(typed, b"(" + _columns(body)))
+            self._record(owed, owed.name, Statement(typed, b"(" + _columns(body), parsed.settings))
         if not owed.is_for_client:
             self._just_described = owed.name
 
@@ -316,7 +354,7 @@ class Pipeline:
         while self._owed and self._owed[0].kind is not _Kind.SYNC:
             if (owed := self._pop()).name == UNNAMED and owed.kind is _Kind.PARSE:
                 self._forget(UNNAMED)  # a Parse that fails drops the one before it
-                self.on_server[UNNAMED] = _UNKNOWN  # one that is skipped does not
+                self.on_server.by_name[UNNAMED] = _UNKNOWN  # one that is skipped does not
         if not self._owed:
             self._is_skipping = self._is_in_batch = True
         if first and first.kind is _Kind.FAILURE:
@@ -338,15 +376,15 @@ class Pipeline:
         if owed.is_for_client:
             self._forget(name)
         if statement is None:
-            self.on_server.pop(name, None)
+            self.on_server.by_name.pop(name, None)
             return
-        self.on_server[name] = statement
+        self.on_server.by_name[name] = statement
         if owed.is_for_client:
             self._own[name] = statement
             self._own_bytes += len(statement.parse) + len(statement.types)
 
     def _forget(self, name: bytes) -> None:
-        self.on_server.pop(name, None)
+        self.on_server.by_name.pop(name, None)
         if statement := self._own.pop(name, None):
             self._own_bytes -= len(statement.parse) + len(statement.types)
 

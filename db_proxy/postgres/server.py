@@ -18,7 +18,7 @@ from db_proxy.errors import (
     malformed,
 )
 from db_proxy.postgres import passwords, wire
-from db_proxy.postgres.pipeline import Statement
+from db_proxy.postgres.pipeline import ServerStatements
 
 _MAX_MESSAGE_BYTES: Final = 1 << 20
 _ABOUT: Final = b"""
@@ -30,6 +30,8 @@ _ABOUT: Final = b"""
 """The role's OID tells it from a dropped one of the same name."""
 _TRANSIENT: Final = ("08", "53", "57P", "55000")
 """SQLSTATEs of a server that starts, stops or is full."""
+_SET_NAME: Final = b"set local boreal.login_application_name = E'%b'; set application_name = E'%b'"
+"""By the first, the extension's session_report.c sets the value that RESET returns to."""
 
 
 class PostgresServer(Server):
@@ -38,9 +40,9 @@ class PostgresServer(Server):
     def __init__(self, key: Key, destination: Destination) -> None:
         super().__init__(key, destination)
         self.parameters: dict[bytes, bytes] = {}
-        """What the server has reported, as of the end of the InitQuery."""
-        self.statements: dict[bytes, Statement] = {}
-        """Those that clients have prepared on it, by name."""
+        """What the server has reported outside transactions. A change replaces the dictionary."""
+        self.statements = ServerStatements()
+        self.reports_state = False
         self.has_standard_strings = True
         self.has_sequences = self.has_foreign_sequences = False
         """Whether it may hold values for `lastval`, and whether those are another client's."""
@@ -49,13 +51,13 @@ class PostgresServer(Server):
     async def log_in(self, password: str) -> None:
         """Authenticate, and run the InitQuery."""
         key = self.key
-        given = [(b"user", key.user), (b"database", key.database), *key.options]
+        given = [(b"user", key.user), (b"database", key.database), *key.options, wire.REPORTS_ON]
         if self.destination.reader_only:  # last, so that it overrides the client's
             given.append((b"boreal.reader_only", b"on"))
         body = b"".join(b"%b\0%b\0" % each for each in given) + b"\0"
         self.write(wire.startup_packet(wire.PROTOCOL_3, body))
         await self._authenticate(password)
-        await self._until_ready(self.parameters)
+        await self._until_ready()
         most, in_recovery, self.instance, of_role = (await self.run(_ABOUT)).split(b" ", 3)
         self.defaults = hashlib.sha256(
             b"%b%r" % (of_role, sorted(self.parameters.items()))
@@ -63,10 +65,9 @@ class PostgresServer(Server):
         self.max_connections, self.is_read_only = int(most), in_recovery == b"t"
         if query := self.destination.init_query:
             try:
-                await self.run(query, self.parameters)
+                await self.run(query)
             except Rejection as error:
                 raise Rejection(error.error, f"The InitQuery failed: {error.message}") from error
-        self.has_standard_strings = self.parameters.get(b"standard_conforming_strings") != b"off"
 
     async def _authenticate(self, password: str) -> None:
         scram = passwords.ScramClient(password, secrets.token_hex(12).encode())
@@ -97,13 +98,13 @@ class PostgresServer(Server):
             return password.encode() + b"\0"
         raise malformed(f"the database asks for authentication method {step}")
 
-    async def run(self, sql: bytes, parameters: dict[bytes, bytes] | None = None) -> bytes:
+    async def run(self, sql: bytes) -> bytes:
         """Run statements outside a transaction. Returns the last row, if that has one column."""
-        self.statements.pop(b"", None)
+        self.statements.by_name.pop(b"", None)
         self.write(wire.message(wire.QUERY, sql + b"\0"))
-        return await self._until_ready({} if parameters is None else parameters)
+        return await self._until_ready()
 
-    async def _until_ready(self, parameters: dict[bytes, bytes]) -> bytes:
+    async def _until_ready(self) -> bytes:
         value = b""
         while True:
             kind, body = await wire.read_message(self.read, _MAX_MESSAGE_BYTES)
@@ -118,11 +119,24 @@ class PostgresServer(Server):
                 raise Rejection(NO_CONNECTION, "it leaves a transaction open")
             if kind == wire.PARAMETER_STATUS:
                 name, setting, _ = body.split(b"\0")
-                parameters[name] = setting
+                is_of_client = name == wire.APPLICATION_NAME and self.last_session
+                if not (self.take_report(name, setting) or is_of_client):
+                    self.parameters = {**self.parameters, name: setting}
             elif kind == wire.BACKEND_KEY:
                 self._cancel_key = body
             elif kind == wire.DATA_ROW:
                 value = body[6:]
+
+    def take_report(self, name: bytes, value: bytes) -> bool:
+        """Note a ParameterStatus. Returns whether it is meant for the proxy only."""
+        if name == wire.SEQUENCES:
+            self.has_sequences = self.reports_state  # the login's only announces the reports
+            self.reports_state = True
+        elif name == wire.PARSE_SETTINGS:
+            self.statements.note_settings(value)
+        elif name == b"standard_conforming_strings":
+            self.has_standard_strings = value == b"on"
+        return name in {wire.PIN, wire.SEQUENCES, wire.PARSE_SETTINGS}
 
     async def apply(self, settings: Settings) -> None:
         """See `Server`. The only setting is `application_name`."""
@@ -146,7 +160,7 @@ def application_name(name: bytes) -> Settings:
     """The settings of a client with that name, which need not have its own connections."""
     printable = b"".join(bytes([x]) if 32 <= x < 127 else b"\\x%02x" % x for x in name)[:63]
     literal = printable.replace(b"\\", b"\\\\").replace(b"'", b"''")
-    return ((frozenset({b"application_name"}), b"set application_name = E'%b'" % literal),)
+    return ((frozenset({b"application_name"}), _SET_NAME % (literal, literal)),)
 
 
 async def connect(key: Key, destination: Destination, password: str) -> PostgresServer:

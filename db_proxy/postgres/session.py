@@ -11,7 +11,7 @@ from db_proxy.errors import Rejection, malformed
 from db_proxy.postgres import pinning, wire
 from db_proxy.postgres.pipeline import MAX_STATEMENTS, Pipeline
 from db_proxy.postgres.server import PostgresServer
-from db_proxy.session import MAX_STATEMENT_BYTES, TOO_LONG, Session
+from db_proxy.session import MAX_STATEMENT_BYTES, TOO_LONG, UNREPORTED, Session
 
 _LARGE_BYTES: Final = (1 << 30) - 2
 _NAMES_BYTES: Final = 2048
@@ -29,6 +29,7 @@ _WITH_SQL: Final = frozenset((wire.QUERY, wire.PARSE))
 _NEED_NO_CONNECTION: Final = frozenset(
     (wire.SYNC, wire.FLUSH, wire.COPY_DATA, wire.COPY_DONE, wire.COPY_FAIL)
 )
+_ABOUT_SESSION: Final = frozenset((wire.PARAMETER_STATUS, wire.ERROR))
 _MAX_WATCHED_BYTES: Final = 512 * 1024
 """Only an error can be longer. It is then passed on unread."""
 _UNCOUNTED: Final = "The client ran COPY FROM in the extended query protocol"
@@ -38,7 +39,15 @@ _READY: Final = wire.message(wire.READY, wire.IDLE)
 class PostgresSession(Session[PostgresServer]):
     """A message is sent if the session has a connection when it begins, and else dropped."""
 
-    def __init__(self, endpoint: Endpoint, session_id: int, client: Connection, key: Key) -> None:
+    def __init__(
+        self,
+        endpoint: Endpoint,
+        session_id: int,
+        client: Connection,
+        key: Key,
+        parameters: dict[bytes, bytes],
+    ) -> None:
+        """`parameters` are those of the connection with which the client was greeted."""
         super().__init__(endpoint, session_id, client, key)
         self.secret = secrets.token_bytes(4)
         """A cancel request must have it."""
@@ -50,13 +59,17 @@ class PostgresSession(Session[PostgresServer]):
         """Of a message that is incomplete, and not passed on yet."""
         self._rejects_until = 0
         """After an error of the proxy's own: the type of the request's last message."""
-        self._may_use_sequences = False
-        """Whether the client has ever sent a statement that may take a value from one."""
+        self._parameters = parameters
+        self._changed_parameters: dict[bytes, bytes] = {}
+        """What the client was told before this transaction, and during it."""
+        self._has_sent_fatal = False
 
     def _attached(self, server: PostgresServer) -> None:
         self._pipeline.on_server = server.statements
-        server.has_foreign_sequences |= server.has_sequences and not self._continues
-        if len(server.statements) > MAX_STATEMENTS:
+        if not self._continues:
+            server.has_foreign_sequences |= server.has_sequences
+            server.statements.change_client()
+        if len(server.statements.by_name) > MAX_STATEMENTS:
             server.is_reusable = False
 
     def _is_between_transactions(self) -> bool:
@@ -70,7 +83,7 @@ class PostgresSession(Session[PostgresServer]):
         return self._awaits_database() and not self._pipeline.has_lost_count
 
     def _send_fatal(self, rejection: Rejection) -> None:
-        if not self._response_rest:
+        if not (self._response_rest or self._has_sent_fatal):
             self._client.write(wire.error_message(rejection, "FATAL"))
 
     def _reject_request(self, rejection: Rejection) -> None:
@@ -133,6 +146,10 @@ class PostgresSession(Session[PostgresServer]):
             return True
         if (server := self._borrow()) is None:
             return False
+        if not server.reports_state:
+            self._pin(UNREPORTED)
+        if server.parameters is not self._parameters:
+            self._tell_parameters(server.parameters)
         if server.has_foreign_sequences:  # or `lastval` would return another client's value
             server.has_foreign_sequences = server.has_sequences = False
             self._output.append(self._pipeline.discard_sequences())
@@ -140,8 +157,15 @@ class PostgresSession(Session[PostgresServer]):
             is_taken = self._take_sql(server, kind, message, is_long=is_long)
         elif is_taken := self._announce(kind, message):
             self._output.append(message)
-        server.has_sequences |= self._may_use_sequences
         return is_taken
+
+    def _tell_parameters(self, parameters: dict[bytes, bytes]) -> None:
+        """The server reports a changed default only once on each connection, to any client."""
+        if parameters != self._parameters:
+            for changed in parameters.items() - self._parameters.items():
+                if changed[0] != wire.APPLICATION_NAME:
+                    self._client.write(wire.message(wire.PARAMETER_STATUS, b"%b\0%b\0" % changed))
+        self._parameters = parameters
 
     def _take_sql(
         self, server: PostgresServer, kind: int, message: bytes, *, is_long: bool
@@ -154,7 +178,6 @@ class PostgresSession(Session[PostgresServer]):
             effect = pinning.Effect(pin=TOO_LONG, names=pipeline.foreign_names())
         else:
             effect = pinning.effect_of(sql, standard_strings=server.has_standard_strings)
-        self._may_use_sequences |= effect is not pinning.NONE or b"(" in sql
         if name and pipeline.must_wait(name):
             return False
         if effect.pin and not self._take_effect(effect, sql):
@@ -165,15 +188,18 @@ class PostgresSession(Session[PostgresServer]):
             return True
         if name and not self.is_pinned and pipeline.is_full:
             self._pin("The client has too many prepared statements")
+        if name and pinning.may_fix_time(sql, standard_strings=server.has_standard_strings):
+            self._pin("The client prepared a statement with a literal such as 'now'", sql)
         before, after = pipeline.parse(name, message)
         self._output += (before, message, after)
         return True
 
     def _take_effect(self, effect: pinning.Effect, sql: bytes) -> bool:
-        if any(map(self._pipeline.must_wait, effect.names)):
+        names = effect.names + (self._pipeline.all_names() if effect.lists_all else ())
+        if any(map(self._pipeline.must_wait, names)):
             return False
         self._pin(effect.pin, sql)
-        self._output.append(self._pipeline.mention(effect.names))
+        self._output.append(self._pipeline.mention(names))
         if effect.deallocates_all:
             self._pipeline.deallocate_all()
         return True
@@ -226,7 +252,8 @@ class PostgresSession(Session[PostgresServer]):
             if kind in pipeline.watched:
                 if end > size and length <= _MAX_WATCHED_BYTES:
                     break
-                replacement = pipeline.respond(kind, data[at + 5 : end])
+                respond = self._respond if kind in _ABOUT_SESSION else pipeline.respond
+                replacement = respond(kind, data[at + 5 : end])
                 if replacement is not None and end <= size:
                     pieces += [data[start:at], replacement]
                     start = end
@@ -239,6 +266,24 @@ class PostgresSession(Session[PostgresServer]):
         self._client.write(b"".join([*pieces, data[start:at]]) if pieces else data[:at])
         if pipeline.has_lost_count:
             self._pin(_UNCOUNTED)
+        if self._changed_parameters and self._server and self._may_release():
+            self._parameters = self._server.parameters = self._parameters | self._changed_parameters
+            self._changed_parameters = {}
+
+    def _respond(self, kind: int, body: bytes) -> bytes | None:
+        """`Pipeline.respond`, for an error or a ParameterStatus."""
+        if kind == wire.ERROR:
+            replacement = self._pipeline.respond(kind, body)
+            self._has_sent_fatal = wire.is_fatal(body)
+            return None if self._has_sent_fatal else replacement
+        name, _, value = body[:-1].partition(b"\0")
+        if name == wire.PIN:
+            self._pin(value.decode())
+        if self._server and self._server.take_report(name, value):
+            return b""
+        if name != wire.APPLICATION_NAME:
+            self._changed_parameters[name] = value
+        return None
 
 
 def _name(data: bytes) -> tuple[bytes, bytes]:

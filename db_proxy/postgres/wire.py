@@ -29,6 +29,11 @@ OK, CLEARTEXT, MD5, SASL, SASL_CONTINUE, SASL_FINAL = 0, 3, 5, 10, 11, 12
 IDLE: Final = b"I"
 """READY's status outside a transaction."""
 
+REPORTS_ON: Final = (b"boreal.proxied", b"on")
+"""With this startup parameter, the extension's session_report.c reports the next three."""
+PIN, SEQUENCES, PARSE_SETTINGS = b"boreal.pin", b"boreal.sequences", b"boreal.parse_settings"
+APPLICATION_NAME: Final = b"application_name"
+
 
 def message(kind: int, body: bytes = b"") -> bytes:
     """One message."""
@@ -52,6 +57,11 @@ def error_message(rejection: Rejection, severity: str, routine: str = "rds_proxy
         *(f"M{rejection.message}".replace("\0", ""), f"R{routine}", "", ""),
     )
     return message(ERROR, "\0".join(fields).encode())
+
+
+def is_fatal(body: bytes) -> bool:
+    """Whether the server ends the session after this ErrorResponse."""
+    return b"\0VFATAL\0" in body or b"\0VPANIC\0" in body
 
 
 def parse_error(body: bytes) -> Rejection:

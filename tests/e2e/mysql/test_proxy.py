@@ -123,8 +123,7 @@ def test_procedures_and_batches_give_their_own_results(cluster, proxy, one_conne
         rows(client, "call inserts()")
         assert one(client, "select last_insert_id()") == 41
         rows(other, "do 1")
-        with pytest.raises(pymysql.Error, match="has served another client"):
-            rows(client, "insert into items (label) values (last_insert_id())")
+        assert one(client, "select last_insert_id()") == 41
         with connect(proxy) as changing:
             rows(changing, "call no_autocommit()")
         assert one(other, "select @@autocommit") == 1

@@ -11,12 +11,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from boreal.engines.mysql import lexer
 from db_proxy.errors import Rejection
 from db_proxy.mysql import login as mysql_login
 from db_proxy.mysql import pinning as mysql
 from db_proxy.mysql import wire as mysql_wire
 from db_proxy.postgres import passwords
 from db_proxy.postgres import pinning as postgres
+from tests.support.sql_examples import MYSQL_EXAMPLES, POSTGRES_EXAMPLES
 
 _PIECES = [
     *(
@@ -90,7 +92,7 @@ def test_postgresqls_statements_name_prepared_ones():
     "sql",
     [
         *("set @a = 1", "select@a:=1", "select 1 into @a", "SET foreign_key_checks = 0"),
-        *("set sql_mode = concat(@@sql_mode, ',x')", "set names utf8; select 1", "set role r"),
+        *("set sql_mode = concat(@@sql_mode, f())", "set names utf8; select 1", "set role r"),
         *("set transaction read only", "set @@transaction_read_only = 1", "lock tables t read"),
         *("select get_lock('a', 1)", "create temporary table t (n int)", "/*!40101 select 1 */"),
         *("prepare s from 'select 1'", "select 1; use d", "drop schema d", "xa start 'x'"),
@@ -117,9 +119,25 @@ def test_mysql_is_not_pinned_by(sql, variables):
     assert (effect.pin, {each.decode() for each in effect.variables}) == ("", variables)
 
 
-def test_the_pinning_filter_exempts_variables_only():
-    assert not mysql.effect_of(b"set @a = now()", any_variable=True).pin
-    assert mysql.effect_of(b"set role r", any_variable=True).pin
+def test_the_pinning_filter_exempts_constant_values_only():
+    for sql in (b"set @a = 1, foreign_key_checks = off", b"insert into t values (@a)"):
+        assert not mysql.effect_of(sql, any_variable=True).pin
+    for sql in (
+        *(b"set role r", b"set @a = now()", b"set @a = current_timestamp", b"set insert_id = 5"),
+        *(b"select @a := 1", b"select 1 into @a", b"call p(@a)", b"set @sql_mode = @@sql_mode"),
+    ):
+        assert mysql.effect_of(sql, any_variable=True).pin, sql
+
+
+@pytest.mark.parametrize("sql", POSTGRES_EXAMPLES)
+def test_a_set_is_found_after_postgresqls(sql):
+    assert postgres.effect_of(f"select {sql}; set a = 1".encode()).pin
+
+
+@pytest.mark.parametrize(("mode", "sql"), MYSQL_EXAMPLES)
+def test_a_variable_is_found_after_mysqls(mode, sql):
+    sql_mode = getattr(lexer, mode) if mode else 0
+    assert mysql.effect_of(f"select {sql}, @a := 1".encode(), sql_mode=sql_mode).pin
 
 
 @given(_TEXTS)

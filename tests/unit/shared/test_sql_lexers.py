@@ -5,6 +5,7 @@ Method: in each example, `x` stands for code and `y` for what is not. Seeded ran
 
 from __future__ import annotations
 
+import io
 import random
 
 import pytest
@@ -12,6 +13,8 @@ import pytest
 from boreal.engines.mysql import lexer as mysql
 from boreal.engines.postgres import lexer as postgres
 from boreal.engines.sql_spans import Kind
+from boreal_cli.imports.files.script import items
+from boreal_cli.imports.mysql.script import Script
 from compute_node.engines.mysql.disk_full import is_write
 from tests.support.sql_examples import MYSQL_EXAMPLES, POSTGRES_EXAMPLES
 
@@ -33,6 +36,21 @@ def test_postgresql_without_standard_strings():
 @pytest.mark.parametrize(("mode", "sql"), [*MYSQL_EXAMPLES, ("", "x 'y\\"), ("", "x /* y")])
 def test_mysql(mode, sql):
     assert_only_x_is_code(mysql.spans(sql, getattr(mysql, mode) if mode else 0))
+
+
+@pytest.mark.parametrize("sql", [each for each in POSTGRES_EXAMPLES if "\n'\\'" not in each])
+def test_an_import_splits_postgresqls_script(sql):
+    """Like psql, it knows no escapes in a string's continuation."""
+    statement = f"select {sql};".encode()
+    assert [each.text for each in items(io.BytesIO(statement * 2))] == [statement] * 2
+
+
+@pytest.mark.parametrize(("mode", "sql"), [x for x in MYSQL_EXAMPLES if x[0] != "ANSI_QUOTES"])
+def test_an_import_splits_mysqls_script(mode, sql):
+    statement = f"select {sql}".encode()
+    script = Script([statement + b";\n"] * 2)
+    script.backslash_escapes = not mode
+    assert [each.text for each in script if each.text] == [statement] * 2
 
 
 @pytest.mark.parametrize("spans", [postgres.spans, mysql.spans])

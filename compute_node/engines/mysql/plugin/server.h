@@ -254,18 +254,25 @@ bool is_in_transaction(Session *) __asm__("_Z25thd_is_transaction_activeP3THD");
 void *statement_malloc(Session *, size_t size) __asm__("_Z9thd_allocP3THDm");
 void set_query(Session *, Text) __asm__("_ZN3THD9set_queryE17MYSQL_LEX_CSTRING");
 
+typedef struct HashNode
+{
+	const struct HashNode *next;
+	const char *key; /* if that is a std::string */
+} HashNode;
+
 /* The members of libstdc++'s std::unordered_map. */
 typedef struct HashTable
 {
 	void *buckets;
 	size_t bucket_count;
-	void *first;
+	const HashNode *first;
 	size_t size;
 	float max_load_factor;
 	size_t next_resize;
 } HashTable;
 
 enum { SESSION_SCOPE = 1, OPTION_NOT_AUTOCOMMIT = 1 << 19 };
+int get_user_var_str(const char *name, char *value, size_t size, unsigned decimals, int *is_null);
 long long thd_test_options(Session *, long long options);
 bool has_transaction_status(Session *) __asm__("_Z36thd_in_active_multi_stmt_transactionPK3THD");
 const void *

@@ -11,10 +11,11 @@
 #include <malloc.h>
 #include <string.h>
 
-#define REQUEST "do 'boreal.proxied'"
+#define REQUEST "do @boreal_proxied := null"
 
 enum { MAX_HASH_TABLES = 16, INITIAL_BUCKETS = 11 };
 enum { SESSION_HASH_TABLES = 3 }; /* at least */
+enum { MAX_VARIABLES = 256, MAX_VALUE_BYTES = 1024, ALL_DECIMALS = 31 };
 
 typedef struct __attribute__((packed)) Report
 {
@@ -29,6 +30,9 @@ static __thread struct
 	bool has_savepoint, has_changed_state;
 	const HashTable *tables[MAX_HASH_TABLES];
 	size_t sizes[MAX_HASH_TABLES], table_count;
+	const HashTable *variables; /* NULL until REQUEST has ended */
+	uint64_t variables_hash;
+	bool has_large_variables;
 } proxied;
 
 static void *last_insert_id;
@@ -63,19 +67,62 @@ start_reports(Session *session)
 
 		if (table->bucket_count == INITIAL_BUCKETS && table->next_resize == INITIAL_BUCKETS &&
 			table->max_load_factor == 1.0f && proxied.table_count < MAX_HASH_TABLES)
+		{
+			proxied.sizes[proxied.table_count] = table->size;
 			proxied.tables[proxied.table_count++] = table;
+		}
 	}
 	if (proxied.table_count >= SESSION_HASH_TABLES)
 		proxied.session = session;
 }
 
-static bool
-names_user_variable(Lexer lexer)
+/* The table that REQUEST changes is that of the user variables. */
+static void
+compare_table_sizes(void)
 {
-	for (Token token; (token = next_token(&lexer)).kind != TOKEN_END;)
-		if (is_symbol(token, '@') && !accept_symbol(&lexer, '@'))
-			return true;
-	return false;
+	for (size_t i = 0; i < proxied.table_count; i++)
+	{
+		const HashTable *table = proxied.tables[i];
+
+		if (table == proxied.variables || table->size == proxied.sizes[i])
+			continue;
+		proxied.sizes[i] = table->size;
+		proxied.has_changed_state = true;
+		if (!proxied.variables)
+			proxied.variables = table;
+	}
+}
+
+/* FNV-1a, over the final zero byte too. */
+static uint64_t
+hash_text(const char *text, uint64_t hash)
+{
+	do
+		hash = (hash ^ (unsigned char) *text) * UINT64_C(0x100000001B3);
+	while (*text++);
+	return hash;
+}
+
+/* Reading a variable can create it, as NULL. What is too large to compare counts as changed. */
+static void
+compare_variables(void)
+{
+	uint64_t hash = 0;
+
+	proxied.has_large_variables |= proxied.variables->size > MAX_VARIABLES;
+	for (const HashNode *node = proxied.variables->first; node && !proxied.has_large_variables;
+		 node = node->next)
+	{
+		char value[MAX_VALUE_BYTES + 1] = "";
+		int is_null = 0;
+
+		get_user_var_str(node->key, value, MAX_VALUE_BYTES, ALL_DECIMALS, &is_null);
+		proxied.has_large_variables = value[MAX_VALUE_BYTES - 1] != 0;
+		if (!is_null)
+			hash += hash_text(value, hash_text(node->key, UINT64_C(0xCBF29CE484222325)));
+	}
+	proxied.has_changed_state |= proxied.has_large_variables || hash != proxied.variables_hash;
+	proxied.variables_hash = hash;
 }
 
 void
@@ -83,7 +130,7 @@ note_session_state(Session *session, const QueryEvent *event)
 {
 	if (session != proxied.session)
 	{
-		if (event->query.length == strlen(REQUEST) &&
+		if (event->kind == QUERY_START && event->query.length == strlen(REQUEST) &&
 			memcmp(event->query.start, REQUEST, strlen(REQUEST)) == 0)
 			start_reports(session);
 		return;
@@ -91,13 +138,14 @@ note_session_state(Session *session, const QueryEvent *event)
 
 	Lexer lexer = open_lexer(session, event->query);
 
-	if (is_command(event->command, "savepoint"))
+	if (!proxied.variables) /* a statement behind REQUEST could change another table */
+		stop_reports();
+	else if (is_command(event->command, "savepoint"))
 		proxied.has_savepoint = true;
 	else if (is_command(event->command, "commit rollback"))
 		proxied.has_savepoint = false;
 	else if (accept_keyword(&lexer, "set use lock flush xa") ||
-			 (accept_keyword(&lexer, "create") && accept_keyword(&lexer, "temporary")) ||
-			 (event->kind == NESTED_QUERY_START && names_user_variable(lexer)))
+			 (accept_keyword(&lexer, "create") && accept_keyword(&lexer, "temporary")))
 		proxied.has_changed_state = true;
 }
 
@@ -107,11 +155,13 @@ report_session_state(Session *session, const CommandEvent *event)
 	if (session != proxied.session || event->command == COM_QUIT ||
 		event->command == COM_STMT_SEND_LONG_DATA || event->command == COM_STMT_CLOSE)
 		return;
-	for (size_t i = 0; i < proxied.table_count; i++)
+	compare_table_sizes();
+	if (!proxied.variables)
 	{
-		proxied.has_changed_state |= proxied.sizes[i] != proxied.tables[i]->size;
-		proxied.sizes[i] = proxied.tables[i]->size;
+		stop_reports();
+		return;
 	}
+	compare_variables();
 	/* Without autocommit, MySQL counts a transaction only from its first use of a table. */
 	proxied.has_savepoint &= thd_test_options(session, OPTION_NOT_AUTOCOMMIT) != 0;
 

@@ -25,6 +25,7 @@
 #include "utils/lsyscache.h"
 
 #define PROXIED "boreal.proxied"
+#define LOGIN_NAME "boreal.login_application_name"
 
 static bool is_proxied;
 
@@ -143,11 +144,22 @@ put_message(char type, const char *body, size_t length)
 	return plain->putmessage(type, body, length);
 }
 
+/* RESET must return to the application_name of the client's login, and not of the proxy's. */
 static void
-note_utility(const Node *statement)
+adopt_login_name(VariableSetStmt *set)
+{
+	if (set->kind == VAR_SET_VALUE && strcmp(set->name, LOGIN_NAME) == 0)
+		SetConfigOption("application_name", ExtractSetVariableArgs(set), PGC_USERSET, PGC_S_CLIENT);
+}
+
+static void
+note_utility(Node *statement)
 {
 	switch (nodeTag(statement))
 	{
+		case T_VariableSetStmt:
+			adopt_login_name((VariableSetStmt *) statement);
+			break;
 		case T_ListenStmt:
 		case T_LoadStmt:
 		case T_PrepareStmt:

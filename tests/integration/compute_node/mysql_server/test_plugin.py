@@ -28,6 +28,7 @@ from tests.integration.compute_node.test_replica_status import (
     two_regions,
 )
 from tests.support.prepared_mysql import run
+from tests.support.sql_examples import MYSQL_EXAMPLES
 
 TABLE = "information_schema.replica_host_status"
 NAMES = [("db-1",), ("db-2",)]
@@ -105,6 +106,12 @@ def test_a_user_without_privileges_gets_the_drivers_topology_in_any_time_zone(se
 )
 def test_the_table_is_found_however_it_is_written(master, statements):
     assert run(master, *statements) == NAMES
+
+
+def test_the_table_is_found_after_any_string_or_comment(master):
+    for mode, sql in MYSQL_EXAMPLES:
+        rows = run(master, f"set sql_mode = '{mode}'", f"select server_id, {sql} from {TABLE}")
+        assert [row[:1] for row in rows] == NAMES
 
 
 def test_it_has_auroras_columns(master):

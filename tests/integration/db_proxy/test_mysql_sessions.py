@@ -1,0 +1,147 @@
+"""Goal: no client of MySQL can tell that it shares its connection.
+
+Method: two clients take turns, through a proxy and directly, and must get the same results. The
+pool gives both the same connection whenever it is free.
+"""
+
+from __future__ import annotations
+
+import random
+
+import pymysql
+import pytest
+
+from boreal.names import HOST
+from tests.integration.db_proxy.threaded_proxy import threaded_proxy
+from tests.support.prepared_mysql import prepared_mysql, run
+from tests.support.waiting import TIMEOUT_S
+
+A, B = 0, 1
+SCHEMA = (
+    *("create database shop", "use shop", "create user shop identified by 'x'"),
+    "grant all on shop.* to shop",
+    "create table t (id int auto_increment primary key, n int unique, m int)",
+    "create trigger quiet before insert on t for each row set new.m = 1",
+    "create table audited (n int)",
+    "create trigger audit after insert on audited for each row select new.n into @a",
+    "create function takes_lock() returns int no sql return get_lock('l', 100)",
+    "create function counts() returns int no sql return @a := coalesce(@a, 0) + 1",
+    "create function last_id() returns int no sql return last_insert_id()",
+    "create procedure inserts() begin declare v int; set v = 1; insert t () values (); do 0; end",
+    "create procedure fails() begin set time_zone = '+09:00'; signal sqlstate '45000'; end",
+    "create procedure scratch() create temporary table s (n int)",
+    "create procedure prepares() prepare p from 'select 1'",
+    "create procedure executes() execute p",
+    "create procedure saves() savepoint s",
+)
+LAST_ID = "select last_insert_id()"
+
+
+@pytest.fixture(scope="module")
+def server():
+    with prepared_mysql() as server:
+        with server.connect() as master:
+            run(master, *SCHEMA)
+        yield server
+
+
+def result(client, sql):
+    try:
+        return run(client, sql)
+    except pymysql.DatabaseError as error:
+        assert client.open
+        return error.args
+
+
+@pytest.fixture
+def compare(server):
+    """Takes (client, SQL, ...). Returns the result of the last."""
+
+    def play(port, proxy, turns):
+        login = {"user": "shop", "password": "x", "database": "shop", "ssl_disabled": True}
+        login |= {"host": HOST, "port": port, "autocommit": True, "read_timeout": TIMEOUT_S}
+        with pymysql.connect(**login) as a, pymysql.connect(**login) as b:
+            run(a, "truncate t")
+            found = [(x, result((a, b)[who], x)) for who, *statements in turns for x in statements]
+            return found, proxy.pinned()
+
+    def compare(*turns, pinned, **options):
+        port = server.config.postgres_port
+        with threaded_proxy("mysql", port, "shop", "x", **options) as proxy:
+            direct, _ = play(port, proxy, turns)
+            assert play(proxy.port, proxy, turns) == (direct, pinned)
+        return direct[-1][1]
+
+    return compare
+
+
+@pytest.mark.parametrize(
+    ("change", "question"),
+    [
+        ("insert into audited values (5)", "select @a"),
+        ("select counts()", "select @a"),
+        ("select takes_lock()", "select release_lock('l')"),
+        ("call fails()", "select @@time_zone"),
+        ("call scratch()", "table s"),
+        ("call prepares()", "call executes()"),
+        ("set @a = 1 + 1", "select @a"),
+    ],
+)
+def test_state_that_cannot_be_restored_stays_with_its_client(compare, change, question):
+    compare((A, change), (B, question), (A, question), pinned=1, exclude_variable_sets=True)
+
+
+@pytest.mark.parametrize("change", ["insert into audited values (5)", "select counts()"])
+def test_a_stored_program_changes_a_variable_that_exists(compare, change):
+    turns = (A, "set @a = 1", change), (B, "select @a"), (A, "select @a")
+    compare(*turns, pinned=1, exclude_variable_sets=True)
+
+
+def test_an_upsert_that_updates_leaves_the_last_insert_id(compare):
+    inserts = ("insert t (id, n) values (7, 7), (99, 99)", "insert t () values ()")
+    upsert = "insert t (n) values (7) on duplicate key update m = 2"
+    assert compare((A, *inserts, upsert), (B, LAST_ID), (A, LAST_ID), pinned=0) == [(100,)]
+
+
+def test_the_last_insert_id_after_random_statements(compare):
+    chance = random.Random(1)
+    statements = (
+        *("insert t () values (), ()", "replace t (id) values (3)", "call inserts()"),
+        *("insert t (n) values (1) on duplicate key update m = m + 1", "set time_zone = '+01:00'"),
+        *("insert t (n) values (2), (2)", LAST_ID, "select last_id()", "select @@identity"),
+    )
+    compare(*((chance.choice((A, B)), chance.choice(statements)) for _ in range(150)), pinned=0)
+
+
+@pytest.mark.parametrize("savepoint", ["savepoint s", "call saves()"])
+def test_a_savepoint_begins_a_transaction(compare, savepoint):
+    last = compare(
+        (A, "set autocommit = 0", savepoint),
+        (B, "set autocommit = 0", "table t", "commit"),
+        (A, "insert t () values ()", "rollback to s", "commit", "select count(*) from t"),
+        pinned=0,
+    )
+    assert last == [(0,)]
+
+
+@pytest.mark.parametrize(
+    "login",
+    [
+        "set autocommit=1, sql_mode = concat(@@sql_mode,',STRICT_TRANS_TABLES')",
+        "set sql_mode=CONCAT(@@sql_mode,',STRICT_TRANS_TABLES'),NAMES utf8mb4",
+        "SET @@SESSION.sql_mode = CONCAT(REPLACE(@@sql_mode, 'ANSI_QUOTES', ''), ',TRADITIONAL')",
+    ],
+    ids=["MariaDB Connector/J 2", "MariaDB Connector/J 3", "nested"],
+)
+def test_a_drivers_edit_of_the_sql_mode_follows_it(compare, login):
+    mode, asked = "set sql_mode = 'ANSI_QUOTES,REAL_AS_FLOAT'", "select @@sql_mode"
+    compare((A, mode, login), (B, login, asked), (A, asked), pinned=0)
+
+
+def test_a_variable_keeps_the_character_set_of_its_assignment(compare):
+    sets = ("set names latin1", "set @a = 'é'", "set names utf8mb4")
+    compare((A, *sets), (B, "do 0"), (A, "select @a"), pinned=0, exclude_variable_sets=True)
+
+
+def test_the_row_count_of_a_failed_statement(compare):
+    assert compare((A, "begin", "nonsense", "select row_count()"), pinned=1) == [(-1,)]
