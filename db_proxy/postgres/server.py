@@ -30,6 +30,9 @@ _ABOUT: Final = b"""
 """The role's OID tells it from a dropped one of the same name."""
 _TRANSIENT: Final = ("08", "53", "57P", "55000")
 """SQLSTATEs of a server that starts, stops or is full."""
+_CUSTOM_NAMES: Final = frozenset({wire.CUSTOM_NAMES})
+_MAX_NAME_CHANGES: Final = 200
+"""Of one connection. Each leaves memory behind in the backend (custom_names.c)."""
 _SET_NAME: Final = b"set local boreal.login_application_name = E'%b'; set application_name = E'%b'"
 """By the first, the extension's session_report.c sets the value that RESET returns to."""
 
@@ -47,6 +50,7 @@ class PostgresServer(Server):
         self.has_sequences = self.has_foreign_sequences = False
         """Whether it may hold values for `lastval`, and whether those are another client's."""
         self._cancel_key = b""
+        self._name_changes = 0
 
     async def log_in(self, password: str) -> None:
         """Authenticate, and run the InitQuery."""
@@ -136,12 +140,16 @@ class PostgresServer(Server):
             self.statements.note_settings(value)
         elif name == b"standard_conforming_strings":
             self.has_standard_strings = value == b"on"
-        return name in {wire.PIN, wire.SEQUENCES, wire.PARSE_SETTINGS}
+        return name in {wire.PIN, wire.SEQUENCES, wire.PARSE_SETTINGS, wire.CUSTOM_NAMES}
 
     async def apply(self, settings: Settings) -> None:
-        """See `Server`. The only setting is `application_name`."""
+        """See `Server`. They are `application_name`, and the names of custom settings."""
         default = application_name(self.parameters.get(b"application_name", b""))
-        await self.run((settings or default)[0][1])
+        default = with_custom_names(default, b"")
+        present, wanted = dict(default + self.settings), dict(default + settings)
+        await self.run(b";".join(sql for what, sql in wanted.items() if sql != present[what]))
+        self._name_changes += present[_CUSTOM_NAMES] != wanted[_CUSTOM_NAMES]
+        self.is_reusable &= self._name_changes < _MAX_NAME_CHANGES
         self.settings = settings
 
     async def cancel(self, connect: Callable[[Key], Awaitable[Server]]) -> None:  # noqa: ARG002
@@ -161,6 +169,13 @@ def application_name(name: bytes) -> Settings:
     printable = b"".join(bytes([x]) if 32 <= x < 127 else b"\\x%02x" % x for x in name)[:63]
     literal = printable.replace(b"\\", b"\\\\").replace(b"'", b"''")
     return ((frozenset({b"application_name"}), _SET_NAME % (literal, literal)),)
+
+
+def with_custom_names(settings: Settings, report: bytes) -> Settings:
+    """The settings of a client after that report, which is hexadecimal."""
+    # Outside a block of statements, SET LOCAL would log a warning.
+    sql = b"set local %b = '%b'; select" % (wire.CUSTOM_NAMES, report)
+    return (*(each for each in settings if each[0] != _CUSTOM_NAMES), (_CUSTOM_NAMES, sql))
 
 
 async def connect(key: Key, destination: Destination, password: str) -> PostgresServer:

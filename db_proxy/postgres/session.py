@@ -10,7 +10,7 @@ from db_proxy.endpoint import Endpoint
 from db_proxy.errors import Rejection, malformed
 from db_proxy.postgres import pinning, wire
 from db_proxy.postgres.pipeline import MAX_STATEMENTS, Pipeline
-from db_proxy.postgres.server import PostgresServer
+from db_proxy.postgres.server import PostgresServer, with_custom_names
 from db_proxy.session import MAX_STATEMENT_BYTES, TOO_LONG, UNREPORTED, Session
 
 _LARGE_BYTES: Final = (1 << 30) - 2
@@ -279,6 +279,8 @@ class PostgresSession(Session[PostgresServer]):
         name, _, value = body[:-1].partition(b"\0")
         if name == wire.PIN:
             self._pin(value.decode())
+        elif name == wire.CUSTOM_NAMES and self._server:
+            self.settings = self._server.settings = with_custom_names(self.settings, value)
         if self._server and self._server.take_report(name, value):
             return b""
         if name != wire.APPLICATION_NAME:

@@ -30,8 +30,9 @@ IDLE: Final = b"I"
 """READY's status outside a transaction."""
 
 REPORTS_ON: Final = (b"boreal.proxied", b"on")
-"""With this startup parameter, the extension's session_report.c reports the next three."""
+"""With this startup parameter, the extension's session_report.c reports the next four."""
 PIN, SEQUENCES, PARSE_SETTINGS = b"boreal.pin", b"boreal.sequences", b"boreal.parse_settings"
+CUSTOM_NAMES: Final = b"boreal.custom_names"
 APPLICATION_NAME: Final = b"application_name"
 
 

@@ -26,7 +26,8 @@ SCHEMA = """
     create table ids (n int generated always as identity);
     create sequence numbers; create view next_number as select nextval('numbers') > 0;
     create function run(text) returns void language plpgsql as 'begin execute $1; end';
-    create function in_tokyo() returns int set timezone = 'Asia/Tokyo' return 1"""
+    create function in_tokyo() returns int set timezone = 'Asia/Tokyo' return 1;
+    reset role; create function as_tenant() returns int set my.tenant = 1 return 1"""
 SOLD = raw.parse(b"s", b"select count(*) from sales where sold >= '2026-03-02'") + raw.SYNC
 RUN = raw.bind(b"s") + raw.EXECUTE + raw.SYNC
 IN_TOKYO = "begin; set local time zone 'Asia/Tokyo'"
@@ -104,6 +105,19 @@ def test_state_that_ends_with_its_transaction_does_not_pin(compare):
         (B, "show work_mem", "begin; set local debug_parallel_query = 1; table sales; end"),
         pinned=0,
     )
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        "begin; set local my.tenant = 1; rollback",
+        "do $$ begin perform set_config('my.tenant', '1', true); end $$",
+        "select as_tenant()",
+    ],
+)
+def test_a_custom_setting_is_null_only_for_who_never_set_it(compare, use):
+    asked = "set local debug_parallel_query = 1; select current_setting('my.tenant', true)"
+    compare((A, use), (B, asked), (A, asked), (B, "show my.tenant", use, asked), pinned=0)
 
 
 @pytest.mark.parametrize("use", ["table next_number", "insert into ids default values"])

@@ -15,6 +15,7 @@
  *	client_notice.c		tells a reader's agent of logins
  *	session_report.c	tells RDS Proxy what a transaction has left in its session
  *	parse_settings.c	the settings under which RDS Proxy prepares a statement again
+ *	custom_names.c		the names of custom settings follow a client of RDS Proxy
  *	rds_settings.c		rds.force_ssl and rds.logical_replication
  *	global_rpo.c		rds.global_db_rpo
  *	disk_full.c			refuses writes while the storage nodes' disks are full

@@ -10,6 +10,7 @@
 
 #define RDS_IAM "rds_iam"
 #define RDS_REPLICATION "rds_replication"
+#define CUSTOM_NAMES "boreal.custom_names"
 
 typedef struct SavedUser
 {
@@ -96,3 +97,5 @@ extern bool is_comparison_lock(const Node *statement);
 /* Only in a session of RDS Proxy. Call the second before each message that the proxy is sent. */
 extern void report_to_proxy(const char *name, const char *value);
 extern void track_parse_settings(char response);
+extern bool report_custom_names(void); /* false if they are too many */
+extern void replace_custom_names(const char *report);

@@ -7,7 +7,7 @@
  *	boreal.pin			the reason why no other client may use the session
  *	boreal.sequences	lastval() may have changed
  *
- * parse_settings.c adds a third. Other sessions run none of this.
+ * parse_settings.c and custom_names.c add one each. Other sessions run none of this.
  */
 #include "extension.h"
 
@@ -31,12 +31,13 @@ static bool is_proxied;
 
 /* Since the last report. */
 static const char *pin_reason;
-static bool may_have_used_sequence;
+static bool may_have_used_sequence, may_have_new_name;
 
 static const PQcommMethods *plain;
 static ProcessUtility_hook_type next_utility;
 static ExecutorStart_hook_type next_start;
 static object_access_hook_type next_access;
+static fmgr_hook_type next_call;
 
 void
 report_to_proxy(const char *name, const char *value)
@@ -127,12 +128,14 @@ report_state(void)
 		pin_reason = "A statement changed a setting";
 	if (holds_locks())
 		pin_reason = "A statement took an advisory lock";
+	if (may_have_new_name && !report_custom_names())
+		pin_reason = "The client has used too many custom settings";
 	if (pin_reason)
 		report_to_proxy("boreal.pin", pin_reason);
 	if (may_have_used_sequence)
 		report_to_proxy("boreal.sequences", "");
 	pin_reason = NULL;
-	may_have_used_sequence = false;
+	may_have_used_sequence = may_have_new_name = false;
 }
 
 static int
@@ -144,12 +147,16 @@ put_message(char type, const char *body, size_t length)
 	return plain->putmessage(type, body, length);
 }
 
-/* RESET must return to the application_name of the client's login, and not of the proxy's. */
+/* LOGIN_NAME is the application_name of the client's login, to which RESET must return. */
 static void
-adopt_login_name(VariableSetStmt *set)
+note_set(VariableSetStmt *set)
 {
 	if (set->kind == VAR_SET_VALUE && strcmp(set->name, LOGIN_NAME) == 0)
 		SetConfigOption("application_name", ExtractSetVariableArgs(set), PGC_USERSET, PGC_S_CLIENT);
+	else if (set->kind == VAR_SET_VALUE && strcmp(set->name, CUSTOM_NAMES) == 0)
+		replace_custom_names(ExtractSetVariableArgs(set));
+	else if (set->name && strchr(set->name, '.') && !find_option(set->name, false, true, ERROR))
+		may_have_new_name = true;
 }
 
 static void
@@ -158,7 +165,7 @@ note_utility(Node *statement)
 	switch (nodeTag(statement))
 	{
 		case T_VariableSetStmt:
-			adopt_login_name((VariableSetStmt *) statement);
+			note_set((VariableSetStmt *) statement);
 			break;
 		case T_ListenStmt:
 		case T_LoadStmt:
@@ -174,7 +181,11 @@ note_utility(Node *statement)
 		case T_AlterTableStmt:
 			may_have_used_sequence = true;
 			break;
-		default:
+		case T_DiscardStmt:
+		case T_TransactionStmt:
+			break;
+		default: /* such as ALTER ROLE SET */
+			may_have_new_name = true;
 			break;
 	}
 }
@@ -222,8 +233,19 @@ on_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *ar
 	if (object == F_NEXTVAL || object == F_SETVAL_REGCLASS_INT8 ||
 		object == F_SETVAL_REGCLASS_INT8_BOOL)
 		may_have_used_sequence = true;
+	else if (object == F_SET_CONFIG)
+		may_have_new_name = true;
 	else if (keeps_state(object))
 		pin_reason = "A statement called a function that keeps state in the session";
+}
+
+/* PostgreSQL calls this for every function with a SET clause. */
+static void
+on_call(FmgrHookEventType event, FmgrInfo *function, Datum *state)
+{
+	may_have_new_name = true;
+	if (next_call)
+		next_call(event, function, state);
 }
 
 static void
@@ -253,6 +275,8 @@ install_hooks(bool is_wanted, void *unused)
 	ExecutorStart_hook = on_start;
 	next_access = object_access_hook;
 	object_access_hook = on_access;
+	next_call = fmgr_hook;
+	fmgr_hook = on_call;
 	RegisterXactCallback(on_transaction, NULL);
 	may_have_used_sequence = true; /* by this first report the proxy knows that it gets them */
 }
