@@ -90,7 +90,7 @@ def compare(server, proxy):
             "select run('select pg_advisory_lock(1); table x')",
             "select pg_advisory_unlock(1)",
         ),
-        ("select setseed(0)", "select random() between 0.6012629 and 0.601263"),
+        ("select setseed(0)", "select random() = 0.8702553105818676"),
     ],
 )
 def test_state_that_no_keyword_shows_stays_with_its_client(compare, change, question):
