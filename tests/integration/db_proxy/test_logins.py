@@ -23,7 +23,7 @@ from boreal.local.ports import accepts, free_ports
 from boreal.names import HOST
 from boreal.rpc import delimited
 from boreal.rpc.generated.proxy_pb2 import ProxyConfig, ToProxy
-from tests.support.prepared_mysql import prepared_mysql, run
+from tests.support.prepared_mysql import run
 from tests.support.prepared_postgres import prepared_postgres
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -207,11 +207,10 @@ def test_a_read_only_endpoint_takes_no_write_after_a_promotion(postgres):
 
 
 @pytest.fixture(scope="module")
-def mysql(tmp_path_factory):
+def mysql(mysqld, tmp_path_factory):
     with (
-        prepared_mysql() as server,
-        server.admin() as admin,
-        proxy_for("mysql", server.config.postgres_port, tmp_path_factory.mktemp("tls")) as proxy,
+        mysqld.admin() as admin,
+        proxy_for("mysql", mysqld.config.postgres_port, tmp_path_factory.mktemp("tls")) as proxy,
     ):
         proxy.run = partial(run, admin)
         for user in USERS:

@@ -13,7 +13,7 @@ import pytest
 
 from boreal.names import HOST
 from tests.integration.db_proxy.threaded_proxy import threaded_proxy
-from tests.support.prepared_mysql import prepared_mysql, run
+from tests.support.prepared_mysql import run
 from tests.support.waiting import TIMEOUT_S
 
 A, B = 0, 1
@@ -28,7 +28,7 @@ SCHEMA = (
     "create function counts() returns int no sql return @a := coalesce(@a, 0) + 1",
     "create function last_id() returns int no sql return last_insert_id()",
     "create procedure inserts() begin declare v int; set v = 1; insert t () values (); do 0; end",
-    "create procedure fails() begin set time_zone = '+09:00'; signal sqlstate '45000'; end",
+    "create procedure fails() begin set time_zone = '+05:00'; signal sqlstate '45000'; end",
     "create procedure scratch() create temporary table s (n int)",
     "create procedure prepares() prepare p from 'select 1'",
     "create procedure executes() execute p",
@@ -38,11 +38,10 @@ LAST_ID = "select last_insert_id()"
 
 
 @pytest.fixture(scope="module")
-def server():
-    with prepared_mysql() as server:
-        with server.connect() as master:
-            run(master, *SCHEMA)
-        yield server
+def server(mysqld):
+    with mysqld.connect() as master:
+        run(master, *SCHEMA)
+    return mysqld
 
 
 def result(client, sql):

@@ -1,0 +1,13 @@
+"""One MySQL for all modules here, since it takes long to initialize."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.prepared_mysql import prepared_mysql
+
+
+@pytest.fixture(scope="package")
+def mysqld():
+    with prepared_mysql() as server:
+        yield server
