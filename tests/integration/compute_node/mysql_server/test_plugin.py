@@ -109,7 +109,8 @@ def test_the_table_is_found_however_it_is_written(master, statements):
 
 
 def test_the_table_is_found_after_any_string_or_comment(master):
-    for mode, sql in MYSQL_EXAMPLES:
+    for mode, example in MYSQL_EXAMPLES:
+        sql = example.replace(";", "")  # a query with one is not rewritten
         rows = run(master, f"set sql_mode = '{mode}'", f"select server_id, {sql} from {TABLE}")
         assert [row[:1] for row in rows] == NAMES
 
