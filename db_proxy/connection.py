@@ -168,6 +168,8 @@ class Server(Connection, ABC):
         """The identifier of its DB instance."""
         self.defaults = b""
         """A digest of the settings and privileges that it got at its login."""
+        self.login_settings: Settings = ()
+        """Gives another connection this one's defaults, if the protocol cannot report new ones."""
         self.is_read_only = False
         self.is_reusable = True
         self.last_session = 0

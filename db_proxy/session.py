@@ -58,6 +58,8 @@ class Session(ABC, Generic[_S]):
         self.id = session_id
         self.key = key
         self.settings: Settings = ()
+        self.login_settings: Settings = ()
+        """Those of the connection with which the client was greeted."""
         self.is_pinned = False
         self._client = client
         self._server: _S | None = None
@@ -235,6 +237,8 @@ class Session(ABC, Generic[_S]):
         server.on_data, server.on_lost = self._from_server, self._server_lost
         server.on_drained = self._advance
         self._attached(server)
+        if server.login_settings != self.login_settings != self.settings[:1]:
+            self.settings = self.login_settings + self.settings  # the defaults have changed
         if server.settings != self.settings:
             self._prepare(partial(server.apply, self.settings))
 

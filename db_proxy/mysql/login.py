@@ -52,7 +52,9 @@ class _Login:
                 await self._authenticate(client, login, request)
             server = cast("MysqlServer", await self._endpoint.example_server(key, client))
             self._send(client, wire.ok(server.initial_status))
-            MysqlSession(self._endpoint, self._id, client, key, server.initial_status).start()
+            session = MysqlSession(self._endpoint, self._id, client, key, server.initial_status)
+            session.login_settings = server.login_settings
+            session.start()
             self._client = None
         except Rejection as rejection:
             self._endpoint.note_failed_login(self._id, rejection)

@@ -34,6 +34,18 @@ _DEFAULTS: Final = b"""
         union all select crc32(concat(grantee, table_schema, privilege_type))
         from information_schema.schema_privileges) parts"""
 """A session keeps its roles, and its global and database privileges, after a REVOKE."""
+_KEPT_NUMBERS: Final = (
+    b"autocommit auto_increment_increment auto_increment_offset default_week_format "
+    b"div_precision_increment foreign_key_checks group_concat_max_len sql_safe_updates"
+).split()
+_KEPT_STRINGS: Final = (
+    b"block_encryption_mode lc_time_names sql_mode time_zone transaction_isolation".split()
+)
+"""Variables that change results. As directly, a client keeps them when their defaults change."""
+_KEPT: Final = b"select cast(concat_ws(', ', %b, %b) as binary)" % (
+    b", ".join(b"concat('%b = ', @@%b + 0)" % (name, name) for name in _KEPT_NUMBERS),
+    b", ".join(b"concat('%b = ', quote(@@%b))" % (name, name) for name in _KEPT_STRINGS),
+)
 _SET_COLLATION: Final = (
     b"set character_set_client = %d, character_set_results = %d, collation_connection = %d"
 )
@@ -84,6 +96,7 @@ class MysqlServer(Server):
         await self._request_reports()
         await self._initialize()
         self.initial_status = self._response.status & (wire.AUTOCOMMIT | wire.NO_BACKSLASH_ESCAPES)
+        self.login_settings = ((frozenset({b"defaults"}), b"set " + await self.run(_KEPT)),)
 
     def _answer(self, request: bytes, password: str) -> bytes:
         """The next step of the authentication. Only TLS or RSA carries the password itself."""
@@ -132,7 +145,7 @@ class MysqlServer(Server):
             await self.command(wire.SET_OPTION, b"\1\0")
 
     async def run(self, sql: bytes) -> bytes:
-        """Run a statement. Returns the last row, if that has one short column."""
+        """Run a statement. Returns the last row, if that has one column."""
         return await self.command(wire.QUERY, sql)
 
     async def command(self, command: int, data: bytes = b"") -> bytes:
@@ -145,7 +158,7 @@ class MysqlServer(Server):
             sequence, payload = await wire.read_packet(self.read, _MAX_PACKET_BYTES)
             response.take(len(payload), sequence, payload)
             if was_in_rows and response.phase is Phase.ROWS:
-                value = payload[1:]
+                value = payload[wire.read_integer(payload, 0)[1] :]
         error = wire.parse_error(payload) if response.has_failed else None
         if error and error.error.number in _TRANSIENT:
             self.close()
@@ -161,6 +174,7 @@ class MysqlServer(Server):
             await self.command(wire.RESET_CONNECTION)
             await self.run(_SET_COLLATION % ((self.key.collation,) * 3))
             await self._initialize()
+            await self.run(self.login_settings[0][1])  # the reset took the present defaults
             self.settings = ()
         for _, statement in settings[len(self.settings) :]:
             await self.run(statement)

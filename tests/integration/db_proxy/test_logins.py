@@ -228,7 +228,7 @@ def test_a_user_that_mysql_refuses_stops_logging_in(mysql):
     await_refusals(partial(to_mysql, mysql), mysql.run, MYSQL_BANS)
 
 
-def test_new_clients_get_mysqls_present_defaults(mysql):
+def test_only_new_clients_get_mysqls_present_defaults(mysql):
     def seen(what):
         with to_mysql(mysql) as client:
             return run(client, f"select {what}")[0][0]
@@ -239,8 +239,15 @@ def test_new_clients_get_mysqls_present_defaults(mysql):
     until(lambda: seen("1") and logins() != before, "the next check of the login")
     assert seen("connection_id()") == first
 
-    mysql.run("set global time_zone = '+09:00'")
-    until(lambda: seen("@@time_zone") == "+09:00", "the new time zone")
+    both = "concat(@@time_zone, ' ', @@autocommit)"
+    with to_mysql(mysql) as earlier:
+        former = run(earlier, f"select {both}")
+        mysql.run("set global time_zone = '+09:00', global autocommit = 0")
+        until(lambda: seen(both) == "+09:00 0", "the new defaults")
+        assert run(earlier, f"select {both}") == former
+        assert seen(both) == "+09:00 0"
+        assert seen("connection_id()") == seen("connection_id()")
+    mysql.run("set global autocommit = 1")
 
 
 def test_a_connection_is_open_before_a_clients_first_statement(mysql):
