@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from boreal.engines import POSTGRES
+from boreal.engines import MYSQL, POSTGRES
 from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenState, ClusterSpec, InstanceSpec
 
 PROVISIONING: Final = frozenset(
@@ -16,8 +16,7 @@ UNDELETABLE: Final = SWITCHING_OVER - {BlueGreen.PREPARING}
 """Until blue is drained, deleting the deployment cancels its switchover."""
 DEFAULT_TIMEOUT_S: Final = 300
 """For a switchover."""
-_READ_ONLY: Final = {POSTGRES: {"default_transaction_read_only": "on"}}
-"""MySQL's green is read-only while it has its channel."""
+_READ_ONLY: Final = {POSTGRES: {"default_transaction_read_only": "on"}, MYSQL: {"read_only": "1"}}
 
 
 def read_only_settings(spec: ClusterSpec) -> Mapping[str, str]:

@@ -7,6 +7,7 @@ character sets, which the binlog carries.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from itertools import chain, pairwise
 from typing import Final, NamedTuple
@@ -59,6 +60,8 @@ _FUNCTIONS: Final = _words("""
 _GENERATED: Final = frozenset({("AS", "("), ("(", "("), (",", "(")})
 """How the expression of a generated column or an index starts, and some other expressions."""
 _INVISIBLE_KEY: Final = "my_row_id"
+_LOST_LABEL: Final = re.compile(r"""\n  \S.*? (?:enum|set)\((?:'[^'?]*',?)*'[^'?]*\?""")
+"""Where the server logs its own text for CREATE TABLE, a label has `?` for a 4-byte character."""
 
 
 class Hazard(NamedTuple):
@@ -96,12 +99,27 @@ def hazards_of(sql: str, schema: str, sql_mode: int) -> list[Hazard]:
         return []
     tokens = list(tokenize(sql, sql_mode))
     hazards = list(_default_week_format(Parser(tokens)))
+    if (verb, kind) == ("CREATE", "TABLE") and _LOST_LABEL.search(sql):
+        hazards.append(Hazard("may have lost characters of an ENUM or SET in the binlog"))
     try:
         if kind == "TABLE":
             hazards += _alter_table(parser) if verb == "ALTER" else _create_table(tokens)
     except ValueError:
         return [_UNKNOWN]
     return hazards
+
+
+def subject_of(sql: str, schema: str, sql_mode: int) -> TableName | None:
+    """The first table or view that DDL names, for a message."""
+    parser = Parser(tokenize(sql, sql_mode), schema)
+    while keyword := parser.take():
+        if keyword in {"TABLE", "TRUNCATE", "VIEW", "ON"} and parser.keyword != "TABLE":
+            parser.accept("IF NOT EXISTS")
+            try:
+                return parser.table()
+            except ValueError:
+                break
+    return None
 
 
 def _default_week_format(parser: Parser) -> Iterator[Hazard]:

@@ -94,6 +94,7 @@ _CONNECTIONS = (
     _number("net_read_timeout", 30, 1, _YEAR_S, "Seconds to wait for more of a request."),
     _number("net_write_timeout", 60, 1, _YEAR_S, "Seconds to wait for a client to read."),
     _flag("require_secure_transport", 0, "Refuses connections without TLS."),
+    _flag("read_only", 0, "Refuses all users' writes, and runs no scheduled events."),
     _flag("local_infile", 1, "Allows LOAD DATA LOCAL."),
     _flag("activate_all_roles_on_login", 0, "Activates all of an account's roles at login."),
     _text("init_connect", "", "", "SQL run at the login of accounts without CONNECTION_ADMIN."),

@@ -375,6 +375,7 @@ class MysqlInstance(Instance):
         writer = self._writer = Writer(self.context, plan, durable)
         spawn(writer.shipper.run(), "shipper")
         async with self.context.running(writer.start, writer.redo, writer.receiving) as server:
+            spawn(self._import.guard(server.mysqld, self.context.binaries.account), "replay gate")
             password = self.context.config.master_password
             await master_password.adopt(server.mysqld, self._orders.cluster, password)
             await writer.publisher.admit_readers(server.mysqld)

@@ -18,7 +18,7 @@ from typing import Final, NoReturn
 
 from prometheus_client import Metric
 
-from boreal.errors import BorealError, Internal, ProcessFailed
+from boreal.errors import BorealError, Internal, Moved, ProcessFailed
 from boreal.observability import logs
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import compute_pb2
@@ -275,7 +275,7 @@ class Reader:
             listener.listen()
             drivers.listen()
             async with task_group() as tasks:
-                tasks.spawn(replay_gate.serve(listener, probing), "replay gate")
+                tasks.spawn(replay_gate.serve(listener, probing, _start_over), "replay gate")
                 gate = topology_gate.serve(
                     drivers, lambda: context.view, context.write_replica_status
                 )
@@ -332,3 +332,7 @@ class Reader:
         if current and health.connecting and not self._warned:
             _log.warning("the server cannot connect to its source", reason=health.connecting)
         self._warned = health.connecting if current else ""
+
+
+def _start_over(reason: str) -> NoReturn:
+    raise Moved(f"a statement {reason}, so this reader starts over from the volume")

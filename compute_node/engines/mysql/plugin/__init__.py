@@ -46,7 +46,7 @@ def budget_file(config: ComputeConfig) -> Path:
 
 
 def replay_socket(config: ComputeConfig) -> Path:
-    """The socket on which `replay.c` asks a reader's agent."""
+    """The socket on which `replay.c` asks the agent."""
     return config.run_dir / "replay"
 
 
@@ -80,6 +80,7 @@ def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
         "aurora_version": AURORA_VERSION,
         "aurora_server_id": config.identifier or config.name,
         "aurora_reader": "OFF" if writer else "ON",
+        "aurora_read_only": dict(config.settings).get("read_only", "0"),
         "aurora_status_file": str(status_file(config)),
         "aurora_global_status_file": str(global_status_file(config)),
         "aurora_login_socket": str(config.login_socket),

@@ -23,7 +23,7 @@ init_disk_full(void)
 	count_drop = (void (*)(void)) dlsym(RTLD_DEFAULT, "boreal_count_drop");
 }
 
-static bool
+bool
 is_among(const char *command, const char *const *prefixes)
 {
 	for (; command && *prefixes; prefixes++)

@@ -5,11 +5,13 @@
  *	functions.c			aurora_version(), the rows of Aurora's status tables, and malloc_trim()
  *	rewrite.c			edits a query before it is parsed
  *	guard.c				refuses what the volume cannot store, and what no privilege prevents
- *	replay.c			a reader replays only what is deterministic, under the writer's settings
+ *	replay.c			an applier replays only what its agent allows, under the source's settings
  *	table_cache.c		caches no table that was opened under a session's own settings
  *	agent.c				asks the agent
  *	faults.c			ALTER SYSTEM CRASH and ALTER SYSTEM SIMULATE
  *	disk_full.c			refuses writes while the storage nodes' disks are full
+ *	read_only.c			refuses the master user's writes under the setting read_only
+ *	purge.c				stops purge during in-place DDL, which could otherwise lose rows
  *	authentication.c	IAM tokens, and the agent's own login
  *	connections.c		reserves connections for Boreal
  *	session_report.c	tells RDS Proxy what a command has left in its session
@@ -51,6 +53,10 @@ static Variable *variables[] = {
 	OPTION(fault_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent injects faults"),
 	OPTION(agent_uid, VARIABLE_STRING | VARIABLE_HIDDEN, "The OS account of the agent"),
 	OPTION(budget_file, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent sets the CPU limit"),
+	&(Variable){.flags = VARIABLE_BOOL,
+				.name = "read_only",
+				.comment = "The cluster's setting read_only",
+				.value = &options.read_only},
 	&millicores,
 	NULL,
 };
@@ -99,7 +105,7 @@ init(void *plugin)
 	}
 	init_disk_full();
 	millicores.value = &budget->millicores;
-	return !(init_tokens() && init_replay() && show_role_as_innodb_read_only() &&
+	return !(init_tokens() && init_replay() && init_purge() && show_role_as_innodb_read_only() &&
 			 init_session_report() && register_functions());
 }
 
@@ -136,14 +142,16 @@ notify(Session *session, int event_class, const void *event)
 	{
 		if (((const QueryEvent *) event)->kind & QUERY_END)
 		{
+			release_purge(session);
 			end_statement(session);
 			return 0;
 		}
 		if (((const QueryEvent *) event)->kind == QUERY_START)
 			throttle(session);
 		note_session_state(session, event);
-		return refuse_statement(session, event) || refuse_on_full_disk(session, event) ||
-			   !prepare_replay(session, event);
+		return refuse_statement(session, event) || refuse_if_read_only(session, event) ||
+			   refuse_on_full_disk(session, event) || !prepare_replay(session, event) ||
+			   !hold_purge(session, event);
 	}
 	suspend_table_cache_for_hint(session, ((const ParseEvent *) event)->query);
 	rewrite_query(session, event);

@@ -15,7 +15,7 @@ typedef struct Options
 {
 	char *version, *server_id, *status_file, *global_status_file, *login_socket, *agent_uid;
 	char *replay_socket, *topology_socket, *fault_socket, *budget_file;
-	bool reader;
+	bool reader, read_only;
 } Options;
 
 /* The content of `budget_file`, which the agent maps too (server/resources.py). */
@@ -32,6 +32,10 @@ extern AuthenticationDescriptor agent_authentication, iam_authentication;
 
 void *innodb_variable(const char *name);		 /* NULL if there is none */
 bool is_command(int command, const char *names); /* of sql_statement_names, separated by spaces */
+bool is_among(const char *command, const char *const *prefixes);
+bool init_purge(void);
+bool hold_purge(Session *, const QueryEvent *); /* false if the statement must fail */
+void release_purge(Session *);
 bool init_replay(void);
 bool prepare_replay(Session *, const QueryEvent *); /* false if the statement must fail */
 bool prepare_change(Session *, const TableEvent *); /* likewise */
@@ -58,6 +62,7 @@ void note_session_state(Session *, const QueryEvent *);
 void report_session_state(Session *, const CommandEvent *);
 void init_disk_full(void);
 bool refuse_on_full_disk(Session *, const QueryEvent *);
+bool refuse_if_read_only(Session *, const QueryEvent *);
 bool refuse_statement(Session *, const QueryEvent *);
 
 #endif

@@ -1,8 +1,9 @@
 /*
- * Has a reader's applier run a statement under the writer's settings, or not at all.
+ * Has an applier run a statement under its source's settings, or not at all.
  *
- * The writer adds to the binlog the settings that MySQL leaves out. The reader adopts them, and
- * asks its agent whether the statement is deterministic (replication/replay_gate.py).
+ * The writer adds to the binlog the settings that MySQL leaves out. An applier adopts them, and
+ * asks its agent whether it may run the statement (replication/replay_gate.py). That of an import
+ * channel then logs the statement for its own readers, as any session of a writer does.
  */
 #include "plugin.h"
 
@@ -16,6 +17,7 @@
 #include "tokens.h"
 
 enum { AGENT_TIMEOUT_S = 60, LINE_BYTES = 200, NAME_BYTES = 192, MAX_TABLES = 32 };
+enum { MAX_DIVISION = 30, MAX_CIPHER = 17, MAX_WEEK = 7 };
 
 #define ROW_CHANGES                                                                                \
 	"insert update delete insert_select update_multi delete_multi replace replace_select load"
@@ -24,7 +26,7 @@ enum { AGENT_TIMEOUT_S = 60, LINE_BYTES = 200, NAME_BYTES = 192, MAX_TABLES = 32
 #define TRANSACTION_CONTROL                                                                        \
 	"begin commit rollback xa_start xa_end xa_commit xa_rollback " SAVEPOINTS
 
-/* It precedes one of TABLE_BUILDS in the binlog, unless all settings have their defaults. */
+/* It precedes one of TABLE_BUILDS in the binlog, unless session and server have the defaults. */
 #define COMMENT_START "/* boreal: "
 #define COMMENT                                                                                    \
 	COMMENT_START "div_precision_increment=%u old_alter_table=%u innodb_ft_enable_stopword=%u "    \
@@ -130,6 +132,17 @@ has_own_value(Session *session, void *variable)
 	return memcmp(session_value(variable, session), global_value(variable), sizeof(long)) != 0;
 }
 
+static Settings
+global_settings(void)
+{
+	return (Settings){
+		.division = *(unsigned long *) global_value(division),
+		.stopwords = *stopwords->value(NULL, stopwords->offset),
+		.cipher = *(unsigned long *) global_value(cipher),
+		.week = *(unsigned long *) global_value(week),
+	};
+}
+
 /* --- settings that an open table keeps (table_cache.c) --------------------------------------- */
 
 void
@@ -171,6 +184,8 @@ end_command(Session *session)
 void
 end_session(Session *session)
 {
+	release_purge(session); /* some errors end a statement without an event */
+
 	/* The server would release them just after this call. It skips a cleanup that is done. */
 	if (session == idle_with_tables)
 	{
@@ -371,9 +386,11 @@ log_settings(Session *session, Text query)
 		.cipher = *(unsigned long *) session_value(cipher, session),
 		.week = *(unsigned long *) session_value(week, session),
 	};
+	const Settings global = global_settings();
 
 	/* A client's text can have the comment of another server. Only the first one counts. */
-	if (memcmp(&own, &defaults, sizeof own) == 0 && !starts_with(query, COMMENT_START))
+	if (memcmp(&own, &defaults, sizeof own) == 0 && memcmp(&own, &global, sizeof own) == 0 &&
+		!starts_with(query, COMMENT_START))
 		return true;
 
 	char *text = statement_malloc(session, LINE_BYTES + query.length + 1);
@@ -390,26 +407,23 @@ log_settings(Session *session, Text query)
 	return true;
 }
 
-/* --- a reader -------------------------------------------------------------------------------- */
+/* --- an applier ------------------------------------------------------------------------------ */
 
 static Settings
 adopt_settings(Session *session, const QueryEvent *event)
 {
-	Settings logged = defaults;
+	const bool builds = is_command(event->command, TABLE_BUILDS);
 
-	if (!is_command(event->command, TABLE_BUILDS))
-	{
-		/* An applier would keep the values of its start. */
-		logged.division = *(unsigned long *) global_value(division);
-		logged.cipher = *(unsigned long *) global_value(cipher);
-		logged.week = *(unsigned long *) global_value(week);
-	}
-	else if (starts_with(event->query, COMMENT_START))
+	/* An applier would keep the global values of its start. An import's source logs no settings. */
+	Settings logged = builds && options.reader ? defaults : global_settings();
+
+	if (builds && starts_with(event->query, COMMENT_START))
 		sscanf(event->query.start, COMMENT, &logged.division, &logged.old_alter, &logged.stopwords,
 			   &logged.stopword_table, &logged.cipher, &logged.week);
-	*(unsigned long *) session_value(week, session) = logged.week;
-	*(unsigned long *) session_value(cipher, session) = logged.cipher;
-	*(unsigned long *) session_value(division, session) = logged.division;
+	/* On an import's source, any client can write the comment. */
+	*(unsigned long *) session_value(week, session) = MIN(logged.week, MAX_WEEK);
+	*(unsigned long *) session_value(cipher, session) = MIN(logged.cipher, MAX_CIPHER);
+	*(unsigned long *) session_value(division, session) = MIN(logged.division, MAX_DIVISION);
 	*(bool *) session_value(old_alter, session) = logged.old_alter;
 	*stopwords->value(session, stopwords->offset) = logged.stopwords;
 	return logged;
@@ -470,6 +484,8 @@ prepare_replay(Session *session, const QueryEvent *event)
 		end_command(session);
 	if (is_applier && options.reader)
 		return may_replay(session, event);
+	if (is_applier && !may_replay(session, event))
+		return false;
 	watch_statement(session, event);
 	if (options.reader)
 		return true;

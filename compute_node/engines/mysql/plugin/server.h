@@ -219,6 +219,7 @@ enum { ER_ACCESS_DENIED_ERROR = 1045, ER_NOT_SUPPORTED_YET = 1235 };
 enum {
 	ER_DISK_FULL = 1021,
 	ER_CON_COUNT_ERROR = 1040,
+	ER_LOCK_WAIT_TIMEOUT = 1205,
 	ER_SPECIFIC_ACCESS_DENIED_ERROR = 1227,
 	ER_OPTION_PREVENTS_STATEMENT = 1290
 };
@@ -229,6 +230,7 @@ typedef struct CharacterSet
 	const char *name;
 } CharacterSet;
 
+extern bool opt_super_readonly;
 extern unsigned long max_connections;
 extern unsigned long table_cache_size, table_cache_instances, table_cache_size_per_instance;
 extern unsigned connection_count __asm__("_ZN26Connection_handler_manager16connection_countE");
@@ -292,5 +294,12 @@ int log_statement(Session *, int format, const char *text, size_t length, bool i
 void raise_error(unsigned code, const char *format, int flags,
 				 ...) __asm__("_Z15my_printf_errorjPKciz");
 void *server_malloc(unsigned key, size_t size, int flags) __asm__("_Z9my_mallocjmi");
+
+/* --- InnoDB's purge -------------------------------------------------------------------------- */
+
+enum { PURGE_RUNNING = 1, PURGE_STOPPED = 2 };
+int purge_state(void) __asm__("_Z15trx_purge_statev");
+void stop_purge(void) __asm__("_Z14trx_purge_stopv"); /* waits for the end of its batch */
+void run_purge(void) __asm__("_Z13trx_purge_runv");
 
 #endif

@@ -35,7 +35,7 @@ from compute_node.config import ADMIN, ComputeConfig
 from compute_node.engines.blue_green import NAME, Deployment
 from compute_node.engines.blue_green_comparison import listed
 from compute_node.engines.mysql.replication import exactness, source_password
-from compute_node.engines.mysql.replication.import_channel import SOURCE_TABLE, ImportChannel
+from compute_node.engines.mysql.replication.import_channel import ImportChannel
 from compute_node.engines.mysql.server.configuration import sql_socket
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.orders import Orders
@@ -192,6 +192,11 @@ class MysqlDeployment(Deployment):
 
     async def problem(self) -> str:
         """The channel's last error."""
+        if hazard := self._channel.hazard:
+            return (
+                f"green has stopped following blue, because its result could differ: {hazard}. "
+                "Delete the deployment and create another, which starts with blue's result"
+            )
         errors = await self._mysqld().session.execute(_ERRORS)
         return f"replication fails: {errors[0][0]}" if errors else ""
 
@@ -201,7 +206,7 @@ class MysqlDeployment(Deployment):
 
     async def blue_server(self, endpoint: str) -> MysqlServer:
         """The channel keeps the password."""
-        stored = f"SELECT server_uuid, password FROM mysql.{SOURCE_TABLE}"
+        stored = f"SELECT server_uuid, password FROM mysql.{source_password.SOURCE_TABLE}"
         ((uuid, sealed),) = await self._mysqld().session.execute(stored)
         password = source_password.decrypt(sealed, self._config.master_password, uuid)
         host, _, port = endpoint.rpartition(":")

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from boreal.engines.mysql.tokens import TableName
-from compute_node.engines.mysql.replication.import_channel import SOURCE_TABLE
+from compute_node.engines.mysql.replication.source_password import SOURCE_TABLE
 from compute_node.engines.mysql.server.session import Session
 
 _OWN_VALUE: Final = re.compile(r"SAVEPOINT `boreal_setting` /\* ([\w-]+) (\w*) (\w*) \*/")
@@ -90,7 +90,9 @@ def _depends_on(setting: str, parts: Sequence[_Part]) -> bool:
 class GeneratedColumns:
     """It must see every statement that the applier asks about, since DDL outdates its answers."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, *, rows_are_compared: bool) -> None:
+        """With `rows_are_compared`, a checksum will cover stored columns, so only indexes count."""
+        self._rows_are_compared = rows_are_compared
         self._session = session
         self._harmless: set[str] = set()
 
@@ -99,7 +101,7 @@ class GeneratedColumns:
         return sql in self._harmless
 
     async def refusal(self, sql: str) -> str | None:
-        """Why the reader must start over at this statement. It completes "a statement …"."""
+        """Why values may differ after this statement. It completes "a statement …"."""
         own_value = _OWN_VALUE.fullmatch(sql)
         if not own_value or len(self._harmless) >= _MAX_REMEMBERED:
             self._harmless.clear()
@@ -110,7 +112,8 @@ class GeneratedColumns:
                 return "changes too many tables to check, and a stored program may change a setting"
             table = TableName(*(bytes.fromhex(name).decode() for name in names))
             parts = [_Part(*row) for row in await execute(_TABLE_PARTS, table * 3)]
-            if _depends_on(setting, parts):
+            is_indexed = any(part.is_stored and not part.name for part in parts)
+            if (is_indexed or not self._rows_are_compared) and _depends_on(setting, parts):
                 if setting.startswith(_ASSIGNED):
                     return (
                         f"on {table.quoted} generates values with {setting.removeprefix(_ASSIGNED)}"

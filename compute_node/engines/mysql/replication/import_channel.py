@@ -4,13 +4,17 @@ MySQL records the channel and its position in the volume, and `SOURCE_TABLE` nam
 which it was set up. No server starts it by itself: the writer's agent does, and removes it in any
 other volume. While it runs the server has `super_read_only`, so only the source changes the data,
 and no client can change or use the applier's account.
+
+The applier asks `replay_gate` before each statement. Green stops where a reader would start over,
+and so does each later writer of green, which therefore never reaches blue's position. An import
+goes on, because its cut-over compares what may differ and can copy a table again.
 """
 
 from __future__ import annotations
 
 import asyncio
 import zlib
-from typing import Final
+from typing import Final, NoReturn
 
 import pymysql
 
@@ -20,16 +24,20 @@ from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportSource
 from compute_node.config import ComputeConfig
-from compute_node.engines.mysql.replication import source_password
+from compute_node.engines import blue_green
+from compute_node.engines.mysql import plugin
+from compute_node.engines.mysql.replication import replay_gate, source_password
+from compute_node.engines.mysql.replication.source_password import SOURCE_TABLE
 from compute_node.engines.mysql.server.configuration import data_directory
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Session
+from compute_node.lease import FileOwner
+from compute_node.sockets import listen_for
 
 _ABSENT: Final = compute_pb2.ImportChannel.ABSENT
 _FOLLOWING: Final = compute_pb2.ImportChannel.FOLLOWING
 _SUSPENDED: Final = compute_pb2.ImportChannel.SUSPENDED
 
-SOURCE_TABLE: Final = "boreal_import_source"
 _CREATE_TABLE: Final = f"""CREATE TABLE mysql.{SOURCE_TABLE}
     (server_uuid CHAR(36) PRIMARY KEY, password BLOB NOT NULL) TABLESPACE innodb_file_per_table"""
 """Its own file goes with it, whereas a deleted row would stay in a page."""
@@ -74,11 +82,29 @@ class ImportChannel:
         self._lock = asyncio.Lock()
         self._state: compute_pb2.ImportChannel.State.ValueType = _ABSENT
         self._problem = ""
+        self._is_green = False
+        self.hazard = ""
+        """Why a statement of the source may have another result here; empty if none. Read only."""
 
     @property
     def exists(self) -> bool:
         """Whether the volume has a channel, or remains of one."""
         return self._state != _ABSENT
+
+    async def guard(self, mysqld: Mysqld, account: FileOwner) -> NoReturn:
+        """Answer the applier's questions. Start it before `recover`."""
+        with (
+            listen_for(account, plugin.replay_socket(self._config)) as listener,
+            mysqld.own_session() as session,
+        ):
+            listener.listen()
+            await replay_gate.serve(listener, session, self._tolerates, rows_are_compared=True)
+
+    def _tolerates(self, reason: str) -> bool:
+        if (hazard := f"a statement {reason}") != self.hazard:
+            _log.warning("a result may differ from the source's", reason=hazard)
+        self.hazard = hazard
+        return not self._is_green
 
     async def recover(self, mysqld: Mysqld) -> None:
         """Resume or remove the volume's channel. Call it while clients are still held back."""
@@ -104,7 +130,9 @@ class ImportChannel:
                 except pymysql.Error as error:
                     raise Failed(f"the import's channel cannot be changed: {error}") from None
                 self._problem = ""
-            return compute_pb2.ImportChannel(state=self._state, problem=self._problem)
+            return compute_pb2.ImportChannel(
+                state=self._state, problem=self._problem, hazard=self.hazard
+            )
 
     async def _act(self, session: Session, request: ControlImportRequest) -> None:
         if request.action == request.START:
@@ -150,6 +178,7 @@ class ImportChannel:
             return
         ((uuid, sealed, user, by_gtid, applier),) = channel
         await session.execute("STOP REPLICA")
+        self._is_green, self.hazard = user == blue_green.NAME, ""
         if not applier:
             for statement in ("SET GLOBAL super_read_only = OFF", *_CREATE_APPLIER):
                 await session.execute(statement)
@@ -184,7 +213,7 @@ class ImportChannel:
         await session.execute("STOP REPLICA")
         await session.execute("RESET REPLICA ALL")
         await _drop_applier(session)
-        await session.execute("SET GLOBAL read_only = OFF")
+        await session.execute("SET GLOBAL read_only = @@aurora_read_only")
         await session.execute(f"DROP TABLE IF EXISTS mysql.{SOURCE_TABLE}")
         self._become(_ABSENT)
 

@@ -1,4 +1,4 @@
-"""Decides whether a reader's applier may run a statement of the binlog.
+"""Decides whether an applier, a reader's or the import channel's, may run a statement.
 
 The plugin asks before each one (`plugin/replay.c`). A request is a line and the statement. The line
 has the character set, the applier's session id, the SQL mode, whether the writer's session had a
@@ -9,61 +9,103 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections.abc import Callable
 from contextlib import closing
+from dataclasses import dataclass
 from typing import Final, NoReturn
 
-from boreal.engines.mysql.determinism import hazards_of
+import pymysql
+
+from boreal.engines.mysql.determinism import Hazard, hazards_of, subject_of
 from boreal.engines.mysql.tokens import quote_name
-from boreal.errors import Moved, ProcessFailed
 from boreal.threads import in_thread
 from compute_node.engines.mysql.replication.generated_columns import GeneratedColumns
 from compute_node.engines.mysql.server.session import Session
 
 _MAX_STATEMENT_BYTES: Final = 16 * 1024 * 1024
+_CHECK_S: Final = 55
+"""The plugin waits a little longer."""
 _SCHEMA: Final = "SELECT db FROM information_schema.processlist WHERE id = %s"
 
 
-async def serve(listener: socket.socket, session: Session) -> NoReturn:
-    """Answer the plugin on a listening socket. Raises Moved at a statement that must not run.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Request:
+    """The plugin's question about one statement."""
 
-    The applier's wait is bounded by the plugin, and ends the reader too.
+    character_set: str
+    applier: int
+    sql_mode: int
+    has_stopword_table: bool
+    text: bytes | None
+    """None if it is too long."""
+
+
+async def serve(
+    listener: socket.socket,
+    session: Session,
+    tolerates: Callable[[str], bool],
+    *,
+    rows_are_compared: bool = False,
+) -> NoReturn:
+    """Answer the plugin on a listening socket. The plugin bounds the applier's wait.
+
+    `tolerates` gets the reason why a result may differ, which completes "a statement …". It
+    returns whether the statement runs all the same, or raises. For `rows_are_compared`, see
+    `GeneratedColumns`.
     """
     listener.setblocking(False)
-    generated = GeneratedColumns(session)
+    generated = GeneratedColumns(session, rows_are_compared=rows_are_compared)
     while True:
         connection, _ = await asyncio.get_running_loop().sock_accept(listener)
-        request, answer = await asyncio.open_unix_connection(sock=connection)
+        stream, answer = await asyncio.open_unix_connection(sock=connection)
         with closing(answer):
             try:
-                reason = await _refusal(request, session, generated)
+                async with asyncio.timeout(_CHECK_S):
+                    reason = await _hazard(await _read(stream), session, generated)
             except asyncio.IncompleteReadError:
-                raise ProcessFailed("MySQL's applier ended within a request") from None
-            if reason:
-                answer.write(b"the reader takes its result from the volume")
-                raise Moved(f"a statement {reason}, so this reader starts over from the volume")
-            answer.write(b"yes")
+                continue  # the applier has failed, which the owner of its channel notices
+            except (pymysql.Error, OSError, ValueError, KeyError) as error:
+                reason = f"could not be checked ({error!r})"
+            may_run = False
+            try:
+                may_run = reason is None or tolerates(reason)
+            finally:
+                answer.write(b"yes" if may_run else b"its result may differ from the source's")
 
 
-async def _refusal(
-    request: asyncio.StreamReader, session: Session, generated: GeneratedColumns
-) -> str | None:
-    character_set, *numbers = (await request.readuntil()).decode().split()
+async def _read(stream: asyncio.StreamReader) -> _Request:
+    character_set, *numbers = (await stream.readuntil()).decode().split()
     applier, sql_mode, has_stopword_table, size_bytes = map(int, numbers)
-    if size_bytes > _MAX_STATEMENT_BYTES:
+    text = b""
+    for at in range(0, size_bytes, _MAX_STATEMENT_BYTES):  # the plugin sends all before it reads
+        text = await stream.readexactly(min(size_bytes - at, _MAX_STATEMENT_BYTES))
+    return _Request(
+        character_set=character_set,
+        applier=applier,
+        sql_mode=sql_mode,
+        has_stopword_table=bool(has_stopword_table),
+        text=text if len(text) == size_bytes else None,
+    )
+
+
+async def _hazard(request: _Request, session: Session, generated: GeneratedColumns) -> str | None:
+    if request.text is None:
         return "is too long to be checked"
-    sql = await _decode(await request.readexactly(size_bytes), character_set, session)
+    sql = await _decode(request.text, request.character_set, session)
     if generated.is_harmless(sql):
         return None
     if reason := await generated.refusal(sql):
         return reason
-    if has_stopword_table:
-        return "ran with innodb_ft_user_stopword_table"
-    schema = "".join(name or "" for (name,) in await session.execute(_SCHEMA, (applier,)))
+    schema = "".join(name or "" for (name,) in await session.execute(_SCHEMA, (request.applier,)))
+    hazards = await in_thread(hazards_of, sql, schema, request.sql_mode)
+    if request.has_stopword_table:
+        hazards = [Hazard("ran with innodb_ft_user_stopword_table")]
     # DDL commits under an exclusive lock, so the applier has committed all earlier changes to its
     # table and begun no later one.
-    for hazard in await in_thread(hazards_of, sql, schema, sql_mode):
+    for hazard in hazards:
         if hazard.probe is None or await session.execute(hazard.probe):
-            return f"on {hazard.table.quoted} {hazard.reason}" if hazard.table else hazard.reason
+            table = await in_thread(subject_of, sql, schema, request.sql_mode)
+            return f"on {table.quoted} {hazard.reason}" if table else hazard.reason
     return None
 
 

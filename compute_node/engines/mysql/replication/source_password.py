@@ -15,6 +15,8 @@ from boreal.errors import Failed
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+SOURCE_TABLE: Final = "boreal_import_source"
+"""The table in the schema `mysql` that has the encrypted password."""
 _NONCE_BYTES: Final = 12
 
 

@@ -30,6 +30,7 @@ from compute_node.engines.mysql.server.session import Session
 
 _BUFFER_POOL = "innodb_buffer_pool_size"
 _CHARACTER_SET, _COLLATION = "character_set_server", "collation_server"
+_READ_ONLY, _SCHEDULER = "read_only", "event_scheduler"
 _OWN_DEFAULTS = (
     _BUFFER_POOL,
     "max_connections",
@@ -126,10 +127,12 @@ class UserSettings:
             for name in self._applied
             if name not in values
         }
+        # read_only comes first, or an event could run while it cannot write yet.
+        ordered = sorted((reset | values).items(), key=lambda each: each[0] != _READ_ONLY)
         dynamic = {
             name: value
-            for name, value in (reset | dict(values)).items()
-            if not PARAMETERS[name].is_static and (mysqld.writer or name != "event_scheduler")
+            for name, value in ordered
+            if not PARAMETERS[name].is_static and (mysqld.writer or name != _SCHEDULER)
         }
         self._applied = list(dynamic)
         self._rejected = await _set(mysqld, "GLOBAL", dynamic)
@@ -157,6 +160,8 @@ class UserSettings:
         if problem := _mismatch(values):
             problems[_COLLATION] = problem
             del values[_COLLATION]
+        if values.get(_READ_ONLY):  # the scheduler would drop a one-time event that has failed
+            values[_SCHEDULER] = "OFF"
         return _Validation({name: values[name] for name in PARAMETERS if name in values}, problems)
 
     def _value(self, name: str, text: str, size: Size) -> Value:
@@ -241,7 +246,12 @@ async def _set_one(session: Session, scope: str, name: str, value: Value) -> str
     if name == "optimizer_switch" and "default" not in str(value).lower().split(","):
         value = f"default,{value}"  # the flags of an earlier value would stay
     try:
-        await session.execute(f"SET {scope} {name} = %s", (value,))
+        if name == _READ_ONLY:
+            await session.execute("SET GLOBAL aurora_read_only = %s", (value,))
+            # Turning it off would end the super_read_only of a reader or an import channel.
+            await session.execute("SET GLOBAL read_only = @@aurora_read_only OR @@super_read_only")
+        else:
+            await session.execute(f"SET {scope} {name} = %s", (value,))
     except pymysql.DatabaseError as error:
         if error.args[0] in _CONNECTION_ERRORS:
             raise

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+
 import pytest
 
 from tests.integration.compute_node.mysql_replication.servers import as_admin
@@ -39,7 +41,8 @@ def shared_source():
 @pytest.fixture
 def server(shared_server):
     as_admin(shared_server, *_RESET)
-    return shared_server
+    with ExitStack() as shared_server.guards:
+        yield shared_server
 
 
 @pytest.fixture

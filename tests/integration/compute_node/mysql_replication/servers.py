@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+import threading
+from contextlib import contextmanager
+
+from compute_node.engines.mysql.replication.import_channel import ImportChannel
 from compute_node.engines.mysql.server.configuration import data_directory
 from tests.support.prepared_mysql import run
 from tests.support.waiting import until
@@ -10,6 +15,31 @@ from tests.support.waiting import until
 def as_admin(server, *statements):
     with server.admin() as session:
         return run(session, *statements)
+
+
+def new_channel(server):
+    """The channel of a new writer's agent. Its guard replaces the last, until the test ends."""
+    channel = ImportChannel(server.config)
+    server.guards.close()
+    server.guards.enter_context(_in_thread(channel.guard(server, server.binaries.account)))
+    return channel
+
+
+@contextmanager
+def _in_thread(work):
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+        loop, started = runner.get_loop(), threading.Event()
+        task = loop.create_task(work)
+        loop.call_soon(started.set)
+        thread = threading.Thread(target=loop.run_until_complete, args=[asyncio.wait({task})])
+        thread.start()
+        started.wait()
+        try:
+            yield
+        finally:
+            loop.call_soon_threadsafe(task.cancel)
+            thread.join()
+    assert task.cancelled(), task.exception()
 
 
 def restart_as_clone(server):

@@ -5,6 +5,7 @@ Method: two agents' deployments between two real servers. tests/e2e/versions has
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import closing
 from dataclasses import replace
 from types import SimpleNamespace
@@ -19,15 +20,16 @@ from compute_node.engines.mysql.replication.import_channel import ImportChannel
 from compute_node.engines.mysql.server.configuration import sql_socket
 from compute_node.engines.mysql.server.session import Session
 from tests.e2e.verifying import repeating
-from tests.integration.compute_node.mysql_replication.servers import as_admin
+from tests.integration.compute_node.mysql_replication.servers import as_admin, new_channel
 from tests.support.compute_node.blue_green_kit import Switchovers, ask, orders
+from tests.support.waiting import until_async
 
 
-def deployment(config, session):
+def deployment(config, session, channel):
     mysqld = SimpleNamespace(
         session=session, own_session=lambda: closing(Session(sql_socket(config)))
     )
-    return MysqlDeployment(orders(), config, lambda: mysqld, ImportChannel(config))
+    return MysqlDeployment(orders(), config, lambda: mysqld, channel)
 
 
 @pytest.fixture
@@ -39,7 +41,8 @@ async def switchover(server, source, tmp_path_factory):
     admin, unlogged = f"{ADMIN}@localhost", "set sql_log_bin = 0"
     source.run(unlogged, f"create user {admin}", f"grant all on *.* to {admin} with grant option")
     with closing(Session(sql_socket(blues))) as one, closing(Session(sql_socket(greens))) as other:
-        blue, green = deployment(blues, one), deployment(greens, other)
+        blue = deployment(blues, one, ImportChannel(blues))
+        green = deployment(greens, other, await asyncio.to_thread(new_channel, server))
         as_admin(server, f"create user {NAME}")  # as a clone has it
         endpoint, password = f"127.0.0.1:{source.port}", (await ask(blue, "PUBLISH")).password
         await ask(green, "SUBSCRIBE", endpoint=endpoint, password=password)
@@ -88,3 +91,44 @@ async def test_what_green_computes_after_the_comparison(switchover, source):
     source.run("delete from d.g", "alter table d.t add m int")
     with pytest.raises(Failed, match="blue has run DDL"):
         await switchover.take_over()
+
+
+async def test_green_runs_ddl_under_blues_settings(switchover, server, source):
+    """The comment is what blue's plugin logs; test_replay.py has that side."""
+    logged = "/* boreal: div_precision_increment=12 old_alter_table=0 innodb_ft_enable_stopword=0"
+    source.run(
+        "create table d.x (n int key, body text)",
+        "insert d.x values (3, 'about this')",
+        "set div_precision_increment = 12",
+        f"{logged} */ alter table d.x add fulltext (body), add part char(20) as (1 / n) stored",
+    )
+    await switchover.compare()
+    found = as_admin(server, "select part from d.x where match (body) against ('about')")
+    assert found == source.run("select part from d.x")
+    ((binlog, *_),) = as_admin(server, "show binary log status")
+    assert f"'{logged}" in str(as_admin(server, f"show binlog events in '{binlog}'")[-1])
+
+
+@pytest.mark.parametrize(
+    ("statement", "reason"),
+    [
+        ("alter table d.t add id serial", "`d`.`t` numbers"),
+        ("create view d.v as select week(n) from d.t", "`d`.`v` calls WEEK"),
+        ("create table d.e (v enum('a', '👍')) select 'a' as v", "`d`.`e` may have lost"),
+    ],
+)
+async def test_green_stops_where_a_reader_would(switchover, server, source, statement, reason):
+    source.run("insert d.t values (1)", statement, "insert d.t (n) values (2)")
+    state = "select service_state from performance_schema.replication_applier_status"
+
+    async def stop():
+        await until_async(lambda: as_admin(server, state) == [("OFF",)], "the applier to stop")
+        assert as_admin(server, "table d.t") == [(1,)]
+
+    await stop()
+    assert reason in await switchover.give_up()
+
+    next_writers = await asyncio.to_thread(new_channel, server)
+    await next_writers.recover(server)
+    await stop()
+    assert reason in next_writers.hazard

@@ -22,9 +22,9 @@ from boreal_cli.imports.mysql.channel import Channel
 from boreal_cli.imports.mysql.session import target_session
 from boreal_cli.imports.source import Target
 from boreal_cli.reporter import Silent
-from compute_node.engines.mysql.replication.import_channel import ImportChannel
 from tests.integration.compute_node.mysql_replication.servers import (
     as_admin,
+    new_channel,
     purge_binlogs,
     restart_as_clone,
 )
@@ -44,7 +44,7 @@ class Import:
 
     def recover(self):
         """Do what the agent of a new writer does."""
-        self._channel = ImportChannel(self._server.config)
+        self._channel = new_channel(self._server)
         asyncio.run(self._channel.recover(self._server))
 
     def call(self, action, source=None):

@@ -178,3 +178,34 @@ async def test_the_server_starts_and_serves_with_every_bound(server, end):
             assert run(session, "select count(*) > 0 from information_schema.tables") == [(1,)]
     finally:
         server.start()
+
+
+async def test_read_only_stops_the_master_user_and_events_from_the_start(server, master, settings):
+    run(
+        master,
+        "create table t (n int)",
+        "create view v as table t",
+        "create function f() returns int begin insert t values (1); return 1; end",
+    )
+    settings.take({"read_only": "1"})
+    server.start(settings)
+    writes = """insert t values (1); select f(); insert v select 1; truncate t; drop view v;
+        rename table t to u; create user x; create event e on schedule at now() do do 1"""
+    with server.connect(database="app") as session, server.admin() as agent:
+        for statement in writes.split(";"):
+            with pytest.raises(pymysql.OperationalError, match="read-only"):
+                run(session, statement)
+        assert shown(server, "read_only", "event_scheduler") == (1, "OFF")
+        run(agent, "insert app.t values (2)")
+
+        await settings.start(server)
+        settings.take({"read_only": "0"})
+        await settings._apply(server)
+        assert run(session, "do f()", "table t") == [(2,), (1,)]
+        assert shown(server, "read_only", "event_scheduler") == (0, "ON")
+
+        run(agent, "set global super_read_only = 1")  # as a reader or an import has it
+        await settings._apply(server)
+        assert shown(server, "super_read_only") == (1,)
+        run(agent, "set global read_only = 0")
+    server.started_with = UserSettings(server.config).options()
