@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from boreal.engines.mysql.parameters import PARAMETERS
-from boreal_cli.imports.mysql import grants, inventory
+from boreal_cli.imports.mysql import definitions, full_text, grants, inventory, labels
 from boreal_cli.imports.mysql.accounts import read_accounts
 from boreal_cli.imports.mysql.address import Address
 from boreal_cli.imports.mysql.inventory import USERS_SCHEMAS
@@ -41,6 +41,7 @@ _SETTINGS_OF_NOTE = (
     "character_set_server",
     "collation_server",
     *EXPRESSION_SETTINGS,
+    *full_text.TOKEN_SETTINGS,
     "transaction_isolation",
     "auto_increment_increment",
     "auto_increment_offset",
@@ -148,6 +149,12 @@ def _contents(source: Session, settings: Mapping[str, str]) -> Iterator[Finding]
         "Boreal has no general tablespaces and no DATA DIRECTORY; move these tables",
         source.column(_OWN_TABLESPACE),
     )
+    yield from labels.check_labels(source)
+    yield refused(
+        "the source prints ? for a character of these defaults; make each an expression, with "
+        "ALTER TABLE ... ALTER ... SET DEFAULT ('...')",
+        list(labels.lost_defaults(source)),
+    )
     accounts = read_accounts(source)
     yield from accounts.findings()
     yield left_behind(
@@ -161,6 +168,11 @@ def _contents(source: Session, settings: Mapping[str, str]) -> Iterator[Finding]
     )
     yield note(
         "each replicated change scans a table without a primary key", source.column(_WITHOUT_KEY)
+    )
+    yield note(
+        "these indexes may depend on a session's time zone or other settings; the cut-over "
+        "compares them, and refuses one that sessions have filled under their own",
+        [f"{table}.{index}" for table, index, _ in definitions.dependent_indexes(source)],
     )
     yield note(
         "JSON is copied as text, in which a date becomes a string and a DECIMAL may be a double",

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 
 from boreal.errors import BorealError, Failed, NotNow
 from boreal_cli.imports.comparison import BASELINE, report_earlier_cutover
-from boreal_cli.imports.mysql import inventory
+from boreal_cli.imports.mysql import definitions, inventory
 from boreal_cli.imports.mysql.accounts import read_accounts
 from boreal_cli.imports.mysql.baseline import Baseline
 from boreal_cli.imports.mysql.channel import Channel
@@ -57,11 +57,12 @@ def divergence(job: Job, source: Session, channel: Channel) -> str:
 def obstacles(source: Session, target: Session, channel: Channel) -> list[str]:
     """Why a cut-over would fail, as far as that shows without reading rows."""
     found = []
-    if difference := column_difference(source, target):
-        position = inventory.position(source)
-        time.sleep(_QUIET_S)  # the DDL may be on its way
-        if channel.has_applied(position) and column_difference(source, target) == difference:
-            found.append(difference)
+    for compare in (column_difference, definitions.difference):
+        if difference := compare(source, target):
+            position = inventory.position(source)
+            time.sleep(_QUIET_S)  # the DDL may be on its way
+            if channel.has_applied(position) and compare(source, target) == difference:
+                found.append(difference)
     try:
         check_rights(target)
     except Failed as error:
@@ -150,8 +151,11 @@ class Cutover:
     def _complete(self, final: Position) -> None:
         """Copy what the binlog does not bring."""
         self._check_columns()
+        if difference := definitions.difference(self._source, self._target):
+            raise Failed(difference)
         self._copy_accounts()
         self._comparison.equalize_changed()
+        definitions.equalize_indexes(self._source, self._target, self._job.reporter)
         self._comparison.report_not_compared()
         self._copy_counters()
         for finding in check_rights(self._target):

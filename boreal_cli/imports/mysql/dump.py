@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping, Sequence
 
 from boreal.errors import BadUsage
 from boreal_cli.imports.mysql.script import Statement
 from boreal_cli.imports.truncation import ADMINER, Markers, Sections, missing_end
 
 SYSTEM_SCHEMAS = ("mysql", "sys", "performance_schema", "information_schema")
+
+Labels = Mapping[tuple[str, str], Mapping[str, Sequence[bytes]]]
+"""By schema and table, and then by column: the labels of an ENUM or SET, in its character set."""
 
 _HEAD_BYTES = 4096
 """All that is edited or recognized lies this close to the start of a statement."""
@@ -44,6 +47,9 @@ _TABLE_OPTION = re.compile(
     rb"|\b(?P<format>ROW_FORMAT\s*=?\s*(?:FIXED|PAGE|COMPRESSED)\b)"
 )
 """The alternatives without a group pass over text that only resembles a table's option."""
+_CREATED = re.compile(rb"CREATE TABLE (?:IF NOT EXISTS )?%s" % _NAME)
+_LABELS = re.compile(rb"(?P<column>\n  %s (?:enum|set)\()(?P<labels>(?:x?'[^']*',?)+)" % _NAME)
+"""As SHOW CREATE TABLE prints them."""
 _TABLE_ENGINE = re.compile(rb"\n\) ENGINE=(\w+)")
 _BECOME_INNODB = "tables of these engines have become InnoDB"
 _BEGIN = re.compile(rb"(?i)START\s+TRANSACTION\b|BEGIN(\s+WORK)?\Z")
@@ -90,8 +96,17 @@ def identifier(name: str) -> str:
 class Dump:
     """Takes the statements of one dump in order."""
 
-    def __init__(self, accounts: Collection[tuple[str, str]], *, enable_events: bool) -> None:
-        """`accounts` (user, host) may stay definers."""
+    def __init__(
+        self,
+        accounts: Collection[tuple[str, str]],
+        *,
+        enable_events: bool,
+        labels: Labels | None = None,
+    ) -> None:
+        """`accounts` (user, host) may stay definers. `labels` replace those in the dump."""
+        self._labels = labels or {}
+        self.doubtful_columns: dict[str, str] = {}
+        """By their names, the tables of columns whose labels may have lost characters."""
         self._accounts = accounts
         self._enable_events = enable_events
         self._database: str | None = None
@@ -204,7 +219,7 @@ class Dump:
 
     def _edit(self, text: bytes, head: bytes) -> bytes:
         if _TABLE.match(head):
-            text = _TABLE_OPTION.sub(self._table_option, text)
+            text = _TABLE_OPTION.sub(self._table_option, self._restore_labels(text))
             engine = _TABLE_ENGINE.search(text)
             if engine and engine[1].lower() != b"innodb":
                 self._changed(_BECOME_INNODB, engine[1].decode())
@@ -219,6 +234,22 @@ class Dump:
             return text
         self._changed("the master user replaces these missing definers", f"{user}@{host}")
         return text[: definer.start("clause")] + b"DEFINER=CURRENT_USER" + text[definer.end() :]
+
+    def _restore_labels(self, text: bytes) -> bytes:
+        if not (created := _CREATED.match(text)):
+            return text
+        table = unquote(created[1])
+        known = self._labels.get((self._database or "", table), {})
+
+        def restore(found: re.Match[bytes]) -> bytes:
+            column = unquote(found[2])
+            if column in known:
+                return found["column"] + ",".join(f"x'{x.hex()}'" for x in known[column]).encode()
+            if b"?" in found["labels"]:
+                self.doubtful_columns[column] = table
+            return found[0]
+
+        return _LABELS.sub(restore, text)
 
     def _changed(self, what: str, name: str) -> None:
         self._changes.setdefault(what, {})[name] = None

@@ -128,3 +128,22 @@ def _conditions(definition: str) -> Iterator[str]:
                 yield f"({expression}) IS NOT FALSE"
         elif depth == 1 and token[0].startswith("`"):
             column = token[0]
+
+
+def index_parts(definition: str, index: str) -> list[str]:
+    """An index's columns and expressions as SQL, up to a multi-valued one, which has no `=`."""
+    text = definition.partition(f" KEY {identifier(index)} (")[2]
+    parts: list[str] = []
+    depth = start = 0
+    for token in _TOKEN.finditer(text):
+        if token[0] == "(":
+            start, depth = start if depth else token.start(), depth + 1
+        elif token[0] == ")":
+            depth, part = depth - 1, text[start : token.end()]
+            if depth < 0 or part.endswith(" array)"):
+                break
+            if not depth and not text[:start].endswith("`"):  # else the length of a prefix
+                parts.append(part)
+        elif not depth:
+            parts.append(token[0])
+    return parts

@@ -151,6 +151,8 @@ def _status(job: Job, source: Session, target: Session, channel: Channel, proble
     notes = comparison.slow_cutover_notes(job, source, target)
     if target.rows("XA RECOVER"):
         notes += ("the source has prepared XA transactions, which must end before --finish",)
+    if hazard := channel.describe().hazard:
+        notes += (printable(f"{hazard}, so its result may differ here; --verify compares rows"),)
     if channel.has_applied(inventory.position(source)):
         return Status(lag_bytes=0, lag_s=0.0, problems=problems, notes=notes)
     return Status(

@@ -6,7 +6,8 @@ from collections.abc import Iterable
 
 from pymysql.constants import CLIENT, ER
 
-from boreal_cli.imports.mysql.dump import Dump
+from boreal.errors import BadUsage
+from boreal_cli.imports.mysql.dump import Dump, Labels
 from boreal_cli.imports.mysql.script import Script
 from boreal_cli.imports.mysql.session import Session, SqlFailed, target_session
 from boreal_cli.imports.source import Target
@@ -29,6 +30,7 @@ def load_dump(
     *,
     enable_events: bool = True,
     is_script: bool = False,
+    labels: Labels | None = None,
 ) -> None:
     """Run a dump, given as pieces of any size. Whatever is not loaded as it is gets a notice.
 
@@ -40,7 +42,7 @@ def load_dump(
     with target_session(target, DEFAULT_DATABASE, client_flag=CLIENT.MULTI_STATEMENTS) as session:
         if is_script:
             session.rows("SET sql_mode = DEFAULT, time_zone = DEFAULT")
-        dump = Dump(_definers(session), enable_events=enable_events)
+        dump = Dump(_definers(session), enable_events=enable_events, labels=labels)
         session.rows("SET restrict_fk_on_non_standard_key = OFF")  # MySQL 8.0 allows such keys
         script = Script(chunks)
         warned: list[str] = []
@@ -49,7 +51,9 @@ def load_dump(
                 try:
                     warning = _run(session, sql)
                 except SqlFailed as error:
+                    _check_labels(dump, error.message)
                     raise error.during(f"line {statement.line} of the dump") from None
+                _check_labels(dump, warning)
                 if warning and not warned:
                     warned = [f"values may have changed, first at line {statement.line}: {warning}"]
             script.backslash_escapes = session.backslash_escapes
@@ -77,6 +81,17 @@ def _run(session: Session, sql: bytes) -> str:
         message = f"the new cluster: {warning}. {_ENCODING_HINT}"
         raise SqlFailed(message, ER.TRUNCATED_WRONG_VALUE_FOR_FIELD)
     return warning
+
+
+def _check_labels(dump: Dump, problem: str) -> None:
+    """BadUsage if a warning or an error is about a value for which the dump has no label."""
+    for column, table in dump.doubtful_columns.items() if problem else ():
+        if f"truncated for column '{column}'" in problem or f"value for '{column}'" in problem:
+            text = (
+                f"a value of {table}.{column} is not among its labels, in which a dump has ? for "
+                "characters such as emoji. Correct them in the dump, or import the running server"
+            )
+            raise BadUsage(printable(text))
 
 
 def _definers(session: Session) -> set[tuple[str, str]]:

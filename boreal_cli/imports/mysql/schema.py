@@ -11,7 +11,9 @@ from pathlib import Path
 
 from boreal.errors import ProcessFailed
 from boreal_cli.imports.mysql.address import Address
+from boreal_cli.imports.mysql.dump import Labels
 from boreal_cli.imports.mysql.inventory import Name
+from boreal_cli.imports.mysql.labels import read_labels
 from boreal_cli.imports.mysql.load import load_dump
 from boreal_cli.imports.source import Job
 from boreal_cli.printable import printable
@@ -44,7 +46,10 @@ class Schema:
 
     def copy_all_but_triggers(self, job: Job, databases: Sequence[str]) -> None:
         """Create the databases with their tables, views, routines and disabled events."""
-        self._copy(job, ("--skip-triggers", "--routines", "--events", "--databases"), databases)
+        with self.address.connect() as source:
+            labels = read_labels(source)
+        options = ("--skip-triggers", "--routines", "--events", "--databases")
+        self._copy(job, options, databases, labels)
 
     def copy_triggers(self, job: Job, databases: Sequence[str]) -> None:
         """They follow the rows, for which they must not fire."""
@@ -54,10 +59,12 @@ class Schema:
         """`copy_triggers` for one table."""
         self._copy(job, _ONLY_TRIGGERS, (table.schema, table.name))
 
-    def _copy(self, job: Job, options: Sequence[str], names: Sequence[str]) -> None:
+    def _copy(
+        self, job: Job, options: Sequence[str], names: Sequence[str], labels: Labels | None = None
+    ) -> None:
         if names:
             with closing(self._dump((*options, "--", *names))) as chunks:
-                load_dump(chunks, job.target, job.reporter, enable_events=False)
+                load_dump(chunks, job.target, job.reporter, enable_events=False, labels=labels)
 
     def _dump(self, arguments: Sequence[str]) -> Generator[bytes]:
         address = self.address

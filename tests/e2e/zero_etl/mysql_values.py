@@ -70,6 +70,8 @@ TYPES = {
     "point": (Kind.BINARY, {"point(0, 2)": f"\\x000000000101000000{'0' * 30}40"}),
     "enum('b','a unsigned','é') charset latin1": (Kind.TEXT, _same("é", "b") | {"'no'": ""}),
     "enum('x','é') charset utf16": (Kind.TEXT, _same("é")),
+    "enum('👍','👎')": (Kind.TEXT, _same("👍", "👎")),
+    "set('👍','👎')": (Kind.TEXT, _same("👎", "👍,👎")),
     "enum('x') charset binary": (Kind.BINARY, {"'x'": "\\x78"}),
     f"enum({_MANY})": (Kind.TEXT, _same("e299")),
     "set('z','a','é')": (Kind.TEXT, {"'é,a,z'": "z,a,é", "''": ""}),

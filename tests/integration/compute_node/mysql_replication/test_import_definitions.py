@@ -1,0 +1,126 @@
+"""Goal: an import ends with the source's labels and index results, or names a remedy that works.
+
+Method: a stock source runs DDL under settings that its binlog lacks, and the import cuts over.
+"""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from boreal.errors import BadUsage, Failed
+from boreal.rpc.generated.compute_pb2 import ControlImportRequest
+from boreal_cli.imports.mysql import cutover, inventory, labels, rows
+from boreal_cli.imports.mysql.address import parse
+from boreal_cli.imports.mysql.load import load_dump
+from boreal_cli.imports.mysql.schema import Schema
+from boreal_cli.imports.mysql.session import target_session
+from boreal_cli.imports.source import Target
+from boreal_cli.reporter import Silent
+from tests.integration.compute_node.mysql_replication.servers import as_admin
+from tests.integration.compute_node.mysql_replication.test_import_channel import following
+from tests.support.prepared_mysql import PASSWORD
+from tests.support.waiting import until
+
+__all__ = ["following"]
+
+VOTES = r"""create table d.`vo``tes` (
+    id int key, vote enum('👍', '👎', '?', 'it''s, \\)', '🤷') not null default '👎',
+    `é` set('👍', '👎') default '👍,👎', wide enum('a', '👍') charset utf16,
+    name varchar(9) default 'a👍', body text default ('👍'),
+    both_ varchar(20) as (concat(name, '👎')) stored, check (name != '💩'))"""
+
+
+def target_of(server):
+    return Target(host="127.0.0.1", port=server.config.postgres_port, password=PASSWORD)
+
+
+def test_a_copy_keeps_characters_of_four_bytes(server, source):
+    table = inventory.Name("d", "vo`tes")
+    source.run(
+        VOTES,
+        f"insert {table.sql} (id, vote) values (1, '👍')",
+        """create table d.parts (a char(1)) partition by list columns (a)
+            (partition up values in ('👍'), partition down values in ('👎'))""",
+        f"create view d.v as select *, '🎉' as party from {table.sql}",
+    )
+    as_admin(server, "drop database d")
+    address = parse(f"mysql://boreal_replication:secret@127.0.0.1:{source.port}")
+    schema = Schema(find_mysqldump=lambda: server.binaries.tool("mysqldump"), address=address)
+    job = SimpleNamespace(target=target_of(server), reporter=Silent())
+    schema.copy_all_but_triggers(job, ["d"])
+    with address.connect() as theirs, target_session(job.target) as ours:
+        assert "💩" in inventory.definition(ours, table)
+        assert not list(labels.lost_defaults(theirs))
+        rows.Loader(theirs, ours).copy(table)
+    later = (
+        f"insert {table.sql} (id, vote, wide) values (2, default, 2), (3, 4, 1), (4, 5, 1)",
+        "insert d.parts values ('👎')",
+        "select * from d.v, d.parts partition (down) order by id",
+    )
+    assert as_admin(server, *later) == source.run(*later)
+
+
+def test_labels_that_cannot_be_read_are_refused(source):
+    source.run(VOTES, "create user plain", "grant select on *.* to plain")
+    address = parse(f"mysql://plain@127.0.0.1:{source.port}")
+    with address.connect() as session:
+        (finding,) = labels.check_labels(session)
+    assert "d.vo`tes.vote" in finding.objects
+    source.run("grant create temporary tables on *.* to plain", "set global super_read_only = 1")
+    with address.connect() as session:
+        assert not list(labels.check_labels(session))
+    source.run("set global read_only = 0", "drop user plain")
+
+
+def test_a_dump_that_has_lost_labels_is_refused(server):
+    dump = "USE d; CREATE TABLE `e` (\n  `v` enum('?','?')\n);\nINSERT INTO e VALUES ('👍');\n"
+    with pytest.raises(BadUsage, match=r"e\.v is not among its labels"):
+        load_dump([dump.encode()], target_of(server), Silent())
+
+
+def test_indexes_find_what_the_sources_find(following, server, source):
+    source.run("create table d.stop (value varchar(9))", "insert d.stop values ('cats')")
+    for table, setting in (("a", "enable_stopword = 0"), ("b", "user_stopword_table = 'd/stop'")):
+        source.run(
+            f"set innodb_ft_{setting}",
+            f"create table d.{table} (body text, fulltext (body))",
+            f"insert d.{table} values ('about cats')",
+        )
+    source.run(
+        """create table d.usual (n int, at timestamp default now(), name text, j json,
+            day date as (date(at)), unique (n, day), key (name(3), (date(at)) desc), key ((n / 3)),
+            key ((date_format(at, '%Y')))  invisible, key (n, (cast(j as signed array))),
+            mood enum('👍', '👎'))""",
+        "create table d.unused like d.usual",
+        "insert d.usual (n, name) values (1, 'ann'), (null, null)",
+        "create view d.v as select week(at) from d.usual",
+    )
+    until(lambda: "`d`.`v`" in following.call(ControlImportRequest.DESCRIBE).hazard, "the note")
+    following.finish()
+    search = "select count(*) from d.{} where match (body) against ('{}' in boolean mode)"
+    found = [as_admin(server, search.format(x, word)) for x in "ab" for word in ("about", "cats")]
+    assert found == [[(1,)], [(1,)], [(1,)], [(0,)]]
+
+
+def test_what_differs_is_refused_until_its_remedy(following, source, monkeypatch):
+    monkeypatch.setattr(cutover, "_QUIET_S", 0)
+    source.run(
+        "set default_week_format = 1, time_zone = '+09:00'",
+        "create view d.v as select week(n) as w from d.t",
+        "create table d.e (v enum('a', '👍')) select 'a' as v",
+        "create table d.x (at timestamp, v int as (day(at)), key days (v), key hours ((hour(at))))",
+        *("begin", "insert d.t values (2)", "insert d.x (at) values ('2026-03-02')", "commit"),
+    )
+    remedies = {
+        r"WEEK.*d\.v": "alter view d.v as select week(n, 1) as w from d.t",
+        r"ENUM.*d\.e": "drop table d.e",
+        r"days of d\.x": "drop index days on d.x",
+        r"hours of d\.x": "drop index hours on d.x",
+    }
+    for reason, remedy in remedies.items():
+        with pytest.raises(Failed, match=reason):
+            following.finish()
+        source.run("set global read_only = 0", remedy)
+    following.finish()
