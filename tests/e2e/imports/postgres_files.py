@@ -24,6 +24,8 @@ create schema s authorization app;
 create table s.t (id serial primary key, v text, h hstore, begin int);
 insert into s.t (v, h) values (E'é\r\n\\.\n', 'a=>b'), ('\.', null), ('\! false', null);
 insert into s.t (v) select md5(n::text) from generate_series(1, 2000) n;
+create function unqualified(int) returns bool language sql as $$ select exist('a=>b', 'a') $$;
+create table s.checked (n int check (unqualified(n))); insert into s.checked values (1);
 create rule r as on update to s.t do also (notify a; notify b);
 create function s.f() returns text language plpgsql as $$ begin return ';
 \! false
