@@ -148,7 +148,9 @@ class ReaderComparison:
             primary, standby = (
                 PostgresServer(connector(each.dsn, **options), row_versions=True) for each in logins
             )
-            return Pair(source=primary, replica=standby, has_applied=standby.has_replayed)
+            return Pair(
+                source=primary, replica=standby, has_applied=standby.has_replayed, narrows=True
+            )
         from boreal.engines.mysql.compared_server import MysqlServer
 
         tls = None
@@ -160,7 +162,7 @@ class ReaderComparison:
             MysqlServer(MASTER_USER, each.password, host=each.host, port=each.port, ssl=tls)
             for each in logins
         )
-        return Pair(source=writer, replica=reader, has_applied=reader.has_executed)
+        return Pair(source=writer, replica=reader, has_applied=reader.has_executed, narrows=True)
 
     def _restart(self, name: str) -> str:
         if isinstance(self._place, ClusterConfig):

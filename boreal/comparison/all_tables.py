@@ -60,6 +60,9 @@ def not_compared(table: Table, found: Definitions, source: str, replica: str) ->
     columns = {
         f"only {source} stores": [name for name in ours.columns if name not in theirs.columns],
         f"only {replica} stores": [name for name in theirs.columns if name not in ours.columns],
+        "the values before their conversion to another type in": [
+            name for name in found.columns if ours.columns[name].type != theirs.columns[name].type
+        ],
         "virtual columns": list(dict.fromkeys((*ours.virtual, *theirs.virtual))),
     }
     yield from (f"{table}: {why} {', '.join(names)}" for why, names in columns.items() if names)

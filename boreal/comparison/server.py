@@ -45,6 +45,8 @@ class Definition:
     """A WHERE clause for the users' rows, if an extension supplies the others."""
     platform: str = ""
     """Servers of different platforms need a slower, portable hash."""
+    time_zone: str = ""
+    """The database's, in which a replica reads a time that has none."""
     virtual: tuple[str, ...] = ()
     """The generated columns that are computed when they are read."""
 
@@ -116,6 +118,9 @@ class Pair:
     position, so that one round decides."""
     same_columns: bool = True
     """Whether other columns or types make a table differ."""
+    narrows: bool = False
+    """Whether a round leaves out the buckets that were equal before. That seldom needs a lock, but
+    is no proof for a cut-over: a row can move into such a bucket."""
 
     async def aclose(self) -> None:
         """Disconnect from both."""

@@ -1,18 +1,18 @@
 """Compares one table on a source and on its replica while clients write to it.
 
-Rows are divided into buckets by their key. The two snapshots of a round are moments apart, so a
-bucket differs if one of its rows changed in between. A wrong row makes its bucket differ in every
-round. So a bucket that is equal once is right, and the next round reads only the others.
+The two snapshots of a round are moments apart, so a table differs if it has a wrong row or if it
+changed in between. To tell which, its writers are held back until both servers have a snapshot of
+the same position.
 
-Buckets that keep differing have wrong rows, or rows that change all the time. To tell which, the
-table's writers are held back until both servers have a snapshot of the same position.
+Rows are divided into buckets, and a wrong row makes its bucket differ by the same amount in every
+round. That decides for a table which cannot be locked.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -20,13 +20,13 @@ from typing import Final
 
 from boreal.comparison.server import Checksums, Definition, Definitions, Pair, Server, Table
 from boreal.errors import NotNow, Refused, UnknownOutcome, Unreachable
-from boreal.load_aware_timeout import LoadAwareTimeout
+from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 
 _ROUNDS: Final = 8
 _CATCH_UP_S: Final = 90.0
 """Longer than a reader stays behind before it starts over."""
 _BLOCKED_S: Final = 1.0
-"""How long writers are held back for the replica to catch up."""
+"""How long writers are held back for the replica to catch up; twice that on a busy machine."""
 _POLL_S: Final = 0.005
 _DEFINITION: Final = -1
 """The bucket of the table itself, which differs if the table is missing or has other columns."""
@@ -59,13 +59,13 @@ async def compare_table(pair: Pair, table: Table) -> Result:
             if number:
                 await catch_up(pair)
             async with AsyncExitStack() as snapshots:
-                is_stuck = len(rounds) > 1 and 2 * len(rounds[-1]) > len(rounds[-2])
-                is_aligned = is_stuck and await _align(pair, table, snapshots)
+                is_aligned = _needs_lock(pair, rounds) and await _align(pair, table, snapshots)
                 before, (definitions, match) = definitions, await _describe(pair, table)
                 rounds = rounds if definitions == before else []
                 found: Checksums = {} if match else {_DEFINITION: 1}
                 if definitions and match:
-                    found = await _differences(pair, table, definitions, *rounds[-1:])
+                    buckets = rounds[-1] if rounds and pair.narrows else ()
+                    found = await _differences(pair, table, definitions, buckets)
             if not found or not pair.has_applied or (is_aligned and rounds):
                 return Result(Verdict.DIFFERENT if found else Verdict.EQUAL, definitions)
             rounds.append(found)
@@ -84,6 +84,13 @@ async def catch_up(pair: Pair) -> None:
         await asyncio.sleep(_POLL_S)
 
 
+def _needs_lock(pair: Pair, rounds: Sequence[Checksums]) -> bool:
+    """Rounds that narrow go on without one while they halve the differing buckets."""
+    if not pair.narrows or len(rounds) >= _ROUNDS // 2:
+        return bool(rounds)
+    return len(rounds) > 1 and 2 * len(rounds[-1]) > len(rounds[-2])
+
+
 async def _describe(pair: Pair, table: Table) -> tuple[Definitions | None, bool]:
     """The table's definitions, and whether they match. They do if both have dropped it."""
     source, replica = await pair.source.describe(table), await pair.replica.describe(table)
@@ -98,7 +105,8 @@ async def _align(pair: Pair, table: Table, snapshots: AsyncExitStack) -> bool:
     with suppress(Refused, Unreachable):  # the comparison goes on without
         async with AsyncExitStack() as opened:
             async with pair.source.writes_blocked(table):
-                deadline, position = time.monotonic() + _BLOCKED_S, await pair.source.position()
+                deadline = time.monotonic() + min(stretched_s(_BLOCKED_S), 2 * _BLOCKED_S)
+                position = await pair.source.position()
                 while pair.has_applied and not await pair.has_applied(position):
                     if time.monotonic() > deadline:
                         return False
@@ -111,7 +119,7 @@ async def _align(pair: Pair, table: Table, snapshots: AsyncExitStack) -> bool:
 
 
 async def _differences(
-    pair: Pair, table: Table, definitions: Definitions, buckets: Collection[int] = ()
+    pair: Pair, table: Table, definitions: Definitions, buckets: Collection[int]
 ) -> Checksums:
     """By how much the source's sum exceeds the replica's, for each bucket in which they differ."""
 

@@ -127,7 +127,12 @@ class Comparison:
                 entry = contents.tables.add(**table._asdict(), writes_query=query)
                 entry.writes = await _writes(blue, entry)
             results = await compare_tables(pair, sizes_bytes, self._show)
-            additional = sorted((await green.tables()).keys() - sizes_bytes.keys())
+            # Two major versions may quote one name differently.
+            others = sorted((await green.tables()).keys() - sizes_bytes.keys())
+            databases = {table.database for table in sizes_bytes}
+            additional = [
+                x for x in others if x.database not in databases or not await blue.describe(x)
+            ]
         if reasons := list(_refusals(results)):
             raise Failed(". ".join(reasons))
         for entry in contents.tables:
@@ -166,7 +171,7 @@ async def read_changed(
     except TimeoutError:
         remedy = "Stop the writes to them before the switchover"
         if not all(each.writes_query for each in changed):
-            remedy = "Disable green's ALWAYS and REPLICA triggers"
+            remedy = "Add green's own triggers or cascades only after the switchover"
         raise Failed(
             f"writes would stall for over {2 * _RESCAN_S:.0f} s while these tables are compared "
             f"again, because green may store other values than blue: {listed(queries)}. {remedy}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager
 from typing import Any, Final
@@ -36,9 +37,11 @@ _SETTINGS: Final = {
 }
 _SET_UP: Final = "; ".join(
     (
+        "begin isolation level read committed",  # a standby refuses a serializable default
         *(f"set {name} = '{value}'" for name, value in _SETTINGS.items()),
         "select set_config(name, '0', false) from pg_settings where name = 'idle_session_timeout'",
         NO_TRANSACTION_TIMEOUT,
+        "commit",
     )
 )
 _DATABASES: Final = "select datname from pg_database where datallowconn and datconnlimit <> -2"
@@ -49,16 +52,17 @@ _TABLES: Final = """select oid::regclass::text, 8192::bigint * (relpages + coale
   where pg_relation_size('pg_largeobject') > 0 and has_table_privilege('pg_largeobject', 'select')
 """
 _RELATION: Final = f"""select oid, relkind = 'p', xmin::text, (select p::text from ({PLATFORM}) p),
-    (select max(extcondition[array_position(extconfig, c.oid)]) from pg_extension)
+    (select max(extcondition[array_position(extconfig, c.oid)]) from pg_extension),
+    (select reset_val from pg_settings where name = 'TimeZone')
   from pg_class c where oid = to_regclass({{}})
   and relkind in ('r', 'p', 'm') and relpersistence in ({{}}) and relispopulated"""
-_COLUMNS: Final = """select quote_ident(attname), format_type(atttypid, atttypmod),
-    atttypid < 10000, attgenerated::text,
-    exists (select from pg_index where indrelid = attrelid and attnum = any (indkey)
-      and (indisprimary or indisreplident))
+_COLUMNS: Final = """select attname, format_type(atttypid, atttypmod), atttypid < 10000,
+    attgenerated::text
   from pg_attribute where attrelid = {} and attnum > 0 and not attisdropped order by attnum"""
 _ALL_SCHEMAS: Final = """select set_config('search_path', string_agg(quote_ident(nspname), ','
   order by oid), true) from pg_namespace where nspname !~ '^pg_'"""
+_NO_INDEXES: Final = "set local enable_indexscan = off; set local enable_bitmapscan = off"
+"""With `scan_as`, the planner may misjudge the predicate of a partial index."""
 _RUN_AS: Final = """create function pg_temp.boreal_scan(query text)
     returns table (bucket bigint, total numeric) language plpgsql security definer
     as 'begin return query execute query; end';
@@ -104,7 +108,8 @@ class PostgresServer:
         `row_versions` is for a primary and its standby. A row's hash then includes its xmin and
         chooses its bucket, so that rows which change all the time need no lock.
 
-        A superuser names a role as `scan_as`, because the planner may call users' functions.
+        `scan_as` is the role for which Boreal's extension keeps the planner from calling users'
+        functions, with that role's right to read everything.
 
         Without `unlogged`, `describe` takes an unlogged table to be missing.
         """
@@ -135,11 +140,11 @@ class PostgresServer:
         found = await self.rows(query, table.database)
         if not found:
             return None
-        ((oid, is_partitioned, version, platform, condition),) = found
+        ((oid, is_partitioned, version, platform, condition, time_zone),) = found
         listed = await self.rows(_COLUMNS.format(oid))
         columns = {
             name: Column(type=kind, has_builtin_type=is_builtin, is_generated=bool(generated))
-            for name, kind, is_builtin, generated, _ in listed
+            for name, kind, is_builtin, generated in listed
             if generated != "v"
         }
         relation = table.name if is_partitioned else f"only {table.name}"
@@ -147,7 +152,7 @@ class PostgresServer:
             return Definition(columns={**columns, "xmin": Column(type=version)}, relation=relation)
         return Definition(
             columns=columns,
-            key=tuple(name for name, *_, is_key in listed if is_key),
+            time_zone=time_zone,
             relation=relation,
             condition=condition or "",
             platform=platform,
@@ -159,29 +164,32 @@ class PostgresServer:
     ) -> str:
         """Where the types differ, the source's values are read as the replica's type."""
         portable = definitions.source.platform != definitions.replica.platform
-        values = {name: _value(name, definitions, own) for name in definitions.columns}
-        hashed = row_hash(list(values.values()), portable=portable)
+        values = [_value(name, definitions, own) for name in definitions.columns]
         rows = own.relation
         if condition := definitions.source.condition:
             rows = f"(select * from {rows} {condition}) t"
-        if definitions.key:
-            key = row_hash([values[name] for name in definitions.key], portable=portable)
-        else:
-            rows, key, hashed = f"(select {hashed} as hash from {rows} offset 0) h", "hash", "hash"
-        bucket = f"({key} & {BUCKETS - 1}::bigint)"
+        hashes = f"(select {row_hash(values, portable=portable)} as hash from {rows} offset 0) h"
+        bucket = f"(hash & {BUCKETS - 1}::bigint)"
         chosen = f"where {bucket} = any (array{sorted(buckets)}::bigint[])" if buckets else ""
-        return f"select {bucket}, sum({hashed}) from {rows} {chosen} group by 1"
+        return f"select {bucket}, sum(hash) from {hashes} {chosen} group by 1"
 
     async def checksums(self, table: Table, query: str) -> Checksums:
         """The planner inlines the SQL functions of indexes, which may need a search path."""
+        first = (
+            f"{_NO_INDEXES}; set local session authorization {self._scan_as}"
+            if self._scan_as
+            else ""
+        )
         try:
-            return await self.scan(table.database, query, role=self._scan_as)
+            return await self.scan(table.database, query, first=first)
         except EngineError as error:
             if error.sqlstate not in UNDEFINED_NAME:
                 raise
-        return await self.scan(table.database, query, role=self._scan_as, first=_ALL_SCHEMAS)
+        return await self.scan(table.database, query, first=f"{first}; {_ALL_SCHEMAS}")
 
-    async def scan(self, database: str, query: str, *, role: str, first: str = "") -> Checksums:
+    async def scan(
+        self, database: str, query: str, *, role: str = "", first: str = ""
+    ) -> Checksums:
         """Run `first` and then a query for checksums, and roll both back.
 
         With a `role`, the query runs in a SECURITY DEFINER function. Unlike SET ROLE, that cannot
@@ -205,6 +213,8 @@ class PostgresServer:
     @asynccontextmanager
     async def writes_blocked(self, table: Table) -> AsyncIterator[None]:
         """By a SHARE lock, which lets queries go on."""
+        if self._row_versions:
+            raise Refused("versions of rows are compared without a lock")
         timeout = "set idle_in_transaction_session_timeout = '3s'"
         async with aclosing(PostgresServer(self._connect, database=table.database)) as locker:
             await locker.rows(f"{timeout}; begin; lock only {table.name} in share mode")
@@ -267,13 +277,18 @@ def literal(text: str) -> str:
     return "E'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
 
 
-def _value(name: str, definitions: Definitions, own: Definition) -> str:
+def _value(column: str, definitions: Definitions, own: Definition) -> str:
     """Logical replication converts a value by way of its text, and so does this expression."""
-    source, replica = definitions.source.columns[name], definitions.replica.columns[name]
+    source, replica = definitions.source.columns[column], definitions.replica.columns[column]
+    name = '"' + column.replace('"', '""') + '"'  # the majors have different keywords
     if {source.type, replica.type} == {"real", "double precision"}:
         return f"{name}::real"  # ALTER TABLE widens a value to other digits than replication
-    if own.columns[name].type == replica.type or not replica.has_builtin_type:
+    if own.columns[column].type == replica.type or not replica.has_builtin_type:
         return name
+    if re.fullmatch(
+        r"timestamp\S* without .*,timestamp\S* with .*", f"{source.type},{replica.type}"
+    ):
+        return f"({name} at time zone {literal(own.time_zone)}::text)::{replica.type}"
     text = f"case pg_catalog.num_nulls({name}) when 0 then pg_catalog.concat({name}) end"
     return f"({text})::{replica.type}"
 

@@ -141,8 +141,8 @@ def test_one_changed_row_in_200_mb_among_200_tables_stops_the_switchover(fleet, 
                 "insert into t99_big select 500 * a.id + b.id, repeat('x', 800) from t0 a, t0 b"
                 f" where a.id between {n} and {n + 49} order by 1"
             )
-    shop.boreal("blue-green create", "--green=green")
     with writing(shop) as ledger:
+        shop.boreal("blue-green create", "--green=green")
         write_on_green(cluster("green"), "update t99_big set pad = upper(pad) where id = 123456")
         refusal = shop.boreal("blue-green switchover", check=False)
         assert re.search(r"differ from blue's in \S+\.t99_big\. ", refusal), refusal

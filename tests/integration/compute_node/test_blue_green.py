@@ -43,6 +43,9 @@ create table sales (at timestamptz primary key, day date generated always as (da
 create table rebuilt (id int primary key);
 create table altered (id int primary key, price numeric(5, 1), doc json, f real, old int);
 insert into altered values (1, 1.5, '{"a":1}', 0.1, 1), (2, null, null, null, null);
+alter table altered add at timestamp default '2026-01-01 12:00';
+alter database postgres set timezone = 'America/Lima';
+create table counted (id serial primary key);
 create extension unaccent;
 create table queue (id serial primary key); create table spool (n int);
 alter extension unaccent add table queue; alter extension unaccent add table spool;
@@ -51,7 +54,7 @@ create function plain(t text) returns text immutable language plpgsql as
   'begin return unaccent(t); end';
 create function inlined(t text) returns text immutable language sql as 'select plain(t)';
 create function unprivileged() returns bool immutable language plpgsql as
-  'begin assert not (select rolsuper from pg_roles where rolname = user); return true; end';
+  'begin assert not (select rolbypassrls from pg_roles where rolname = user); return true; end';
 create table names (name text primary key check (inlined(name) <> ''));
 create index on names (inlined(name)) where unprivileged();
 create unlogged table staging (id serial primary key);
@@ -169,7 +172,7 @@ async def test_green_takes_no_writes_once_the_comparison_has_begun(switchover, g
 @pytest.mark.parametrize(
     ("table", "on_green", "row"),
     [
-        ("rebuilt", "drop table rebuilt; create table rebuilt (id bigint primary key)", "1"),
+        ("rebuilt", "drop table rebuilt; create table rebuilt (id int primary key)", "1"),
         ("spool", "select", "1"),
         ("sales", "select", "'2026-03-02 01:00'"),
     ],
@@ -197,7 +200,7 @@ async def test_a_trigger_on_green_has_all_tables_read_again(switchover, blue, gr
     with pytest.raises(Failed, match=r"in postgres.public.log\."):
         await switchover.take_over()
     monkeypatch.setattr(blue_green_comparison, "_RESCAN_S", 0)
-    with pytest.raises(Failed, match=r"would stall .* Disable green's"):
+    with pytest.raises(Failed, match=r"would stall .* own triggers"):
         await switchover.take_over()
     await switchover.give_up()
     run(green, "drop function note cascade; delete from log where n = 7")
@@ -207,14 +210,22 @@ async def test_green_may_have_another_schema(switchover, green):
     run(
         green,
         """alter table altered alter id type bigint, alter price type numeric(9, 3),
-          alter doc type jsonb, alter f type float8, drop old, add new int default 5;
-        create table added ()""",
+          alter doc type jsonb, alter f type float8, drop old, add new int default 5,
+          alter at type timestamptz;
+        create table added (like counted including all); insert into added default values""",
     )
     assert await switchover.compare() == [
         "postgres.public.added: only green has it",
         "postgres.public.altered: only blue stores old",
         "postgres.public.altered: only green stores new",
+        (
+            "postgres.public.altered: the values before their conversion to another type in "
+            "id, price, doc, f, at"
+        ),
     ]
+    await switchover.take_over()
+    await switchover.give_up()
+    assert run(green, "insert into added default values returning id") == [(2,)]
 
 
 async def test_a_broken_replication_ends_the_switchover(switchover, blue, green):

@@ -68,7 +68,12 @@ async def verdict_of(source, replica, **options):
 )
 async def test_the_verdict(rounds, can_block, verdict, blocks):
     source = Scripted(rounds, can_block=can_block)
-    assert (await verdict_of(source, Scripted([{}])), source.blocks) == (verdict, blocks)
+    found = await verdict_of(source, Scripted([{}]), narrows=True)
+    assert (found, source.blocks) == (verdict, blocks)
+
+
+async def test_a_cutover_finds_a_row_that_moves_to_another_bucket():
+    assert await verdict_of(Scripted([{1: 5}, {2: 5}]), Scripted([{}])) is Verdict.DIFFERENT
 
 
 @pytest.mark.parametrize(
@@ -89,7 +94,7 @@ async def test_definitions(source, replica, same_columns, verdict):
 async def test_ddl_between_two_rounds_has_all_buckets_read_again():
     types = ["int"] + ["text"] * 7
     source = Scripted([{1: 5}] + [{2: 5}] * 7, types=types)
-    assert await verdict_of(source, Scripted([{}], types=types)) is Verdict.DIFFERENT
+    assert await verdict_of(source, Scripted([{}], types=types), narrows=True) is Verdict.DIFFERENT
 
 
 async def test_one_round_decides_if_the_caller_aligns_the_servers():

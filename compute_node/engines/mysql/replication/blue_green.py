@@ -36,6 +36,7 @@ from compute_node.engines.blue_green import NAME, Deployment
 from compute_node.engines.blue_green_comparison import listed
 from compute_node.engines.mysql.replication import exactness, source_password
 from compute_node.engines.mysql.replication.import_channel import ImportChannel
+from compute_node.engines.mysql.server.clients import CLIENTS, kill_sessions
 from compute_node.engines.mysql.server.configuration import sql_socket
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.orders import Orders
@@ -246,6 +247,8 @@ class MysqlDeployment(Deployment):
         if not behind:
             return
         with self._mysqld().own_session() as session:
+            # A client's open transaction on green would hold up the ALTER TABLE.
+            await kill_sessions(session, await session.execute(CLIENTS))
             try:
                 await session.execute(f"{_UNLOGGED}, GLOBAL super_read_only = OFF")
                 for table, value in behind.items():

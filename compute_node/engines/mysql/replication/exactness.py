@@ -1,7 +1,8 @@
 """Finds the tables to which green may apply a change of blue's with another result.
 
-A row event has the stored values, so a table is exact unless green computes some of them again.
-DDL is repeated from its text, so a switchover allows none once its comparison has begun.
+A row event has the stored values, so a table is exact unless green computes some of them again,
+or has other cascades. DDL is repeated from its text, so a switchover allows none once its
+comparison has begun.
 """
 
 from __future__ import annotations
@@ -27,6 +28,12 @@ _SCHEMA: Final = (
 )
 _GENERATED: Final = """SELECT DISTINCT table_schema, table_name FROM information_schema.columns
     WHERE extra LIKE '%STORED GENERATED%'"""
+_CASCADES: Final = """SELECT constraint_schema, table_name, referenced_table_name, update_rule,
+        delete_rule, column_name, referenced_table_schema, referenced_column_name
+    FROM information_schema.referential_constraints JOIN information_schema.key_column_usage
+        USING (constraint_schema, constraint_name, table_name, referenced_table_name)
+    WHERE update_rule IN ('CASCADE', 'SET NULL') OR delete_rule IN ('CASCADE', 'SET NULL')"""
+"""The binlog lacks the changes that these make."""
 _EVICTS: Final = "SELECT COUNT(*) >= @@table_definition_cache FROM information_schema.innodb_tables"
 """InnoDB forgets a table's update_time when it evicts the table from its dictionary cache."""
 _WRITES: Final = """SELECT update_time,
@@ -45,10 +52,12 @@ async def inexact_tables(pair: Pair, tables: Collection[Table]) -> dict[Table, s
     """See `ComparedEngine.inexact_tables`."""
     rows = await pair.source.rows(_GENERATED) + await pair.replica.rows(_GENERATED)
     ((evicts,),) = await pair.source.rows(_EVICTS)
-    return {
+    generating = {
         table: _WRITES.format(
             evicts=evicts, schema=escape_str(table.database), name=escape_str(table.name)
         )
         for table in map(Table._make, rows)
         if table in tables
     }
+    unshared = {*await pair.source.rows(_CASCADES)} ^ {*await pair.replica.rows(_CASCADES)}
+    return generating | {table: "" for row in unshared if (table := Table(*row[:2])) in tables}

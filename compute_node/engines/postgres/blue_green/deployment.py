@@ -47,9 +47,6 @@ security definer set search_path = pg_catalog, pg_temp as $$
 declare
   keyless regclass;
 begin
-  if tg_tag in ('CREATE FUNCTION', 'ALTER FUNCTION') then
-    return;
-  end if;
   for keyless in
     select r.oid from pg_publication p join pg_publication_rel on prpubid = p.oid
     join pg_class r on r.oid = prrelid where pubname = '{NAME}' and not {limits.HAS_IDENTITY}
@@ -59,8 +56,7 @@ begin
 end $$;
 create event trigger {NAME} on ddl_command_end execute function {NAME}.guard();
 alter event trigger {NAME} enable always"""
-"""A table that loses its key leaves the publication in the same transaction, so writes go on.
-The comparison creates a function for each scan, which must not cost a pass over all tables."""
+"""A table that loses its key leaves the publication in the same transaction, so writes go on."""
 _UNPUBLISHED: Final = f"""select name from {limits.PUBLISHED} and r.oid not in (
   select prrelid from pg_publication_rel join pg_publication p on p.oid = prpubid
   where pubname = '{NAME}')"""
@@ -289,7 +285,9 @@ class PostgresDeployment(Deployment):
         query = f"select subconninfo from pg_subscription where {_OURS('subname')} limit 1"
         if not (found := await _rows(await self._server.session(), query)):
             raise BadUsage("green has no subscription to blue")
-        return PostgresServer(connector(found[0][0], client_encoding="UTF8", **_TIMEOUTS))
+        return PostgresServer(
+            connector(found[0][0], client_encoding="UTF8", **_TIMEOUTS), scan_as=NAME
+        )
 
     async def block_writes(self) -> None:
         """A transaction that has written may be past the extension's check, so it is ended."""

@@ -18,6 +18,13 @@ from compute_node.engines.postgres.server.admin_session import Connection
 # ruff: noqa: S608 - the queries are composed of constants
 
 _NAMES: Final = f"select name from {ALL_RELATIONS} where relkind = 'S'"
+_SET: Final = f"""{SET_SEQUENCES} where not exists (
+  select from pg_sequence where seqrelid = name::regclass and not seqcycle
+  and sign(seqincrement::numeric) * (pg_sequence_last_value(seqrelid)::numeric - last_value) >= 0
+  and 1 < (select count(*) from pg_depend
+    where (classid, refclassid, refobjid) = ('pg_attrdef'::regclass, 'pg_class'::regclass, seqrelid)
+  ))"""
+"""A sequence that several columns share is not set back: one of them may exist only on green."""
 _RESTARTS: Final = f"""select format('alter sequence %s restart %s', name, nextval(oid))
   from {ALL_RELATIONS} where relkind = 'S' and relpersistence = 'u'"""
 """An unlogged sequence starts from its init fork after the switchover. RESTART rewrites that."""
@@ -37,7 +44,7 @@ async def restore(green: Connection, sequences: Sequence[BlueContents.Sequence])
     """Give these states to the sequences of one database. Failed if green's cannot take them."""
     states = [(each.name, each.last_value, each.is_called) for each in sequences]
     try:
-        await green.execute(SET_SEQUENCES, [list(each) for each in zip(*states, strict=True)])
+        await green.execute(_SET.encode(), [list(each) for each in zip(*states, strict=True)])
         for (restart,) in await (await green.execute(_RESTARTS.encode())).fetchall():
             await green.execute(str(restart).encode())
     except (psycopg.DataError, psycopg.ProgrammingError) as error:

@@ -77,6 +77,18 @@ async def test_a_row_changed_on_green_is_found_while_blue_writes(switchover, ser
         await switchover.compare()
 
 
+async def test_a_cascade_that_only_green_has(switchover, server, source):
+    source.run("insert into d.t values (1)", "create table d.child (n int primary key)")
+    source.run("insert into d.child values (1)")
+    await switchover.compare()
+    cascade = "foreign key (n) references d.t (n) on delete cascade"
+    write_on_green(server, f"alter table d.child add {cascade}")
+    await switchover.compare()
+    source.run("delete from d.t")
+    with pytest.raises(Failed, match=r"differ from blue's in d.child\."):
+        await switchover.take_over()
+
+
 async def test_what_green_computes_after_the_comparison(switchover, source):
     source.run("create table d.g (n int primary key, part decimal(20, 15) as (1 / n) stored)")
     await switchover.compare()
