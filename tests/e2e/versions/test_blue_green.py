@@ -177,6 +177,8 @@ def test_mysql_carries_ddl_and_keyless_rows_over_a_failover_of_blue(fleet, name)
     shop.await_replay()
     assert shop.query("select count(*) from orders", shop.reader_dsn) == [(4,)]
     assert green.query("select count(*) from orders", across_restarts=True) == [(3,)]
+    with pytest.raises(pymysql.OperationalError, match="read-only"):
+        green.run("insert into orders values ()")
 
 
 @pytest.mark.heavy
