@@ -16,8 +16,8 @@
  *	direct_connection		the connection to a storage node that they use
  *	decoding				logical replication sees only durable WAL
  *	agent_client			requests to the agent
- *	handover				client connections passed by an endpoint
  *	tls						TLS for clients
+ *	handover				client connections passed by an endpoint
  *	lease					the writer's lease
  *	throttle				the CPU limit and the share of a busy machine
  *	cache_reuse				write accounting, so that the files can be reused after a restart
