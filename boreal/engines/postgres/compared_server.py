@@ -22,8 +22,8 @@ from boreal.names import DATABASES
 Connect = Callable[[str], AbstractAsyncContextManager[psycopg.AsyncConnection[Any]]]
 """Opens a session in a database, in autocommit mode."""
 
-UNDEFINED_NAME: Final = frozenset({"42883", "42704"})
-"""The SQLSTATEs for a function, operator or type that is not on the search path."""
+UNDEFINED_NAME: Final = frozenset({"42883", "42704", "42P01"})
+"""The SQLSTATEs for a function, operator, type or table that is not on the search path."""
 _SETTINGS: Final = {
     **SETTINGS,
     "default_transaction_isolation": "read committed",
@@ -239,7 +239,8 @@ class PostgresServer:
             found = [] if cursor.description is None else await cursor.fetchall()
         except psycopg.Error as error:
             reason, sqlstate = str(error).partition("\n")[0], error.sqlstate or ""
-            if kind := _ERRORS.get(sqlstate, Unreachable if connection.closed else None):
+            kind = _ERRORS.get(sqlstate, Unreachable if connection.closed else None)
+            if kind and not (sqlstate in UNDEFINED_NAME and _is_from_users_function(error)):
                 raise kind(reason) from None
             raise EngineError(reason, sqlstate=sqlstate) from None
         return [tuple(map(_decoded, row)) for row in found]
@@ -275,6 +276,12 @@ class PostgresServer:
 def literal(text: str) -> str:
     """Quote a string, whose bytes need not be UTF-8."""
     return "E'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
+
+
+def _is_from_users_function(error: psycopg.Error) -> bool:
+    """Whether the error arose in a function that the query calls, and not in the query itself."""
+    innermost = (error.diag.context or "").partition("\n")[0]
+    return bool(innermost) and "boreal_scan" not in innermost
 
 
 def _value(column: str, definitions: Definitions, own: Definition) -> str:

@@ -171,7 +171,7 @@ def _translated(what: str, error: psycopg.Error) -> BorealError:
 
 def needs_search_path(error: psycopg.Error) -> bool:
     """Whether a function's body has a name that was not found."""
-    return error.sqlstate in {*UNDEFINED_NAME, "42P01"} and bool(error.diag.internal_query)
+    return error.sqlstate in UNDEFINED_NAME and bool(error.diag.internal_query)
 
 
 def _text(error: psycopg.Error) -> str:

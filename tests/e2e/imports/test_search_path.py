@@ -6,10 +6,14 @@ Method: the check, and the restore of a dump, on one stock server.
 from __future__ import annotations
 
 import io
+from contextlib import aclosing
 
 import pytest
 
+from boreal.comparison.server import Table
 from boreal.engines.majors import MAJORS
+from boreal.engines.postgres.search_path import failures
+from boreal.errors import NotNow
 from boreal_cli.imports.files.dump_plan import DumpPlan
 from boreal_cli.imports.files.dump_session import DumpSession
 from boreal_cli.imports.files.script import items
@@ -60,3 +64,30 @@ def test_the_check_refuses_what_that_path_does_not_serve(source, user):
     assert refused(f"of_{user}", 16) == {"checked", "indexed", "computed", "typed"}
     source.server.run('alter function twice set search_path = "My lib"', database=f"of_{user}")
     assert refused(f"of_{user}", 17) == set()
+
+
+@pytest.fixture(params=["sql", "plpgsql"])
+def naming_a_table(source, request):
+    """A database whose index calls a function that reads a table outside the search path."""
+    language = request.param
+    query = "select $1 + count(*) from rates"
+    body = query if language == "sql" else f"begin return ({query}); end"
+    source.server.run(f"create database {language} owner manager")
+    with source.connect(language, "manager") as session:
+        session.execute(f"""create schema lib; create table lib.rates ();
+            set search_path = public, lib;
+            create function rate(int) returns bigint immutable language {language} as '{body}';
+            create table t as select 1 as n; create index on t (rate(n))""")
+    return Server.parse(source.url(language, "manager"))
+
+
+async def test_a_table_outside_the_path_is_not_taken_for_a_dropped_one(naming_a_table):
+    database, count = naming_a_table.database, "select 0::bigint, count(*)::numeric from public.{}"
+    async with aclosing(naming_a_table.compared()) as server:
+        (failure,) = await failures(server, database, "'public'", "true")
+        assert '"rates" does not exist' in failure
+        assert not await failures(server, database, "'lib'", "true")
+        assert await server.checksums(Table(database, "public.t"), count.format("t")) == {0: 1}
+        for role in ("", "manager"):
+            with pytest.raises(NotNow):
+                await server.scan(database, count.format("dropped"), role=role)
