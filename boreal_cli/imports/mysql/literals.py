@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Collection, Iterator
-from decimal import Decimal
 
 from boreal_cli.imports.mysql.dump import identifier
 
@@ -18,13 +16,14 @@ _OFFSETS = (
     *("+09:30", "+10:30", "+12:45", "+13:45"),
 )
 """All that are in use."""
-_JSON_AS_TEXT = "CONVERT("
+_COMPUTES = re.compile(r"GENERATED ALWAYS|CHECK \(|PARTITION BY|[(,]\(")
+"""Found in the definition of a table that evaluates expressions; the last is an index's."""
 
 
 def value_expression(column: str, kind: str) -> str:
     """An expression that gives a column's exact value as SQL, in a session that is in UTC.
 
-    For a JSON column, pass its result through `json_value`.
+    For a JSON column, see `json_documents`.
     """
     name = identifier(column)
     match kind:
@@ -34,11 +33,6 @@ def value_expression(column: str, kind: str) -> str:
             return _quoted(f"CAST({name} * 1e0 AS JSON)")
         case "timestamp":  # a local time is ambiguous when daylight saving time ends
             return _quoted(f"CONCAT({name}, IF(YEAR({name}), '+00:00', ''))")
-        case "json":
-            text = f"CAST({name} AS BINARY)"
-            parsed = f"CAST(CAST(CAST({name} AS CHAR) AS JSON) AS BINARY)"
-            as_text = f"CONCAT('{_JSON_AS_TEXT}', {_quoted(name)}, ' USING utf8mb4)')"
-            return f"IF({parsed} <=> {text}, {as_text}, {text})"
         case _:
             return _quoted(name)
 
@@ -48,50 +42,14 @@ def _quoted(value: str) -> str:
     return f"CAST(QUOTE(CONVERT(CAST({value} AS BINARY) USING latin1)) AS BINARY)"
 
 
-def json_value(result: bytes) -> bytes:
-    """The SQL for a JSON value, from the result of its `value_expression`.
-
-    MySQL's JSON parser rounds DECIMALs, and gets the last digit of many doubles wrong. A document
-    that it would change is built by functions.
-    """
-    if result.startswith(_JSON_AS_TEXT.encode()):
-        return result
-    document = json.loads(result.decode(errors="surrogateescape"), parse_float=_json_number)
-    return b"CAST(%b AS JSON)" % _constructor(document)
-
-
-def _json_number(text: str) -> bytes:
-    """A literal of the type that MySQL prints in this way."""
-    is_shortest = Decimal(repr(float(text))) == Decimal(text) and not re.search(r"\.\d+0$", text)
-    if "e" in text or not is_shortest:
-        return text.encode()
-    if 1e-9 < abs(float(text)) < 1e14:
-        return f"{text}e0".encode()
-    double, decimal = f"CAST({text}e0 AS JSON)", f"CAST({text} AS JSON)"
-    return f"IF(CAST({double} AS BINARY) = '{text}', {double}, {decimal})".encode()
-
-
-def _constructor(value: object) -> bytes:
-    match value:
-        case dict():
-            parts = (_constructor(part) for member in value.items() for part in member)
-            return b"JSON_OBJECT(%b)" % b",".join(parts)
-        case list():
-            return b"JSON_ARRAY(%b)" % b",".join(map(_constructor, value))
-        case str():
-            return f"_utf8mb4 X'{value.encode(errors='surrogateescape').hex()}'".encode()
-        case bytes():
-            return value
-        case _:
-            return json.dumps(value).encode()
-
-
 def zone_expression(definition: str, timestamps: Collection[str]) -> str:
     """An expression for a UTC offset in which to insert a row; NULL for the server's time zone.
 
     A stored column such as `date(at)` has the value that it got in the zone of the session that
     wrote the row, and a check held in that zone. `definition` is from SHOW CREATE TABLE.
     """
+    if not _COMPUTES.search(definition):
+        return "'+00:00'"  # other zones skip an hour, in which a TIMESTAMP within JSON may be
     names = {identifier(name) for name in timestamps}
 
     def in_zone(expression: str, zone: str) -> str:

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from itertools import repeat
 
 from boreal.engines.mysql import table_checksum
 from boreal.engines.mysql.tokens import TableName
 from boreal.errors import Failed
-from boreal_cli.imports.mysql import inventory, literals
+from boreal_cli.imports.mysql import inventory, json_documents, literals
 from boreal_cli.imports.mysql.dump import identifier
 from boreal_cli.imports.mysql.inventory import Name
 from boreal_cli.imports.mysql.session import Row, Session, SqlFailed
@@ -27,6 +28,8 @@ EXPRESSION_SETTINGS = (
 )
 """Besides the time zone, the value of a generated column may depend on these."""
 _BATCH_BYTES = 2**20
+_SUBQUERY_BYTES = _BATCH_BYTES // 20
+"""What a subquery counts as in a batch: its temporary tables last until the statement ends."""
 _TOO_LARGE = 1301
 _COLUMNS = """SELECT column_name, data_type, generation_expression != ''
     FROM information_schema.columns WHERE table_schema = %s AND table_name = %s
@@ -58,14 +61,17 @@ class Loader:
         timestamps = [column for column, kind, _ in found if kind == "timestamp"]
         zones = literals.zone_expression(inventory.definition(self._source, name), timestamps)
         kinds = {column: kind for column, kind, is_generated in found if not is_generated}
-        values = [literals.value_expression(*each) for each in kinds.items()]
-        plain = sum(kind != "json" for kind in kinds.values())
+        values = [literals.value_expression(x, kind) for x, kind in kinds.items() if kind != "json"]
+        documents = [column for column, kind in kinds.items() if kind == "json"]
         # One result column for most values, since each one costs this process time.
-        joined = ", ',', ".join(values[:plain]) or "_binary''"
-        results = ", ".join((f"CONCAT({joined})", zones, *values[plain:]))
+        joined = ", ',', ".join(values) or "_binary''"
+        results = ", ".join(
+            (f"CONCAT({joined})", zones, *map(json_documents.expression, documents))
+        )
         insert = f"INSERT INTO {name.sql} ({','.join(map(identifier, kinds))}) VALUES ".encode()  # noqa: S608
         rows = 0
-        for zone, batch in _batches(self._source.stream(f"SELECT {results} FROM {name.sql}"), name):  # noqa: S608
+        streamed = self._source.stream(f"SELECT {results} FROM {name.sql}")  # noqa: S608
+        for zone, batch in _batches(streamed, name, documents):
             self._target.rows("SET time_zone = IFNULL(%s, @@global.time_zone)", (zone,))
             sql = insert + b",".join(batch)
             rows += self._target.run(sql)[0]
@@ -79,19 +85,22 @@ def _too_large(name: Name) -> Failed:
     return Failed(printable(f"a row of {name} exceeds the source's max_allowed_packet; raise that"))
 
 
-def _batches(rows: Iterable[Row], name: Name) -> Iterator[tuple[str | None, list[bytes]]]:
+def _batches(
+    rows: Iterable[Row], name: Name, json_columns: Sequence[str]
+) -> Iterator[tuple[str | None, list[bytes]]]:
     """Rows as SQL, by the time zone in which to insert them."""
     batches: dict[str | None, list[bytes]] = defaultdict(list)
-    size_bytes = 0
+    size_bytes, table = 0, repeat(str(name))
     for plain, zone, *documents in rows:
         if plain is None or None in documents:
             raise _too_large(name)
-        row = b"(%b)" % b",".join(filter(None, (plain, *map(literals.json_value, documents))))
+        values = map(json_documents.literal, documents, table, json_columns)
+        row = b"(%b)" % b",".join(filter(None, (plain, *values)))
         if size_bytes + len(row) > _BATCH_BYTES:
             yield from batches.items()
             batches, size_bytes = defaultdict(list), 0
         batches[zone].append(row)
-        size_bytes += len(row)
+        size_bytes += len(row) + row.count(json_documents.SUBQUERY) * _SUBQUERY_BYTES
     yield from batches.items()
 
 
@@ -101,6 +110,13 @@ def check_copy(source: Session, target: Session, name: Name) -> None:
     if _agree(source, target, name, columns):
         return
     odd = [column[0] for column in columns if not _agree(source, target, name, [column])]
+    copied = {row[:2] for row in source.rows(_COLUMNS, (name.schema, name.name)) if not row[2]}
+    if document := next((column for column in odd if (column, "json") in copied), None):
+        cause = (
+            f"{name}.{document} has a JSON value that cannot be copied exactly, such as a "
+            "TIME of 32 hours or more, or a TIMESTAMP in an hour that the server's time zone skips"
+        )
+        raise Failed(printable(f"{cause}. {json_documents.REMEDY.format(identifier(document))}"))
     raise Failed(
         printable(
             f"the copy of {name} differs from the source in {', '.join(odd) or 'its rows'}. If "

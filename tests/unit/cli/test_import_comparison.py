@@ -44,4 +44,4 @@ def test_an_unknown_zone_is_not_guessed():
 )
 def test_only_stored_columns_and_checks_choose_a_time_zone(line, depends):
     definition = f"CREATE TABLE `t` (\n  `at` timestamp,\n  {line}\n) ENGINE=InnoDB"
-    assert (zone_expression(definition, ["at"]) != "NULL") == depends
+    assert zone_expression(definition, ["at"]).startswith("CASE") == depends
