@@ -15,7 +15,7 @@ from typing import Final
 from aws_api.data import arguments
 from aws_api.data.arguments import Argument
 from aws_api.wire.errors import AwsError
-from boreal.engines.mysql.lexer import NO_BACKSLASH_ESCAPES, spans
+from boreal.engines.mysql.lexer import ANSI_QUOTES, NO_BACKSLASH_ESCAPES, spans
 from boreal.engines.sql_spans import Kind
 
 _DECIMAL: Final = re.compile(r"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]{1,3})?")
@@ -25,7 +25,16 @@ _TYPED_LITERALS: Final = ("DATE", "TIME", "TIMESTAMP")
 _PARAMETER: Final = re.compile(r"(?P<label>\b)?:(?P<name>\w+)")
 
 
-def bind(sql: str, values: Mapping[str, Argument], *, backslashes: bool) -> bytes:
+def depends_on_ansi_quotes(sql: str) -> bool:
+    """Whether that mode may move a parameter: a backslash escapes nothing in a quoted name."""
+    if '\\"' not in sql or not _PARAMETER.search(sql):
+        return False
+    return [text for _, text in spans(sql)] != [text for _, text in spans(sql, ANSI_QUOTES)]
+
+
+def bind(
+    sql: str, values: Mapping[str, Argument], *, backslashes: bool, ansi_quotes: bool = False
+) -> bytes:
     """The text to send. `backslashes` is False under NO_BACKSLASH_ESCAPES. Raises AwsError."""
 
     def replaced(token: re.Match[str]) -> str:
@@ -37,7 +46,8 @@ def bind(sql: str, values: Mapping[str, Argument], *, backslashes: bool) -> byte
         return token[0]
 
     pieces, is_versioned = [], False
-    for kind, text in spans(sql, 0 if backslashes else NO_BACKSLASH_ESCAPES):
+    sql_mode = (0 if backslashes else NO_BACKSLASH_ESCAPES) | (ANSI_QUOTES if ansi_quotes else 0)
+    for kind, text in spans(sql, sql_mode):
         if kind is Kind.VERSION_MARK:  # if the server skips it, a `*/` in a value would end it
             is_versioned = text != "*/"
         is_code = kind is Kind.CODE and not is_versioned

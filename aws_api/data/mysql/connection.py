@@ -79,6 +79,11 @@ class Connection(pymysql.connections.Connection):
         """Whether its SQL mode has them."""
         return not self.server_status & SERVER_STATUS.SERVER_STATUS_NO_BACKSLASH_ESCAPES
 
+    def has_ansi_quotes(self) -> bool:
+        """Whether its SQL mode has them. No status flag tells, so this runs a statement."""
+        sql = b"SELECT 1 WHERE FIND_IN_SET('ANSI_QUOTES', @@sql_mode) LIMIT 1"
+        return bool(self.run(sql, _SMALL_BYTES).rows)
+
     def log_in(self) -> None:
         """Connect. It also raises OSError."""
         connected = socket.create_connection(self._address, _CONNECT_S)

@@ -18,7 +18,7 @@ from aws_api.data.arguments import by_name
 from aws_api.data.column_type import unsupported
 from aws_api.data.interface import Call, Response, connection_lost, oversize, unavailable
 from aws_api.data.mysql import columns
-from aws_api.data.mysql.binding import bind
+from aws_api.data.mysql.binding import bind, depends_on_ansi_quotes
 from aws_api.data.mysql.connection import Connection, Result
 from aws_api.data.results import wants_metadata, with_rows
 from aws_api.engines.interface import Login
@@ -27,6 +27,7 @@ from aws_api.wire.errors import AwsError
 _T = TypeVar("_T")
 _PING_TIMEOUT_S: Final = 3.0
 _SELECT: Final = re.compile(r"[\s(]*select\b", re.IGNORECASE)
+_READS_COUNTS: Final = re.compile(r"(?i)\b(row_count|found_rows)\s*\(|[@.](warning|error)_count\b")
 _REFUSALS: Final = (ER.ACCESS_DENIED_ERROR, ER.DBACCESS_DENIED_ERROR, ER.BAD_DB_ERROR, 1862, 3118)
 """The last two: an expired password, a locked account."""
 _UNKNOWN_OUTCOMES: Final = (ER.SERVER_SHUTDOWN, ER.ERROR_DURING_COMMIT)
@@ -83,7 +84,7 @@ class MysqlSession:
 
     async def execute(self, call: Call) -> Response:
         """An oversize SELECT is stopped, unless that would end a transaction."""
-        (sql,) = self._bound(call)
+        (sql,) = await self._bound(call)
         stops = bool(_SELECT.match(call.sql)) and not self.is_in_transaction
         run = partial(self._connection.run, sql, call.limits.response_bytes, stops=stops)
         outcome = await self._statement(run)
@@ -103,7 +104,7 @@ class MysqlSession:
     async def execute_batch(self, call: Call) -> Response:
         """See `Session`."""
         self._stops_batch = False
-        results = await self._statement(partial(self._run_batch, self._bound(call)))
+        results = await self._statement(partial(self._run_batch, await self._bound(call)))
         return {"updateResults": results}
 
     def _run_batch(self, statements: Sequence[bytes]) -> list[dict[str, Any]]:
@@ -179,9 +180,17 @@ class MysqlSession:
             self._thread.submit(self._connection.discard)
         self._thread.shutdown(wait=False)
 
-    def _bound(self, call: Call) -> list[bytes]:
-        backslashes = self._connection.has_backslash_escapes
-        return [bind(call.sql, by_name(each), backslashes=backslashes) for each in call.sets]
+    async def _bound(self, call: Call) -> list[bytes]:
+        backslashes, ansi_quotes = self._connection.has_backslash_escapes, False
+        if backslashes and depends_on_ansi_quotes(call.sql):
+            if _READS_COUNTS.search(call.sql):  # asking for the mode would replace them
+                text = 'SQL that reads the counts of the last statement cannot have \\"; write ""'
+                raise AwsError("BadRequestException", text)
+            ansi_quotes = await self._statement(self._connection.has_ansi_quotes)
+        return [
+            bind(call.sql, by_name(each), backslashes=backslashes, ansi_quotes=ansi_quotes)
+            for each in call.sets
+        ]
 
     async def _statement(self, work: Callable[[], _T]) -> _T:
         if self.is_aborted:

@@ -84,6 +84,13 @@ def test_boto3_gets_the_generated_key(cluster, account):
     assert (answer["numberOfRecordsUpdated"], answer["generatedFields"]) == (1, [{"longValue": 7}])
 
 
+async def test_parameters_are_found_by_the_sessions_quotes(data):
+    inside = {"transactionId": await data.begin()}
+    assert await data.row(r'select "\":a", :a', parameter("a", 1), **inside) == ['":a', 1]
+    await data.execute("set sql_mode = 'ANSI'", **inside)
+    assert await data.row(r"""select :a "x\", '":a'""", parameter("a", 1), **inside) == [1, '":a']
+
+
 @pytest.mark.parametrize("mode", ["", "NO_BACKSLASH_ESCAPES"])
 async def test_values_come_back_as_they_went(data, mode):
     inside = {"transactionId": await data.begin()}

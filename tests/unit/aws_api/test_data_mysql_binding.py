@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from aws_api.data.arguments import Argument
-from aws_api.data.mysql.binding import bind
+from aws_api.data.mysql.binding import bind, depends_on_ansi_quotes
 from aws_api.wire.errors import AwsError
 from boreal.engines.mysql.tokens import tokenize
 
@@ -44,6 +44,14 @@ def test_a_parameter_is_found_after(before):
 def test_a_bad_value_is_refused(argument, reason):
     with pytest.raises(AwsError, match=reason):
         bind("select :a", {"a": argument} if argument else {}, backslashes=True)
+
+
+def test_a_backslash_escapes_nothing_in_a_quoted_name():
+    sql = r"""select :a "x\", '":a'"""
+    bound = bind(sql, ONE, backslashes=True, ansi_quotes=True)
+    assert bound.decode() == sql.replace(":a", " 1 ", 1)
+    assert depends_on_ansi_quotes(sql)
+    assert not depends_on_ansi_quotes(r"""select :a, "x\\", '\"'""")
 
 
 @given(st.text("'\"\\`:a#-/* \n\0"), st.booleans())
