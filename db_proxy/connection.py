@@ -170,6 +170,8 @@ class Server(Connection, ABC):
         """A digest of the settings and privileges that it got at its login."""
         self.login_settings: Settings = ()
         """Gives another connection this one's defaults, if the protocol cannot report new ones."""
+        self.login_state = {"the InitQuery": destination.init_query}
+        """What its login fixed and no other connection can be given, by its name in errors."""
         self.is_read_only = False
         self.is_reusable = True
         self.last_session = 0

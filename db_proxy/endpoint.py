@@ -93,8 +93,7 @@ class Endpoint:
         try:
             if client.is_closed:
                 waiter.abandoned()
-            granted = await waiter.result
-            return server or granted
+            return await waiter.result
         finally:
             self.pool.withdraw(waiter)
 

@@ -48,3 +48,12 @@ class DatabaseFull(Unavailable):
 def malformed(what: str) -> Rejection:
     """The error for bytes that are not the protocol."""
     return Rejection(PROTOCOL_VIOLATION, what)
+
+
+def changed_since_login(what: str) -> Rejection:
+    """The error that ends a session, which would otherwise go on under other defaults."""
+    return Rejection(
+        CONNECTION_LOST,
+        f"The proxy cannot continue this session, because {what} changed after its login. "
+        "The statement was not run. Connect again.",
+    )

@@ -12,7 +12,7 @@ from typing import Final, Generic, TypeVar, cast
 from db_proxy.connection import BUFFER_BYTES, Connection, Key, Server, Settings
 from db_proxy.credentials import text_of
 from db_proxy.endpoint import Endpoint
-from db_proxy.errors import CANCELLED, CONNECTION_LOST, IDLE_TIMEOUT, Rejection
+from db_proxy.errors import CANCELLED, CONNECTION_LOST, IDLE_TIMEOUT, Rejection, changed_since_login
 
 MAX_STATEMENT_BYTES: Final = 16 * 1024
 """A longer statement is not scanned, and pins its session, as on AWS."""
@@ -58,8 +58,8 @@ class Session(ABC, Generic[_S]):
         self.id = session_id
         self.key = key
         self.settings: Settings = ()
-        self.login_settings: Settings = ()
-        """Those of the connection with which the client was greeted."""
+        self._login_settings: Settings = ()
+        self._login_state: dict[str, bytes] = {}
         self.is_pinned = False
         self._client = client
         self._server: _S | None = None
@@ -113,8 +113,9 @@ class Session(ABC, Generic[_S]):
 
     # --- the client --------------------------------------------------------------------------
 
-    def start(self) -> None:
-        """Take over the client's connection."""
+    def start(self, example: Server) -> None:
+        """Take over the client's connection. The login of `example` stands for the client's."""
+        self._login_settings, self._login_state = example.login_settings, example.login_state
         client = self._client
         if not client.is_closed:
             self.endpoint.shared.sessions[self.id] = self
@@ -237,8 +238,12 @@ class Session(ABC, Generic[_S]):
         server.on_data, server.on_lost = self._from_server, self._server_lost
         server.on_drained = self._advance
         self._attached(server)
-        if server.login_settings != self.login_settings != self.settings[:1]:
-            self.settings = self.login_settings + self.settings  # the defaults have changed
+        if server.login_state != self._login_state:
+            what, _ = min(server.login_state.items() ^ self._login_state.items())
+            self.fail(changed_since_login(what))
+            return
+        if server.login_settings != self._login_settings != self.settings[:1]:
+            self.settings = self._login_settings + self.settings  # the defaults have changed
         if server.settings != self.settings:
             self._prepare(partial(server.apply, self.settings))
 

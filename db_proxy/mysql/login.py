@@ -53,8 +53,7 @@ class _Login:
             server = cast("MysqlServer", await self._endpoint.example_server(key, client))
             self._send(client, wire.ok(server.initial_status))
             session = MysqlSession(self._endpoint, self._id, client, key, server.initial_status)
-            session.login_settings = server.login_settings
-            session.start()
+            session.start(server)
             self._client = None
         except Rejection as rejection:
             self._endpoint.note_failed_login(self._id, rejection)

@@ -63,7 +63,7 @@ _READS_COUNTS: Final = re.compile(
 _USE: Final = re.compile(rb"(?i)\s*+use(?:\s*+`([ -_a-~]++)`|\s++([\w$]++))[\s;]*+")
 _KILL: Final = re.compile(rb"\s*+kill\s++(?:(query)\s++|connection\s++)?([0-9]{1,20})[\s;]*+")
 _VALUE: Final = rb"(?:-?[\w.]++|(?:'')++)"
-_COMPUTED_WORD: Final = re.compile(rb"=\s*+-?(?:current_|localtime|utc_)")
+_COMPUTED_WORD: Final = re.compile(rb"=\s*+-?(?:current_|localtime|utc_)|\bdefault\b")
 _EDITED_MODE: Final = re.compile(
     rb"(?:concat|replace)\(\s*+@@(?:session\.)?sql_mode(?:\s*+,\s*+''){1,2}\s*+\)"
 )

@@ -15,9 +15,10 @@ from db_proxy.errors import (
     Rejection,
     Unavailable,
     WrongPassword,
+    changed_since_login,
     malformed,
 )
-from db_proxy.mysql import wire
+from db_proxy.mysql import pinning, variables, wire
 from db_proxy.mysql.response import REPORT_PACKET, REPORTS_ON, Phase, Report, Response
 
 _MAX_PACKET_BYTES: Final = 1 << 20
@@ -34,18 +35,8 @@ _DEFAULTS: Final = b"""
         union all select crc32(concat(grantee, table_schema, privilege_type))
         from information_schema.schema_privileges) parts"""
 """A session keeps its roles, and its global and database privileges, after a REVOKE."""
-_KEPT_NUMBERS: Final = (
-    b"autocommit auto_increment_increment auto_increment_offset default_week_format "
-    b"div_precision_increment foreign_key_checks group_concat_max_len sql_safe_updates"
-).split()
-_KEPT_STRINGS: Final = (
-    b"block_encryption_mode lc_time_names sql_mode time_zone transaction_isolation".split()
-)
-"""Variables that change results. As directly, a client keeps them when their defaults change."""
-_KEPT: Final = b"select cast(concat_ws(', ', %b, %b) as binary)" % (
-    b", ".join(b"concat('%b = ', @@%b + 0)" % (name, name) for name in _KEPT_NUMBERS),
-    b", ".join(b"concat('%b = ', quote(@@%b))" % (name, name) for name in _KEPT_STRINGS),
-)
+_LOGIN_VARIABLES: Final = frozenset({b"defaults"})
+"""Marks the setting that is no statement, but a result of `variables.READ`."""
 _SET_COLLATION: Final = (
     b"set character_set_client = %d, character_set_results = %d, collation_connection = %d"
 )
@@ -74,6 +65,7 @@ class MysqlServer(Server):
         self._thread_id = int.from_bytes(rest[:4], "little")
         self._nonce = rest[4:12] + rest[31:43]
         self._response = Response(0)
+        self._survives_reset = True
 
     async def log_in(self, password: str) -> None:
         """Authenticate, and run the InitQuery."""
@@ -93,10 +85,14 @@ class MysqlServer(Server):
         self.defaults = await self.run(_DEFAULTS)
         most, read_only, self.instance = (await self.run(_ABOUT)).split(b" ", 2)
         self.max_connections, self.is_read_only = int(most), read_only == b"1"
+        init_connect = await self.run(b"select cast(coalesce(@@init_connect, '') as binary)")
+        self._survives_reset = not init_connect or bool(pinning.effect_of(init_connect).variables)
+        self.login_state["init_connect"] = init_connect
+        self.login_state["the default roles"] = await self.run(b"select current_role()")
         await self._request_reports()
         await self._initialize()
         self.initial_status = self._response.status & (wire.AUTOCOMMIT | wire.NO_BACKSLASH_ESCAPES)
-        self.login_settings = ((frozenset({b"defaults"}), b"set " + await self.run(_KEPT)),)
+        self.login_settings = ((_LOGIN_VARIABLES, await self.run(variables.READ)),)
 
     def _answer(self, request: bytes, password: str) -> bytes:
         """The next step of the authentication. Only TLS or RSA carries the password itself."""
@@ -170,15 +166,27 @@ class MysqlServer(Server):
 
     async def apply(self, settings: Settings) -> None:
         """See `Server`."""
+        missing = settings[len(self.settings) :]
         if settings[: len(self.settings)] != self.settings:
+            if not self._survives_reset:  # the session then borrows another connection
+                self.quit()
+                raise ConnectionResetError("a reset would undo init_connect")
             await self.command(wire.RESET_CONNECTION)
             await self.run(_SET_COLLATION % ((self.key.collation,) * 3))
             await self._initialize()
-            await self.run(self.login_settings[0][1])  # the reset took the present defaults
-            self.settings = ()
-        for _, statement in settings[len(self.settings) :]:
-            await self.run(statement)
+            has_own = _LOGIN_VARIABLES in dict(settings)
+            missing = settings if has_own else self.login_settings + settings
+        for names, text in missing:
+            await (self._restore_variables if names == _LOGIN_VARIABLES else self.run)(text)
         self.settings = settings
+
+    async def _restore_variables(self, wanted: bytes) -> None:
+        present = await self.run(variables.READ)
+        for name, statement in variables.assignments(present=present, wanted=wanted).items():
+            try:
+                await self.run(statement)
+            except Rejection as error:
+                raise changed_since_login(name) from error
 
     async def cancel(self, connect: Callable[[Key], Awaitable[Server]]) -> None:
         """See `Server`. The reader endpoint leads to each instance in turn."""

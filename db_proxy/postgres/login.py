@@ -148,7 +148,8 @@ async def _start_session(
 ) -> None:
     database, name = parameters.pop(b"database", b""), parameters.pop(_APPLICATION, None)
     key = key._replace(database=database or key.user, options=tuple(sorted(parameters.items())))
-    reported = cast("PostgresServer", await endpoint.example_server(key, client)).parameters
+    server = cast("PostgresServer", await endpoint.example_server(key, client))
+    reported = server.parameters
     session = PostgresSession(endpoint, session_id, client, key, reported)
     if name:
         session.settings = application_name(name)
@@ -160,4 +161,4 @@ async def _start_session(
         wire.message(wire.READY, wire.IDLE),
     )
     client.write(b"".join(greeting))
-    session.start()
+    session.start(server)

@@ -64,7 +64,7 @@ class PostgresServer(Server):
         await self._until_ready()
         most, in_recovery, self.instance, of_role = (await self.run(_ABOUT)).split(b" ", 3)
         self.defaults = hashlib.sha256(
-            b"%b%r" % (of_role, sorted(self.parameters.items()))
+            b"%b%r%r" % (of_role, self.login_state, sorted(self.parameters.items()))
         ).digest()
         self.max_connections, self.is_read_only = int(most), in_recovery == b"t"
         if query := self.destination.init_query:
@@ -136,11 +136,13 @@ class PostgresServer(Server):
         if name == wire.SEQUENCES:
             self.has_sequences = self.reports_state  # the login's only announces the reports
             self.reports_state = True
+        elif name == wire.DEFAULTS:
+            self.login_state["the defaults of its role or database"] = value
         elif name == wire.PARSE_SETTINGS:
             self.statements.note_settings(value)
         elif name == b"standard_conforming_strings":
             self.has_standard_strings = value == b"on"
-        return name in {wire.PIN, wire.SEQUENCES, wire.PARSE_SETTINGS, wire.CUSTOM_NAMES}
+        return name in wire.REPORTS
 
     async def apply(self, settings: Settings) -> None:
         """See `Server`. They are `application_name`, and the names of custom settings."""

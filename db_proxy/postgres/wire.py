@@ -30,9 +30,10 @@ IDLE: Final = b"I"
 """READY's status outside a transaction."""
 
 REPORTS_ON: Final = (b"boreal.proxied", b"on")
-"""With this startup parameter, the extension's session_report.c reports the next four."""
+"""With this startup parameter, the extension's session_report.c reports the next five."""
 PIN, SEQUENCES, PARSE_SETTINGS = b"boreal.pin", b"boreal.sequences", b"boreal.parse_settings"
-CUSTOM_NAMES: Final = b"boreal.custom_names"
+CUSTOM_NAMES, DEFAULTS = b"boreal.custom_names", b"boreal.defaults"
+REPORTS: Final = frozenset((PIN, SEQUENCES, PARSE_SETTINGS, CUSTOM_NAMES, DEFAULTS))
 APPLICATION_NAME: Final = b"application_name"
 
 

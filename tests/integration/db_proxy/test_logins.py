@@ -143,6 +143,40 @@ def test_new_clients_get_postgresqls_present_defaults(postgres):
         until(lambda wanted=(zone, zone, tenant): seen() == wanted, change)
 
 
+@pytest.mark.parametrize(
+    "change",
+    [
+        "alter role app set search_path = other",
+        "alter role app reset search_path; alter role app set my.region = 1",
+        "alter database postgres set timezone = 'Asia/Seoul'",
+    ],
+)
+def test_a_client_is_disconnected_rather_than_given_new_defaults(postgres, change):
+    def after(sql):
+        ended = "select pg_terminate_backend(pid, 60000) from pg_stat_activity"
+        postgres.server.run(sql, ended + " where usename = 'app'")
+        to_postgres(postgres).close()
+
+    with to_postgres(postgres, options=f"-c my.case={len(change)}") as client:
+        after("alter database template1 set jit = off; alter role limited set jit = off")
+        assert client.execute("select 1").fetchone() == (1,)
+        after(change)
+        with pytest.raises(psycopg.OperationalError, match=r"role or database.*Connect again"):
+            client.execute("select 1")
+        assert client.closed
+
+
+def test_a_client_is_disconnected_rather_than_given_a_new_init_query(postgres):
+    def keeps_working():
+        assert client.execute("show work_mem").fetchone() != ("55MB",)
+
+    with to_postgres(postgres) as client:
+        postgres.config.init_query = "set work_mem = '55MB'"
+        postgres.configure()
+        with pytest.raises(psycopg.OperationalError, match="InitQuery"):
+            until(keeps_working, "the client's end")
+
+
 def test_a_user_logs_in_although_the_pool_has_its_last_connection(postgres):
     def backend():
         with to_postgres(postgres, "limited") as client:

@@ -7,6 +7,7 @@ pool gives both the same connection whenever it is free.
 from __future__ import annotations
 
 import random
+from contextlib import contextmanager
 
 import pymysql
 import pytest
@@ -14,7 +15,7 @@ import pytest
 from boreal.names import HOST
 from tests.integration.db_proxy.threaded_proxy import threaded_proxy
 from tests.support.prepared_mysql import run
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 A, B = 0, 1
 SCHEMA = (
@@ -27,6 +28,7 @@ SCHEMA = (
     "create function takes_lock() returns int no sql return get_lock('l', 100)",
     "create function counts() returns int no sql return @a := coalesce(@a, 0) + 1",
     "create function last_id() returns int no sql return last_insert_id()",
+    "create function moves() returns int no sql begin set time_zone = '+05:00'; return 1; end",
     "create procedure inserts() begin declare v int; set v = 1; insert t () values (); do 0; end",
     "create procedure fails() begin set time_zone = '+05:00'; signal sqlstate '45000'; end",
     "create procedure scratch() create temporary table s (n int)",
@@ -44,6 +46,22 @@ def server(mysqld):
     return mysqld
 
 
+def connect(port):
+    login = {"user": "shop", "password": "x", "database": "shop", "ssl_disabled": True}
+    return pymysql.connect(host=HOST, port=port, autocommit=True, read_timeout=TIMEOUT_S, **login)
+
+
+@contextmanager
+def global_variables(server, **values):
+    with server.admin() as admin:
+        for name, value in values.items():
+            run(admin, f"set @{name} = @@global.{name}", f"set global {name} = {value!r}")
+        try:
+            yield
+        finally:
+            run(admin, *(f"set global {name} = @{name}" for name in values))
+
+
 def result(client, sql):
     try:
         return run(client, sql)
@@ -57,9 +75,7 @@ def compare(server):
     """Takes (client, SQL, ...). Returns the result of the last."""
 
     def play(port, proxy, turns):
-        login = {"user": "shop", "password": "x", "database": "shop", "ssl_disabled": True}
-        login |= {"host": HOST, "port": port, "autocommit": True, "read_timeout": TIMEOUT_S}
-        with pymysql.connect(**login) as a, pymysql.connect(**login) as b:
+        with connect(port) as a, connect(port) as b:
             run(a, "truncate t")
             found = [(x, result((a, b)[who], x)) for who, *statements in turns for x in statements]
             return found, proxy.pinned()
@@ -81,6 +97,8 @@ def compare(server):
         ("select counts()", "select @a"),
         ("select takes_lock()", "select release_lock('l')"),
         ("call fails()", "select @@time_zone"),
+        ("select moves()", "select @@time_zone"),
+        ("set time_zone = default", "select @@time_zone"),
         ("call scratch()", "table s"),
         ("call prepares()", "call executes()"),
         ("set @a = 1 + 1", "select @a"),
@@ -144,3 +162,47 @@ def test_a_variable_keeps_the_character_set_of_its_assignment(compare):
 
 def test_the_row_count_of_a_failed_statement(compare):
     assert compare((A, "begin", "nonsense", "select row_count()"), pinned=1) == [(-1,)]
+
+
+@pytest.fixture
+def client(server):
+    with (
+        threaded_proxy("mysql", server.config.postgres_port, "shop", "x") as proxy,
+        connect(proxy.port) as client,
+    ):
+        run(client, "set time_zone = '+01:00'")
+        yield client
+
+
+def test_a_client_keeps_the_variables_of_its_login(server, client):
+    values = {"sql_select_limit": 1, "collation_server": "latin1_bin", "long_query_time": 0.5}
+    values |= {"sql_mode": "", "explicit_defaults_for_timestamp": 0, "max_join_size": 5000}
+    asked = "select @@sql_big_selects, " + ", ".join(f"@@{name}" for name in values)
+    former = run(client, asked)
+    with global_variables(server, **values):
+        connect(client.port).close()  # its other settings reset the connection
+        assert run(client, asked) == former
+
+
+def test_a_client_is_disconnected_if_it_cannot_keep_a_variable(server, client):
+    with connect(client.port), global_variables(server, sql_generate_invisible_primary_key=1):
+        with connect(server.config.postgres_port) as direct:
+            others = "user = 'shop' and id <> connection_id()"
+            listing = f"select id from information_schema.processlist where {others}"
+            for (thread,) in run(direct, listing):
+                result(direct, f"kill {thread}")
+            until(lambda: not run(direct, listing), "the end of the pool's connections")
+        connect(client.port).close()
+        with pytest.raises(pymysql.OperationalError, match=r"invisible_primary_key.*Connect again"):
+            run(client, "do 0")
+
+
+@pytest.mark.parametrize("sql", ["set @tenant = 7", "set wait_timeout = 777"])
+def test_what_init_connect_sets_reaches_every_client(server, compare, sql):
+    with global_variables(server, init_connect=sql):
+        turns = (A, "set time_zone = '+01:00'"), (B, "select @tenant, @@wait_timeout")
+        compare(*turns, pinned=1)
+
+
+def test_a_large_variable_pins_no_other_client(compare):
+    compare((A, f"set @a = '{'x' * 2000}'"), (B, "select @a"), pinned=0, exclude_variable_sets=True)

@@ -50,6 +50,13 @@ stop_reports(void)
 	memset(&proxied, 0, sizeof proxied);
 }
 
+static bool
+has_initial_shape(const HashTable *table)
+{
+	return table->bucket_count == INITIAL_BUCKETS && table->next_resize == INITIAL_BUCKETS &&
+		   table->max_load_factor == 1.0f;
+}
+
 /*
  * A session has its user variables, named locks, handlers and prepared statements in hash tables.
  * No function tells their sizes, and their offsets depend on the build, so they are found by their
@@ -65,8 +72,7 @@ start_reports(Session *session)
 	{
 		const HashTable *table = (const HashTable *) at;
 
-		if (table->bucket_count == INITIAL_BUCKETS && table->next_resize == INITIAL_BUCKETS &&
-			table->max_load_factor == 1.0f && proxied.table_count < MAX_HASH_TABLES)
+		if (has_initial_shape(table) && proxied.table_count < MAX_HASH_TABLES)
 		{
 			proxied.sizes[proxied.table_count] = table->size;
 			proxied.tables[proxied.table_count++] = table;
@@ -76,7 +82,10 @@ start_reports(Session *session)
 		proxied.session = session;
 }
 
-/* The table that REQUEST changes is that of the user variables. */
+/*
+ * The table that REQUEST adds one entry to is that of the user variables. Any other change may be
+ * that of an uninitialized buffer that looked like a table, whose pointers must not be followed.
+ */
 static void
 compare_table_sizes(void)
 {
@@ -86,10 +95,10 @@ compare_table_sizes(void)
 
 		if (table == proxied.variables || table->size == proxied.sizes[i])
 			continue;
+		if (!proxied.variables && table->size == proxied.sizes[i] + 1 && has_initial_shape(table))
+			proxied.variables = table;
 		proxied.sizes[i] = table->size;
 		proxied.has_changed_state = true;
-		if (!proxied.variables)
-			proxied.variables = table;
 	}
 }
 
@@ -109,6 +118,7 @@ compare_variables(void)
 {
 	uint64_t hash = 0;
 
+	proxied.has_large_variables &= proxied.variables->size > 0; /* a reset removes them */
 	proxied.has_large_variables |= proxied.variables->size > MAX_VARIABLES;
 	for (const HashNode *node = proxied.variables->first; node && !proxied.has_large_variables;
 		 node = node->next)

@@ -6,6 +6,7 @@
  *
  *	boreal.pin			the reason why no other client may use the session
  *	boreal.sequences	lastval() may have changed
+ *	boreal.defaults		at the login, a hash of the role's and the database's settings, if any
  *
  * parse_settings.c and custom_names.c add one each. Other sessions run none of this.
  */
@@ -81,17 +82,33 @@ hash_text(const char *text, uint64 seed)
 	return hash_bytes_extended((const unsigned char *) text, strlen(text), seed);
 }
 
+/* The catalog would not do: it may have changed since the login read it. */
+static void
+report_defaults(dlist_head *variables)
+{
+	uint64 hash = 0;
+	dlist_iter each;
+
+	dlist_foreach(each, variables)
+	{
+		struct config_generic *variable =
+			dlist_container(struct config_generic, nondef_link, each.cur);
+
+		if (variable->source >= PGC_S_GLOBAL && variable->source <= PGC_S_DATABASE_USER)
+			hash += hash_text(ShowGUCOption(variable, false), hash_text(variable->name, 0));
+	}
+	if (hash)
+		report_to_proxy("boreal.defaults", psprintf(UINT64_FORMAT, hash));
+}
+
 /* Whether the session has set or reset a variable since the last call. */
 static bool
-have_settings_changed(void)
+have_settings_changed(dlist_head *variables)
 {
-	static dlist_head *variables;
 	static uint64 hash;
 	const uint64 before = hash;
 	dlist_iter each;
 
-	if (!variables)
-		variables = find_changed_variables();
 	hash = 0;
 	dlist_foreach(each, variables)
 	{
@@ -124,7 +141,14 @@ holds_locks(void)
 static void
 report_state(void)
 {
-	if (have_settings_changed())
+	static dlist_head *variables;
+
+	if (!variables)
+	{
+		variables = find_changed_variables();
+		report_defaults(variables);
+	}
+	if (have_settings_changed(variables))
 		pin_reason = "A statement changed a setting";
 	if (holds_locks())
 		pin_reason = "A statement took an advisory lock";
