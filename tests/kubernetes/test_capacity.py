@@ -131,6 +131,7 @@ def test_main_becomes_serverless_and_back_without_a_restart(k8s):
     assert k8s.pods("db-") == pods
 
 
+@pytest.mark.heavy
 def test_a_pod_that_cannot_be_resized_is_replaced_for_a_new_maximum(k8s):
     def is_refused():
         try:

@@ -29,6 +29,9 @@ while not (ROOT / "pyproject.toml").exists():
 NEWEST_PYTHON = "3.14"
 TOOLS = ("sh", "bash", "date", "env", "git", "uname")
 INHERITED = ("PIP_", "SSL_CERT_", "BOREAL_PORTS", "BOREAL_CONDA_CHANNEL", "AWS_EC2_METADATA_")
+MYSQL_CASE = (
+    "tests/smoke/test_engines.py::test_no_commit_is_lost_with_a_zone_and_then_the_writer[mysql]"
+)
 
 
 def run(*command, **options):
@@ -122,8 +125,9 @@ def test_an_installed_boreal_has_its_extensions_and_runs_the_tutorial(user):
     assert list(user["cwd"].glob(".cache/boreal/postgresql-16*/bin/postgres"))
 
 
-def test_the_smoke_suite_passes_on_the_installation(user):
-    """As the account that runs these tests, whose cache has the engines."""
+@pytest.fixture(scope="module")
+def home(user):
+    """The user's directory, with a copy of the tests and with what they need installed."""
     home = user["cwd"]
     tools = ("pytest", "pytest-asyncio", "pytest-timeout", "hypothesis", "boto3")
     run("pip", "install", "--no-compile", *tools, **user)
@@ -131,6 +135,16 @@ def test_the_smoke_suite_passes_on_the_installation(user):
     shutil.copytree(ROOT / "tests", home / "tests", ignore=shutil.ignore_patterns("__pycache__"))
     for name in ("README.md", "pyproject.toml"):
         shutil.copy(ROOT / name, home)
+    return home
+
+
+@pytest.mark.parametrize(
+    "selection",
+    [MYSQL_CASE, pytest.param("tests/smoke", marks=pytest.mark.heavy)],
+    ids=["mysql", "all"],
+)
+def test_the_smoke_suite_passes_on_the_installation(home, selection):
+    """As the account that runs these tests, whose cache has the engines."""
     variables = {name: x for name, x in os.environ.items() if not name.startswith("PYTEST_")}
-    smoke = (home / "venv/bin/python", "-m", "pytest", "tests/smoke")
+    smoke = (home / "venv/bin/python", "-m", "pytest", selection)
     assert " passed" in run(*smoke, cwd=home, env=variables)

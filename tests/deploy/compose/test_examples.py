@@ -47,11 +47,13 @@ def test_serverless_instances(running):
     cluster.boreal("capacity", "none")
 
 
+@pytest.mark.heavy
 def test_zero_etl(running):
     assert "lab_background" in run_commands(running.cluster, example("boreal integration create"))
     running.cluster.boreal("integration", "drop", "--yes")
 
 
+@pytest.mark.heavy
 def test_break_it(running):
     run_commands(running.cluster, example("docker kill sn-3 sn-4"))
     running.progress()
@@ -67,6 +69,7 @@ def test_a_clone_gets_a_serverless_reader(cluster):
     await_containers(cluster)
 
 
+@pytest.mark.heavy
 def test_backups(cluster):
     *commands, restore = example("boreal backups retention")
     cluster.query("create table restored as select 1 as n")

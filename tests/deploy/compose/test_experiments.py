@@ -43,6 +43,7 @@ def test_network_and_disk_faults_take_effect(running, tmp_path):
     whole(running.cluster)
 
 
+@pytest.mark.heavy
 def test_the_faults_of_a_killed_lab_are_undone(running, tmp_path, monkeypatch):
     cluster = running.cluster
     monkeypatch.setenv("COMPOSE_PROJECT_NAME", cluster.variables["COMPOSE_PROJECT_NAME"])

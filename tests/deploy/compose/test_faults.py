@@ -69,6 +69,7 @@ def test_the_writer_dies_and_a_reader_takes_over(running: Running) -> None:
     ],
     ids="-".join,
 )
+@pytest.mark.heavy
 def test_any_two_kinds_crash_at_once(running: Running, kinds: tuple[str, str]) -> None:
     """Docker restarts them, as the control plane does with bare processes."""
     cluster = running.cluster
@@ -153,6 +154,7 @@ def test_a_writer_that_is_cut_off_is_replaced_and_comes_back_as_a_reader(running
     until(lambda: cluster.instance(former)["role"] == "reader", "it to report as a reader")
 
 
+@pytest.mark.heavy
 def test_a_writer_that_is_cut_off_from_storage_alone_is_replaced(running: Running) -> None:
     """It still reports and has clients, but neither it nor one of the readers reaches storage."""
     cluster = running.cluster

@@ -77,6 +77,7 @@ def test_the_compute_node_holds_nothing_that_matters(
     until(lambda: all_caught_up(cluster), "the nodes that were away to catch up")
 
 
+@pytest.mark.heavy
 def test_postgres_alone_dies(cluster: LocalCluster) -> None:
     with LedgerRun(cluster.dsn) as client:
         client.progress(20)

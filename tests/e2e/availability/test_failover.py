@@ -266,6 +266,7 @@ def test_the_control_plane_dies_in_mid_failover(cluster: LocalCluster) -> None:
         assert after.volume.epoch == before.volume.epoch + 1
 
 
+@pytest.mark.heavy
 def test_a_failover_ends_without_the_control_plane(cluster: LocalCluster) -> None:
     before = settled(cluster)
     with observed(cluster) as clients:
@@ -281,6 +282,7 @@ def test_a_failover_ends_without_the_control_plane(cluster: LocalCluster) -> Non
 
 
 @pytest.mark.expects("restart", "failover")
+@pytest.mark.heavy
 def test_nothing_is_decided_while_there_is_no_control_plane(cluster: LocalCluster) -> None:
     before = settled(cluster)
     reader = next(name for name in cluster.instances if name != before.writer)
@@ -295,6 +297,7 @@ def test_nothing_is_decided_while_there_is_no_control_plane(cluster: LocalCluste
         clients.progress()
 
 
+@pytest.mark.heavy
 def test_the_new_writer_dies_too(cluster: LocalCluster) -> None:
     before = settled(cluster)
     count = len(cluster.events())
@@ -308,6 +311,7 @@ def test_the_new_writer_dies_too(cluster: LocalCluster) -> None:
     assert told[-2:] == ["failover_started", "failover_completed"]
 
 
+@pytest.mark.heavy
 def test_the_control_plane_dies_in_mid_switchover(cluster: LocalCluster) -> None:
     before = settled(cluster)
     target = next(name for name in cluster.instances if name != before.writer)

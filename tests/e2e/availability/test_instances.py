@@ -6,6 +6,7 @@ Method: a real cluster, checked right after each command, without waiting.
 from __future__ import annotations
 
 import psutil
+import pytest
 
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import LocalCluster
@@ -70,6 +71,7 @@ def test_a_restarted_instance_has_soon_what_it_had_in_memory(cluster: LocalClust
     cluster.query("drop table warm")
 
 
+@pytest.mark.heavy
 def test_a_restarted_writer_is_a_reader_and_there_is_a_writer(cluster: LocalCluster) -> None:
     former = cluster.writer_name()
     with LedgerRun(cluster.dsn) as client:

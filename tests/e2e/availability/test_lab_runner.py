@@ -110,6 +110,7 @@ def test_a_writer_dies_under_load(cluster: LocalCluster, tmp_path: Path) -> None
 
 
 @pytest.mark.expects("restart", "failover")
+@pytest.mark.heavy
 def test_overlapping_faults_and_a_clone(cluster: LocalCluster, tmp_path: Path) -> None:
     file, page = tmp_path / "chaos.yaml", tmp_path / "chaos.html"
     file.write_text(_CHAOS)

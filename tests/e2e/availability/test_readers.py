@@ -357,6 +357,7 @@ def _by_every_way(cluster: LocalCluster, dsn: str) -> Rows:
     return found
 
 
+@pytest.mark.heavy
 def test_storage_has_the_pages_that_everybody_sees(cluster: LocalCluster) -> None:
     assert " 0  pages differ" in cluster.boreal("verify")
 
@@ -384,6 +385,7 @@ def test_frozen_readers_do_not_delay_commits(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.expects("restart")
+@pytest.mark.heavy
 def test_a_reader_with_one_frozen_process_is_restarted(cluster: LocalCluster) -> None:
     first, second = (psutil.Process(cluster.postmaster(name)) for name in cluster.reader_names())
     (startup,) = (each for each in second.children() if _is_startup_process(each))

@@ -51,6 +51,7 @@ def create_tables(cluster: LocalCluster) -> None:
     cluster.query("vacuum t")
 
 
+@pytest.mark.heavy
 def test_a_sound_cluster_under_load_with_odd_names_and_a_half_dropped_database(
     cluster: LocalCluster,
 ) -> None:

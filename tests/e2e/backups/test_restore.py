@@ -152,6 +152,7 @@ def test_a_restore_outlasts_a_node_the_replicator_and_the_control_plane(fleet, r
     assert "0  pages differ" in restored.boreal("verify")
 
 
+@pytest.mark.heavy
 def test_a_restored_cluster_works_like_any_other(fleet, restored, name):
     expected = fleet.query(SUM)
     restored.query("create table later as select 1 as n")

@@ -254,12 +254,14 @@ def test_a_parameter_group_changes_the_real_settings(rds, ask):
 
 
 @pytest.mark.expects("restart", "failover")
+@pytest.mark.heavy
 def test_failover(rds, app):
     reader = member(rds, writer=False)
     rds.failover_db_cluster(**APP)
     assert member(rds, writer=True) == reader
 
 
+@pytest.mark.heavy
 def test_a_cluster_without_a_minimum_pauses(cluster, rds, app, ask):
     def scale(**bounds):
         rds.modify_db_cluster(**APP, ServerlessV2ScalingConfiguration=bounds)
@@ -317,6 +319,7 @@ def test_earlier_states_come_back_with_working_passwords(rds, secrets, app, dsn,
     rds.delete_db_cluster_snapshot(DBClusterSnapshotIdentifier="copied")
 
 
+@pytest.mark.heavy
 def test_what_the_boreal_command_creates_can_be_managed(cluster, rds):
     cluster.boreal("snapshot", "monday")
     cluster.boreal("clone", "dev")

@@ -160,6 +160,7 @@ def test_the_restore_window_remains(fleet: LocalCluster, replaced: Replacement) 
 
 
 @pytest.mark.usefixtures("backtracked")
+@pytest.mark.heavy
 def test_snapshots_are_copied_without_their_parent(
     fleet: LocalCluster, replaced: Replacement
 ) -> None:

@@ -129,6 +129,7 @@ def test_prewarming_does_not_block_drop_database(cluster: LocalCluster) -> None:
             fetching.execute("select 1")
 
 
+@pytest.mark.heavy
 def test_a_new_writer_fetches_what_was_hot_at_the_old_one(cluster: LocalCluster) -> None:
     (reader,) = cluster.reader_names()
     cluster.query("select count(*) from cold")
@@ -142,6 +143,7 @@ def test_a_new_writer_fetches_what_was_hot_at_the_old_one(cluster: LocalCluster)
     settled(cluster)
 
 
+@pytest.mark.heavy
 def test_an_index_scan_by_tcp_reads_on_whichever_node_freezes(
     fleet: LocalCluster, cluster: LocalCluster
 ) -> None:

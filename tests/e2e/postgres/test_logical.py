@@ -214,6 +214,7 @@ def send(publisher: StockPostgres, receiver: LocalCluster) -> None:
     until(lambda: receiver.query(SENT)[-1:] == last, "the row to arrive")
 
 
+@pytest.mark.heavy
 def test_a_clone_leaves_its_parents_slot_alone(cluster: LocalCluster) -> None:
     """More cases are in tests/integration/compute_node/test_subscriptions.py."""
     with subscribed(cluster), clone(cluster, "subscriber") as dev:

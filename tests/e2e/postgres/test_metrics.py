@@ -264,6 +264,7 @@ def _evaluated(observed: Prometheus) -> bool:
 
 
 @needed
+@pytest.mark.heavy
 def test_another_cluster_is_reported_while_it_runs(
     cluster: LocalCluster, observed: Prometheus
 ) -> None:

@@ -97,6 +97,7 @@ def await_connected(rds, name):
 
 
 @pytest.mark.expects("restart")
+@pytest.mark.heavy
 def test_a_global_cluster_from_creation_to_deletion(account, regions):
     east, west = regions
     shop, replica = {"GlobalClusterIdentifier": "shop"}, "shop-in-the-west-with-a-name-that-is-long"
@@ -242,6 +243,7 @@ def test_an_encrypted_mysql_cluster_becomes_global(regions):
     east.delete_global_cluster(**ledger)
 
 
+@pytest.mark.heavy
 def test_cloudwatch_has_the_secondarys_lag_and_traffic(account, east):
     cloudwatch = account.client("cloudwatch", region_name=WEST)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 import shutil
 
+import pytest
 from playwright.async_api import async_playwright, expect
 
 from tests.e2e.monitoring.console import group, run_sql, running_console
@@ -18,6 +19,7 @@ from tests.support.waiting import TIMEOUT_S
 expect.set_options(timeout=TIMEOUT_S * 1000)
 
 
+@pytest.mark.heavy
 async def test_a_secondarys_console(west):
     require("chromium")
     with running_console("console", BOREAL_DATA_DIR=str(west.directory)) as console:

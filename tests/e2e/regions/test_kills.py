@@ -3,7 +3,8 @@ and ends with one primary that the other region follows.
 
 Method: two regions 200 ms apart, and a ledger at the global endpoint. A control plane logs each
 step once it is committed; the victim is killed as that line appears, and is started again. CI has
-each change, each victim and each step of a switchover once, and `make long` all combinations.
+a switchover and a rejoin; with `heavy`, each change, each victim and each step of a switchover
+once. `make long` has all combinations.
 """
 
 import itertools
@@ -41,12 +42,12 @@ RATE = 5
 """A client's commits per second while a volume is copied. More only slow the copy down."""
 IN_CI = {
     "switchover-yielding-old-db-1",
-    "switchover-draining-new-sn-1",
-    "switchover-promoting-new-control",
     "rejoin-sealing_tail-old-sn-1",
-    "seeding-base_image-new-replicator",
 }
 HEAVY = {
+    "seeding-base_image-new-replicator",
+    "switchover-draining-new-sn-1",
+    "switchover-promoting-new-control",
     "switchover-sealing-old-replicator",
     "switchover-comparing-old-control",
     "rejoin-comparing-new-db-1",

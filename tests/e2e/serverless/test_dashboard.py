@@ -5,12 +5,15 @@ Method: a real Prometheus scrapes the shared fleet, and evaluates their queries.
 
 import json
 
+import pytest
+
 from tests.support.prometheus import DEPLOY, SERVERLESS_METRIC, needed, prometheus
 from tests.support.waiting import until
 
 pytestmark = needed
 
 
+@pytest.mark.heavy
 def test_the_panels_have_data(fleet, tmp_path):
     dashboard = json.loads((DEPLOY / "grafana" / "dashboards" / "boreal.json").read_text())
     queries = [each["expr"] for panel in dashboard["panels"] for each in panel.get("targets", [])]

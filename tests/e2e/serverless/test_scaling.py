@@ -123,6 +123,7 @@ def test_a_reader_scales_without_the_control_plane(fleet, shared):
         shared.boreal("wait")
 
 
+@pytest.mark.heavy
 def test_a_promoted_reader_grows_and_the_former_writer_follows(cluster):
     cluster.boreal("failover", "--target", LONER)
     with load(cluster, LONER):

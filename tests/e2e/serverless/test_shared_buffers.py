@@ -170,6 +170,7 @@ def test_release_under_load_loses_nothing(cluster, seconds):
     cluster.boreal("verify")
 
 
+@pytest.mark.heavy
 def test_a_higher_maximum_awaits_a_restart_and_a_provisioned_reader_follows(cluster):
     first, (second,) = cluster.writer_name(), cluster.reader_names()
 
@@ -198,6 +199,7 @@ def test_a_higher_maximum_awaits_a_restart_and_a_provisioned_reader_follows(clus
     until(lambda: cluster.query(found, cluster.dsn_of(first)) == [(True,)], "replay")
 
 
+@pytest.mark.heavy
 def test_a_max_connections_below_the_default_limits_connections(cluster):
     (reader,) = cluster.reader_names()
 
