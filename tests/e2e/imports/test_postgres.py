@@ -104,6 +104,8 @@ update parts set n = 12 where n = 1; insert into private values (3, 'clerk');
 delete from edited where n = 1; insert into edited values (1, 'again');
 update tally set n = 3 where n = 2; insert into scratch values (1);
 update old_ledger set n = 2 where n = 1; update stock set id = 3 where id = 1;
+"""
+UNQUALIFIED_CHANGES = """
 insert into checked values (2); insert into computed values (2);
 update indexed set n = 2; update typed set n = '{2}';
 """
@@ -167,7 +169,7 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
     cluster = LocalCluster(directory_of(fleet.directory, name))
     with writing(source, "shop", load):
         said = fleet.boreal("import", name, "--from", source.url("shop"), "--yes")
-        source.server.run(CHANGES, database="shop")
+        source.server.run(CHANGES + UNQUALIFIED_CHANGES, database="shop")
         with imported(fleet, name, "shop") as new:
             new.execute("begin read write; update stock set n = 9 where id = 2; commit")
         verified = fleet.boreal("import", name, "--verify", check=False)

@@ -21,7 +21,11 @@ from compute_node.engines.mysql.reader import MAX_LAG_S, Reader
 from compute_node.engines.mysql.replication.follower import Source
 from compute_node.engines.mysql.shim import Counts
 from compute_node.storage.volume_client import VolumeClient
-from tests.integration.compute_node.mysql_replication.servers import as_admin, purge_binlogs
+from tests.integration.compute_node.mysql_replication.servers import (
+    as_admin,
+    new_channel,
+    purge_binlogs,
+)
 from tests.support.prepared_mysql import run
 from tests.support.waiting import TIMEOUT_S, until_async
 
@@ -121,6 +125,7 @@ async def test_it_takes_no_clients_and_may_lag_during_its_prewarm(reader, server
 
 
 async def test_a_transaction_that_blocks_ddl_is_ended(reader, server, source):
+    new_channel(server)  # its guard answers the applier
     with server.connect() as blocking, server.connect() as bystander:
         run(blocking, "begin", "select * from d.t")
         source.run("alter table d.t add m int")

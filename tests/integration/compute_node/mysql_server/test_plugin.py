@@ -47,6 +47,7 @@ def test_the_variables_and_the_version(master):
     shown = run(master, "show variables like 'aurora%'")
     assert [name for name, _ in shown] == [
         "aurora_millicores",
+        "aurora_read_only",
         "aurora_server_id",
         "aurora_version",
     ]
