@@ -12,6 +12,7 @@
  *	disk_full.c			refuses writes while the storage nodes' disks are full
  *	read_only.c			refuses the master user's writes under the setting read_only
  *	purge.c				stops purge during in-place DDL, which could otherwise lose rows
+ *	online_ddl.c		holds back a table's writes during such DDL, for the same reason
  *	authentication.c	IAM tokens, and the agent's own login
  *	connections.c		reserves connections for Boreal
  *	session_report.c	tells RDS Proxy what a command has left in its session
@@ -105,8 +106,8 @@ init(void *plugin)
 	}
 	init_disk_full();
 	millicores.value = &budget->millicores;
-	return !(init_tokens() && init_replay() && init_purge() && show_role_as_innodb_read_only() &&
-			 init_session_report() && register_functions());
+	return !(init_tokens() && init_replay() && init_purge() && init_online_ddl() &&
+			 show_role_as_innodb_read_only() && init_session_report() && register_functions());
 }
 
 static int

@@ -4,7 +4,7 @@
  * Such a scan releases its latches now and then, and remembers the record before its cursor. If
  * purge removes that record meanwhile, the scan skips a row, which is then lost (MySQL's bug
  * 115608; PCursor::resume in row0pread.cc). FLUSH TABLES FOR EXPORT stops purge with the same two
- * calls.
+ * calls. online_ddl.c holds back the table's writes, which does not stop the purge of earlier ones.
  *
  * A thread of the plugin makes those calls. They cannot be interrupted, and purge may be waiting
  * for a metadata lock, behind a statement that waits for the caller's transaction.

@@ -295,6 +295,61 @@ void raise_error(unsigned code, const char *format, int flags,
 				 ...) __asm__("_Z15my_printf_errorjPKciz");
 void *server_malloc(unsigned key, size_t size, int flags) __asm__("_Z9my_mallocjmi");
 
+/* --- in-place ALTER TABLE -------------------------------------------------------------------- */
+
+enum {
+	INPLACE_SHARED_LOCK_AFTER_PREPARE = 3,
+	INPLACE_NO_LOCK_AFTER_PREPARE = 5,
+	INPLACE_NO_LOCK = 6
+};
+enum { ALTER_TABLE_LOCK_NONE = 1, ALTER_TABLE_LOCK_SHARED = 2 };
+enum {
+	CREATE_USED_ROW_FORMAT = 1 << 15,
+	CREATE_USED_KEY_BLOCK_SIZE = 1 << 19,
+	CREATE_USED_TABLESPACE = 1 << 25
+};
+
+/* Sets of `handler_flags`. handler0alter.cc lists the members of InnoDB's. */
+#define CHANGE_CREATE_OPTION (UINT64_C(1) << 24)
+#define INNOBASE_ONLINE_CREATE UINT64_C(0x4000000005)	  /* a new secondary index */
+#define INNOBASE_ALTER_REBUILD UINT64_C(0x20010704B0)	  /* includes CHANGE_CREATE_OPTION */
+#define INNOBASE_INPLACE_IGNORE UINT64_C(0x3C2000E080000) /* of no concern to InnoDB */
+
+typedef struct CreateInfo /* HA_CREATE_INFO */
+{
+	char unused[0xC0];
+	uint64_t used_fields;
+} CreateInfo;
+
+typedef struct AlterInfo
+{
+	char unused[0x140];
+	int requested_lock;
+} AlterInfo;
+
+typedef struct AlterInplaceInfo
+{
+	const CreateInfo *create_info;
+	AlterInfo *alter_info;
+	char unused[0x60];
+	uint64_t handler_flags;
+	void *modified_part_info;
+	bool online;
+	unsigned handler_trivial_ctx;
+	const char *unsupported_reason;
+} AlterInplaceInfo;
+
+/* handler::check_if_supported_inplace_alter */
+typedef int InplaceCheck(void *handler, void *altered_table, AlterInplaceInfo *);
+
+/* The arrays are the virtual tables of the handlers of plain and of partitioned tables. */
+extern InplaceCheck *innobase_methods[] __asm__("_ZTV11ha_innobase");
+extern InplaceCheck *innopart_methods[] __asm__("_ZTV11ha_innopart");
+InplaceCheck innobase_check_inplace __asm__(
+	"_ZN11ha_innobase32check_if_supported_inplace_alterEP5TABLEP18Alter_inplace_info");
+InplaceCheck innopart_check_inplace __asm__(
+	"_ZN11ha_innopart32check_if_supported_inplace_alterEP5TABLEP18Alter_inplace_info");
+
 /* --- InnoDB's purge -------------------------------------------------------------------------- */
 
 enum { PURGE_RUNNING = 1, PURGE_STOPPED = 2 };

@@ -206,3 +206,13 @@ def test_a_baseline_misses_no_change(source):
         assert baseline.unchanged_tables(session) == {inventory.Name("d", "cold")}
         source.run("truncate d.cold")
         assert baseline.unchanged_tables(session) == set()
+
+
+def test_the_channel_applies_a_lock_none_that_a_client_is_refused(following, server, source):
+    source.run(
+        "alter table d.t force, lock = none",
+        "create index i on d.t (n) lock = none",
+        "insert into d.t values (2)",
+    )
+    following.finish()
+    assert as_admin(server, "select n from d.t force index (i)") == [(1,), (2,)]
