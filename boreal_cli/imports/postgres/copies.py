@@ -33,9 +33,13 @@ class Copies:
         with self._searching():
             tables.copy_rows(self._source, self._target, table, advance)
 
+    def is_equal(self, table: Table) -> bool:
+        """Whether both servers print the same rows."""
+        return self._agree(table, (*table.columns, *table.generated))
+
     def check_copy(self, table: Table) -> None:
         """Failed unless a table that has just been copied is equal."""
-        if self._agree(table, (*table.columns, *table.generated)):
+        if self.is_equal(table):
             return
         # As bytes, since the server's C library decides which values get quotes in a row's text.
         encoding = literal(self._encoding)

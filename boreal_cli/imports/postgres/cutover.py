@@ -2,8 +2,9 @@
 
 It compares the tables while writes go on, unless the result of a `--verify` still holds, and
 watches the source until nothing writes. Then it locks the tables in SHARE mode, which lets queries
-go on, while the last changes arrive and the tables that may have diverged are compared. A writer
-that waits for those locks shows that writes have not stopped: they are released for another watch.
+go on, while the last changes arrive, the tables that may have diverged are compared, and the
+materialized views are brought up to date. A writer that waits for those locks shows that writes
+have not stopped: they are released for another watch.
 The session that holds the locks keeps looking for writers, and the source ends it if it stops.
 """
 
@@ -25,6 +26,7 @@ from boreal_cli.imports.postgres import tables
 from boreal_cli.imports.postgres.checks import THIS_DATABASE, relations
 from boreal_cli.imports.postgres.contents import phase
 from boreal_cli.imports.postgres.copies import Copies
+from boreal_cli.imports.postgres.materialized_views import VIEW_VERSIONS, MaterializedViews
 from boreal_cli.imports.postgres.replication import Replication, flushed_lsn
 from boreal_cli.imports.postgres.server import Session, column, run
 from boreal_cli.imports.postgres.verification import Verification
@@ -47,7 +49,7 @@ where database = {THIS_DATABASE} and pid is distinct from pg_backend_pid()
 and mode in ('RowExclusiveLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')
 and relation in (
   select r.oid from pg_class r join pg_namespace n on n.oid = relnamespace
-  where relkind in ('r', 'p') and {USER_SCHEMA})
+  where relkind in ('r', 'p', 'm') and {USER_SCHEMA})
 and (pid is null or pid in (select pid from pg_stat_activity where usesysid is not null))
 """
 """Sessions that hold or wait for a lock that writing takes. Autovacuum has no user."""
@@ -140,6 +142,11 @@ class Cutover:
             self._await_last_change(deadline)
         self._equalize_tables()
         tables.set_sequences(self._target, sequences)
+        if view_versions := run(self._source, VIEW_VERSIONS).fetchall():
+            self._watch(MaterializedViews(self._observer, self._target, self._reporter).equalize)
+            tables.set_sequences(self._target, sequences)  # a view may read them, or advance them
+            if run(self._source, VIEW_VERSIONS).fetchall() != view_versions:
+                raise _StillWritten("a materialized view is refreshed")
         self._check_sequences(sequences)
         self._check_no_writer()
 

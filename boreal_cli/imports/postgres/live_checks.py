@@ -60,7 +60,10 @@ _CHECKS = (
         "select evtname from pg_event_trigger where evtenabled in ('A', 'R')",
     ),
     (
-        note("materialized views are not refreshed again at the cut-over"),
+        note(
+            "materialized views are compared while writes stall at the cut-over, and refreshed if "
+            "they differ"
+        ),
         relations("relkind = 'm' and relispopulated"),
     ),
 )

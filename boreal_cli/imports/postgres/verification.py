@@ -48,8 +48,8 @@ NAME_VERSIONS = f"""select coalesce(sum(hashtextextended(version, 0)), 0) from (
   where typtype = 'e' or relkind in ('r', 'c')) v"""  # noqa: S608
 """Changes are applied by name, and exchanging two names can leave the schema's dump as it was.
 A table's row in pg_type changes with its name, but unlike that in pg_class not with TRUNCATE."""
+_VIEWS = (note("materialized views, which only --finish compares"), relations("relkind = 'm'"))
 _NOT_COMPARED = (
-    (note("materialized views"), relations("relkind = 'm' and relispopulated")),
     (note("foreign tables"), relations("relkind = 'f'")),
     (
         note("the virtual columns of"),
@@ -90,6 +90,8 @@ class Verification:
                 run(self._source, "set transaction isolation level repeatable read")
                 Copies(self._source, self._target).copy_again(table)
         self.report_not_compared()
+        for finding in matching(self._source, _VIEWS):
+            self._job.reporter.notice(f"not compared: {finding}")
         if diverged:
             text = "--finish will compare all tables and copy these again, because they differ"
             raise Failed(str(note(text, [table.name for table in diverged])))

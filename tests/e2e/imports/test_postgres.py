@@ -89,7 +89,17 @@ alter table orders enable always trigger audit, owner to "Shop ""Owner""";
 create function ddl() returns event_trigger language plpgsql
   as $$ begin insert into public.history values (-1); end $$;
 create materialized view z_count as select count(*) from parts;
-create materialized view a_count as select * from z_count;
+create view plain_count as select * from z_count;
+create materialized view a_count as select * from plain_count;
+create function counted() returns bigint language plpgsql
+  as $$ begin return (select count from a_count); end $$;
+create materialized view a_by_function as select counted();
+create materialized view stale as select count(*) from parts;
+create materialized view emptied as select count(*) from parts;
+create materialized view of_emptied as select * from emptied;
+create materialized view filled as select at::date from ledger where at is not null with no data;
+create materialized view secured as select count(*) from private with no data;
+alter materialized view secured owner to auditor;
 grant select on orders to clerk with grant option;
 grant select on private to clerk;
 set role clerk; grant select on orders to auditor; reset role;
@@ -105,6 +115,16 @@ delete from edited where n = 1; insert into edited values (1, 'again');
 update tally set n = 3 where n = 2; insert into scratch values (1);
 update old_ledger set n = 2 where n = 1; update stock set id = 3 where id = 1;
 """
+REFRESHES = """
+insert into parts values (2); refresh materialized view stale; insert into parts values (3);
+refresh materialized view z_count; refresh materialized view a_count;
+refresh materialized view a_by_function; refresh materialized view filled;
+refresh materialized view secured; refresh materialized view emptied;
+refresh materialized view of_emptied; refresh materialized view emptied with no data;
+"""
+VIEWS = """select (table a_count), (table a_by_function), (table of_emptied), (table viewed),
+  (table stale), (table secured), (select to_char(at, 'MM-DD') from filled),
+  (select ispopulated from pg_matviews where matviewname = 'emptied')"""
 UNQUALIFIED_CHANGES = """
 insert into checked values (2); insert into computed values (2);
 update indexed set n = 2; update typed set n = '{2}';
@@ -182,7 +202,7 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
     assert cluster.entry().spec.pause_after_s == 0
     source.server.stop()
     source.server.start()
-    source.server.run("insert into orders (note) values ('last')", database="shop")
+    source.server.run("insert into orders (note) values ('last')", REFRESHES, database="shop")
     until(lambda: not import_json(fleet, name)["problems"], "the subscription to work")
     public = said + str(cluster.entry()) + cluster.boreal("logs", "db-1")
 
@@ -190,7 +210,9 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
 
     assert checked_json("--finish (postgres)", finished)["stage"] == "finished"
     assert "public.history" not in finished
-    assert "not compared: materialized views: public.a_count, public.viewed" in finished
+    assert "public.viewed" not in finished
+    assert "equal to the source's: public.a_by_function" in finished
+    assert finished.count("is stale") == finished.count("reproducible: public.stale") == 1
     for table in ("tally", "old_ledger", "stock", "scratch", "indexed"):
         assert f"public.{table} is copied again" in finished
     assert source.leftovers("shop") == []
@@ -204,7 +226,7 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
             session.execute("set session_replication_role = replica")
             session.execute("alter table private no force row level security")
         assert contents(new) == contents(old)
-        assert new.execute("table a_count union all table viewed").fetchall() == [(2,), (2,)]
+        assert new.execute(VIEWS).fetchone() == (4, 4, 4, 2, 4, 0, "03-02", False)
         superusers = new.execute("select rolname from pg_roles where rolsuper").fetchall()
         assert superusers == [("boreal_admin",)]
         assert new.execute("select count(*) from pg_subscription").fetchone() == (0,)
@@ -231,7 +253,8 @@ def test_the_cutover_skips_only_tables_that_cannot_have_diverged(fleet, source, 
         session.execute("""create extension hstore; create table rebuilt (n int primary key);
             create function day(timestamptz) returns date immutable return $1::date;
             create table visits (at timestamptz primary key,
-              day date generated always as (day(at)) stored)""")
+              day date generated always as (day(at)) stored);
+            create materialized view ratio as select 1 / (1 - count(*)) from rebuilt""")
     fleet.boreal("import", name, "--from", small, "--yes")
     destination, server = Destination(place=fleet.config, name=name), Server.parse(small)
 
@@ -243,7 +266,9 @@ def test_the_cutover_skips_only_tables_that_cannot_have_diverged(fleet, source, 
     with imported(fleet, name, name) as new, source.connect(name) as old:
         assert "public.t" in unproven()
         new.execute("set default_transaction_read_only = off")
-        new.execute("drop table rebuilt; create table rebuilt (n int primary key)")
+        new.execute("""drop table rebuilt cascade; create table rebuilt (n int primary key);
+            create materialized view ratio as select 1 / (1 - count(*)) from rebuilt
+            with no data""")
         with writing(source, name, "insert into t default values"):
             fleet.boreal("import", name, "--verify")
         old.execute("insert into rebuilt values (1); set timezone = 'Asia/Tokyo'")
@@ -258,6 +283,9 @@ def test_the_cutover_skips_only_tables_that_cannot_have_diverged(fleet, source, 
         old.execute("create table member (n int); alter extension hstore add table member")
         assert "lost: public.member" in fleet.boreal("import", name, "--finish", check=False)
         old.execute("alter extension hstore drop table member; drop table member")
+        refusal = fleet.boreal("import", name, "--finish", check=False)
+        assert "cannot refresh public.ratio: division by zero" in refusal
+        old.execute("refresh materialized view ratio with no data")
 
         class WritesAfterComparison(Silent):
             def phase(self, text, _seconds):
