@@ -83,9 +83,14 @@ class MysqlServer:
     def checksum_query(
         self, definitions: Definitions, own: Definition, buckets: Collection[int] = ()
     ) -> str:
-        """See `Server`."""
-        columns = [(name, own.columns[name].type) for name in definitions.columns]
-        key = [(name, own.columns[name].type) for name in definitions.key] or columns
+        """A JSON column is compared as text if the other server has another type for it."""
+        texts = {name: column.type.replace("json", "text") for name, column in own.columns.items()}
+        theirs, ours = definitions.source.columns, definitions.replica.columns
+        columns = [
+            (name, ours[name].type if ours[name].type == theirs[name].type else texts[name])
+            for name in definitions.columns
+        ]
+        key = [(name, texts[name]) for name in definitions.key or definitions.columns]
         bucket = f"CRC32({row_text(key)}) % {BUCKETS}"
         chosen = f"WHERE {bucket} IN ({', '.join(map(str, buckets))})" if buckets else ""
         return f"SELECT {bucket}, SUM({row_hash(columns)}) FROM {own.relation} {chosen} GROUP BY 1"

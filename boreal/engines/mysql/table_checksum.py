@@ -17,6 +17,19 @@ COLUMNS: Final = """SELECT column_name, CAST(data_type AS CHAR) FROM information
     ORDER BY ordinal_position"""
 """The name and type of each stored column, given a `TableName` as the arguments."""
 
+_NESTED_TYPE: Final = "CAST(JSON_TYPE(COALESCE(`#member`, `#element`)) AS BINARY)"
+_NESTED_TYPES: Final = f"""SELECT SUM(CAST(CONV(LEFT(MD5(CONCAT_WS(',',
+        IFNULL(`#m`, 0), IFNULL(`#e`, 0), {_NESTED_TYPE})), 15), 16, 10) AS UNSIGNED))
+    FROM JSON_TABLE(COALESCE({{0}}), '$' COLUMNS (
+        NESTED PATH '$**.*' COLUMNS (`#m` FOR ORDINALITY, `#member` JSON PATH '$'),
+        NESTED PATH '$**[*]' COLUMNS (`#e` FOR ORDINALITY, `#element` JSON PATH '$'))) AS `#values`
+    WHERE {_NESTED_TYPE} NOT IN ('STRING', 'OBJECT', 'ARRAY', 'BOOLEAN', 'NULL')"""  # noqa: S608
+"""A hash of the position and type of each number, date, time and binary value in a JSON document.
+
+The document's text does not show these types. Its binary form does, but that also depends on
+earlier partial updates, and no function returns it. JSON_TABLE refuses a bare column of a query
+with GROUP BY, hence COALESCE.
+"""
 _AS_TEXT: Final = {
     **dict.fromkeys(("tinyint", "smallint", "mediumint", "int", "bigint", "decimal"), "{}"),
     **dict.fromkeys(("date", "time", "datetime", "year"), "{}"),
@@ -24,6 +37,7 @@ _AS_TEXT: Final = {
     "float": "{} + 0e0",  # by itself it prints only six digits
     "double": "{} + 0e0",
     "timestamp": "UNIX_TIMESTAMP({})",
+    "json": f"CONCAT_WS(':', MD5({{0}}), JSON_TYPE({{0}}), ({_NESTED_TYPES}))",
 }
 """Any other type is hashed first, so that no row's text exceeds max_allowed_packet."""
 

@@ -1,12 +1,19 @@
-"""Goal: each value within a JSON document keeps its type in an import's copy, or is refused.
+"""Goal: each value within a JSON document keeps its type in an import's copy, or is refused, and
+the checksum sees a difference in a type.
 
 Method: documents are copied between two servers, which then list their values and types.
 """
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import aclosing
+
 import pytest
 
+from boreal.comparison.server import Pair, Table
+from boreal.comparison.table import Verdict, compare_table
+from boreal.engines.mysql.compared_server import MysqlServer
 from boreal.errors import Failed
 from boreal_cli.imports.mysql import json_documents, rows
 from boreal_cli.imports.mysql.address import parse
@@ -41,6 +48,20 @@ LISTED = """select id, cast(j as binary), json_type(j), n, cast(v as binary), js
     from d.documents left join json_table(json_extract(`v{}`, '$**.*', '$**[*]'), '$[*]'
         columns (n for ordinality, v json path '$')) t on true order by id, n"""
 
+SAME_TEXTS = (
+    ("1.5", "1.5e0"),
+    ("cast(1 as signed)", "cast(1 as unsigned)"),
+    ("cast(1 as decimal)", "1"),
+    ("date '2026-03-02'", "'2026-03-02'"),
+    ("x'ff'", "'base64:type15:/w=='"),
+)
+PLACES = (
+    "json_extract(json_array({0}), '$[0]')",
+    "json_array({0}, {1})",
+    "json_object('a', {0}, 'b', json_array({1}))",
+    "json_array(null, json_object('a', json_object('b', {0})))",
+)
+
 
 def filling():
     yield "set sql_mode = '', time_zone = '+00:00'"
@@ -51,6 +72,7 @@ def filling():
         yield f"{insert} select json_extract(json_array(v), '$[0]'), {NESTED} from d.typed"
         yield f"{insert} select null, json_arrayagg(v) from d.typed"
         yield "drop temporary table d.typed"
+    yield "update d.documents set `v{}` = json_replace(`v{}`, '$.b', '')"  # it leaves free space
 
 
 def copy(source, server):
@@ -66,6 +88,58 @@ def test_values_keep_their_types(server, source):
     as_admin(server, CREATE)
     copy(source, server)
     assert as_admin(server, LISTED) == source.run(LISTED)
+
+
+def verdict(source):
+    """Compare d.documents with d.other, as if that were its replica."""
+
+    class Other(MysqlServer):
+        async def describe(self, _table):
+            return await super().describe(Table("d", "other"))
+
+    async def compare():
+        login = {"user": "boreal_replication", "password": "secret", "port": source.port}
+        ours, theirs = (kind(host="127.0.0.1", **login) for kind in (MysqlServer, Other))
+        pair = Pair(source=ours, replica=theirs, has_applied=None, same_columns=False)
+        async with aclosing(pair):
+            return (await compare_table(pair, Table("d", "documents"))).verdict
+
+    return asyncio.run(compare())
+
+
+def test_the_checksum_sees_the_type_of_each_value(source):
+    source.run(
+        "create table d.documents (j json)",
+        "insert d.documents values ('[0]'), (null), ('{}'), ('[0]')",
+        "create table d.other (j text) select cast(j as char) as j from d.documents",
+    )
+    assert verdict(source) is Verdict.EQUAL
+    source.run("alter table d.other modify j json")
+    assert verdict(source) is Verdict.EQUAL
+    for values in SAME_TEXTS:
+        for place in PLACES:
+            source.run(
+                f"update d.documents set j = {place.format(*values)} where j is not null",
+                f"update d.other set j = {place.format(*reversed(values))} where j is not null",
+            )
+            texts = "select md5(j) from d.{}"
+            assert source.run(texts.format("documents")) == source.run(texts.format("other"))
+            assert verdict(source) is Verdict.DIFFERENT, place.format(*values)
+
+
+def test_the_checksum_sees_a_type_in_any_row_of_a_bucket(source):
+    documents = "insert d.{} values (json_array(1.5)), (json_array({})), (json_array(1.5))"
+    source.run(
+        "create table d.documents (j json)",
+        "create table d.other (j json)",
+        documents.format("documents", "1.5"),
+        documents.format("other", "1.5e0"),
+    )
+    assert verdict(source) is Verdict.DIFFERENT
+    source.run(
+        "truncate d.documents", "insert d.documents table d.other order by json_type(j->'$[0]')"
+    )
+    assert verdict(source) is Verdict.EQUAL
 
 
 def test_a_timestamp_that_cannot_be_built_is_refused_until_its_remedy(server, source):
