@@ -35,6 +35,8 @@ SCHEMA = (
     "create procedure prepares() prepare p from 'select 1'",
     "create procedure executes() execute p",
     "create procedure saves() savepoint s",
+    "create function appends() returns int no sql return length(@a := concat(@a, x'0063'))",
+    "create function retypes() returns int no sql return length(@a := concat(@a))",
 )
 LAST_ID = "select last_insert_id()"
 
@@ -108,10 +110,23 @@ def test_state_that_cannot_be_restored_stays_with_its_client(compare, change, qu
     compare((A, change), (B, question), (A, question), pinned=1, exclude_variable_sets=True)
 
 
-@pytest.mark.parametrize("change", ["insert into audited values (5)", "select counts()"])
+@pytest.mark.parametrize(
+    "change", ["insert into audited values (5)", "select counts()", "select retypes()"]
+)
 def test_a_stored_program_changes_a_variable_that_exists(compare, change):
     turns = (A, "set @a = 1", change), (B, "select @a"), (A, "select @a")
     compare(*turns, pinned=1, exclude_variable_sets=True)
+
+
+@pytest.mark.parametrize("value", ["a", r"a\0b"])
+def test_a_stored_program_changes_a_variable_after_a_zero_byte(compare, value):
+    turns = (A, f"set @a = '{value}'", "select appends()"), (B, "select @a"), (A, "select @a")
+    compare(*turns, pinned=1, exclude_variable_sets=True)
+
+
+def test_a_zero_byte_in_a_variable_does_not_pin(compare):
+    turns = (A, r"set @a = 'a\0b', @b = 1.5"), (B, "select @a"), (A, "select @a, @b", "select @a")
+    compare(*turns, pinned=0, exclude_variable_sets=True)
 
 
 def test_an_upsert_that_updates_leaves_the_last_insert_id(compare):

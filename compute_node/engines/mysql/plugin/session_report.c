@@ -23,6 +23,26 @@ typedef struct __attribute__((packed)) Report
 	bool in_transaction, has_changed_state;
 } Report;
 
+/* The first members of user_var_entry (sql/item_func.h). */
+typedef struct UserVariable
+{
+	const char *value; /* NULL for SQL's NULL */
+	size_t length;
+	int type;
+	const void *owner_query_and_name[4];
+	const void *collation;
+	int derivation, repertoire;
+	bool is_unsigned;
+} UserVariable;
+
+/* A node of THD::user_vars: a std::string, and a std::unique_ptr with a deleter. */
+typedef struct VariableNode
+{
+	HashNode node;
+	const void *rest_of_key[3], *deleter;
+	const UserVariable *variable;
+} VariableNode;
+
 /* A session keeps its thread. */
 static __thread struct
 {
@@ -102,14 +122,31 @@ compare_table_sizes(void)
 	}
 }
 
-/* FNV-1a, over the final zero byte too. */
+/* FNV-1a. */
 static uint64_t
-hash_text(const char *text, uint64_t hash)
+hash_bytes(const void *bytes, size_t length, uint64_t hash)
 {
-	do
-		hash = (hash ^ (unsigned char) *text) * UINT64_C(0x100000001B3);
-	while (*text++);
+	for (size_t i = 0; i < length; i++)
+		hash = (hash ^ ((const unsigned char *) bytes)[i]) * UINT64_C(0x100000001B3);
 	return hash;
+}
+
+/* Strings are read in place, because get_user_var_str() ends them at their first zero byte. */
+static uint64_t
+hash_variable(const char *name, const UserVariable *variable)
+{
+	const uint64_t type[] = {variable->type, (uintptr_t) variable->collation,
+							 variable->is_unsigned};
+	uint64_t hash = hash_bytes(name, strlen(name) + 1, UINT64_C(0xCBF29CE484222325));
+
+	hash = hash_bytes(type, sizeof type, hash);
+	if (variable->type == STRING_RESULT)
+		return hash_bytes(variable->value, variable->length, hash);
+
+	char number[MAX_VALUE_BYTES + 1] = "";
+
+	get_user_var_str(name, number, MAX_VALUE_BYTES, ALL_DECIMALS, NULL);
+	return hash_bytes(number, strlen(number), hash);
 }
 
 /* Reading a variable can create it, as NULL. What is too large to compare counts as changed. */
@@ -123,13 +160,13 @@ compare_variables(void)
 	for (const HashNode *node = proxied.variables->first; node && !proxied.has_large_variables;
 		 node = node->next)
 	{
-		char value[MAX_VALUE_BYTES + 1] = "";
-		int is_null = 0;
+		const UserVariable *variable = ((const VariableNode *) node)->variable;
 
-		get_user_var_str(node->key, value, MAX_VALUE_BYTES, ALL_DECIMALS, &is_null);
-		proxied.has_large_variables = value[MAX_VALUE_BYTES - 1] != 0;
-		if (!is_null)
-			hash += hash_text(value, hash_text(node->key, UINT64_C(0xCBF29CE484222325)));
+		if (!variable->value)
+			continue;
+		proxied.has_large_variables = variable->length >= MAX_VALUE_BYTES;
+		if (!proxied.has_large_variables)
+			hash += hash_variable(node->key, variable);
 	}
 	proxied.has_changed_state |= proxied.has_large_variables || hash != proxied.variables_hash;
 	proxied.variables_hash = hash;
