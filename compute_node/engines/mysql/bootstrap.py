@@ -1,4 +1,7 @@
-"""Volume bootstrap: run `mysqld --initialize` and import its files into the six storage nodes."""
+"""Volume bootstrap: import a new data directory into the six storage nodes.
+
+What all volumes of a build have in common comes from a template (`compute_node.engines.templates`).
+"""
 
 from __future__ import annotations
 
@@ -28,6 +31,7 @@ from compute_node.engines.mysql.bundles import Bundle
 from compute_node.engines.mysql.data_directory import make_empty
 from compute_node.engines.mysql.server import accounts, configuration, time_zones
 from compute_node.engines.mysql.server.server import PROGRAM
+from compute_node.engines.templates import Template
 from compute_node.server_process import ServerProcess
 from compute_node.shipping.wal_copy import EVERY_NODE, ship_initial_wal
 from compute_node.storage.page_import import PageRun
@@ -38,6 +42,16 @@ _INITIALIZE_TIMEOUT_S = 600.0
 _SPACE_ID_AT = 34
 """FIL_PAGE_SPACE_ID."""
 _ZEROS = bytes(items.PAGE_BYTES)
+_SETTINGS = {
+    **configuration.DEFAULTS,
+    **configuration.VOLUME_SETTINGS,
+    "disabled_storage_engines": "",  # the log tables of the `mysql` schema are CSV
+    "innodb_flush_method": "nosync",
+    "innodb_redo_log_capacity": "16M",
+    "skip_networking": "ON",
+    "event_scheduler": "OFF",
+    "log_error_verbosity": "1",  # it would warn of what only a start needs
+}
 
 _log = logs.Log()
 
@@ -80,31 +94,36 @@ async def initialize(config: ComputeConfig, binaries: MysqlBinaries) -> None:
     path = configuration.data_directory(config)
     make_empty(path, binaries.account)
     make_empty(config.run_dir, binaries.account)
+    statements = accounts.bootstrap_sql()
+    build = (binaries.origin, binaries.version, binaries.tool(PROGRAM).stat().st_size)
+    template = Template(MYSQL, build, _SETTINGS, statements, time_zones.version())
+    if not await asyncio.to_thread(template.copy_to, path, binaries.account):
+        statements += await asyncio.to_thread(time_zones.bootstrap_sql, binaries)
+        await _run(config, binaries, statements, "--initialize-insecure")
+        (path / "auto.cnf").unlink()  # the server_uuid
+        await asyncio.to_thread(template.save, path)
+    await _run(config, binaries, [*accounts.password_sql(config.master_password), "SHUTDOWN"])
+
+
+async def _run(
+    config: ComputeConfig, binaries: MysqlBinaries, statements: Sequence[str], *arguments: str
+) -> None:
+    """Run a server that takes no clients, and ends after these statements. ProcessFailed."""
+    path = configuration.data_directory(config)
     script, options = config.run_dir / "bootstrap.sql", config.run_dir / "my.cnf"
-    statements = accounts.bootstrap_sql(config.master_password)
-    statements += await asyncio.to_thread(time_zones.bootstrap_sql, binaries)
     settings = {
-        **configuration.DEFAULTS,
-        **configuration.VOLUME_SETTINGS,
+        **_SETTINGS,
         **binaries.path_settings(),
         "datadir": str(path),
         "tmpdir": str(config.run_dir),
+        "pid_file": str(config.run_dir / "bootstrap.pid"),
+        "socket": str(configuration.sql_socket(config)),
         "init_file": str(script),
-        "innodb_flush_method": "nosync",
-        "log_error_verbosity": "1",  # it would warn of what only a start needs
     }
-    del settings["disabled_storage_engines"]  # the log tables of the `mysql` schema are CSV
     configuration.write_for(binaries, script, "".join(f"{each};\n" for each in statements).encode())
     configuration.write_for(binaries, options, configuration.option_file(settings).encode())
-    try:
-        await _run_initialize(binaries, options, path)
-    finally:
-        script.unlink()  # it holds the master password
-
-
-async def _run_initialize(binaries: MysqlBinaries, options: Path, path: Path) -> None:
     process = ServerProcess(
-        [str(binaries.tool(PROGRAM)), f"--defaults-file={options}", "--initialize-insecure"],
+        [str(binaries.tool(PROGRAM)), f"--defaults-file={options}", "--skip-log-bin", *arguments],
         env=binaries.environment(),
         cwd=path,
         **binaries.account.popen_arguments(),
@@ -113,10 +132,11 @@ async def _run_initialize(binaries: MysqlBinaries, options: Path, path: Path) ->
         with suppress(TimeoutError):
             await asyncio.wait_for(process.exited(), _INITIALIZE_TIMEOUT_S)
     finally:
+        script.unlink()  # it may hold the master password
         process.send_signal(signal.SIGKILL)
         code = await process.exited()
     if code != 0:
-        raise ProcessFailed(f"mysqld --initialize failed with code {code}; its log says why")
+        raise ProcessFailed(f"mysqld failed to initialize, with code {code}; its log says why")
 
 
 def first_state(path: Path, system_identifier: int) -> tuple[bytes, VolumeState]:

@@ -33,7 +33,7 @@ _NO_LIMITS: Final = "WITH MAX_USER_CONNECTIONS 1000 PASSWORD EXPIRE NEVER"
 _SCHEMA_CHANGES: Final = ", ".join(SCHEMA_CHANGES)
 
 
-def bootstrap_sql(master_password: str) -> list[str]:
+def bootstrap_sql() -> list[str]:
     """The statements for `--initialize --init-file`: one line each, without a semicolon."""
     statements = [
         *_internal_accounts(),
@@ -49,13 +49,19 @@ def bootstrap_sql(master_password: str) -> list[str]:
     return [
         "SET NAMES utf8mb4",
         *(" ".join(each.split()) for each in statements),
-        f"CREATE USER {MASTER} IDENTIFIED BY {_literal(master_password)}",
+        f"CREATE USER {MASTER} ACCOUNT LOCK",
         f"GRANT {MASTER_ROLE} TO {MASTER} WITH ADMIN OPTION",
         f"SET DEFAULT ROLE {MASTER_ROLE} TO {MASTER}",
         "DROP USER root@localhost",
         # That leaves two of its privileges, which a later account of this name would get.
         "DELETE FROM mysql.global_grants WHERE user = 'root'",
     ]
+
+
+def password_sql(master_password: str) -> list[str]:
+    """The statements that let the master user log in, after those of `bootstrap_sql`."""
+    change = f"ALTER USER {MASTER} IDENTIFIED BY {_literal(master_password)} ACCOUNT UNLOCK"
+    return ["SET NAMES utf8mb4", change]
 
 
 def _internal_accounts() -> list[str]:

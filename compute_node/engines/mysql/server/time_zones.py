@@ -23,7 +23,7 @@ _log = logs.Log()
 
 def bootstrap_sql(binaries: MysqlBinaries) -> list[str]:
     """Statements that load the named time zones; none if the machine has none. Blocks."""
-    directory = next((each for each in zoneinfo.TZPATH if Path(each, "UTC").is_file()), None)
+    directory = _directory()
     if directory is None or not binaries.tool(_TOOL).exists():
         _log.warning(f"the volume gets no named time zones: that needs tzdata and {_TOOL}")
         return []
@@ -41,6 +41,16 @@ def bootstrap_sql(binaries: MysqlBinaries) -> list[str]:
         zone = f"{_NEW_ZONE}SET @time_zone_id = LAST_INSERT_ID();\n{''.join(names)}{rules}"
         statements += [" ".join(each.split()) for each in zone.split(";\n") if each]
     return [*statements, "COMMIT"]
+
+
+def version() -> tuple[str, int] | None:
+    """A value that changes when the machine's time zone database is replaced."""
+    directory = _directory()
+    return (directory, Path(directory, "UTC").stat().st_mtime_ns) if directory else None
+
+
+def _directory() -> str | None:
+    return next((each for each in zoneinfo.TZPATH if Path(each, "UTC").is_file()), None)
 
 
 def _zones(script: str) -> dict[str, list[str]]:

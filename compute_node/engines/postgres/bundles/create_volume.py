@@ -1,4 +1,4 @@
-"""Volume bootstrap: run initdb and import its output into the six storage nodes.
+"""Volume bootstrap: import a new data directory into the six storage nodes.
 
 Pages are sent to storage only when a volume is created. Its WAL begins with the segment that holds
 the last checkpoint, so the first bundle is restored like any other.
@@ -8,15 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-import subprocess
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal.engines.postgres.binaries import TOOL_TIMEOUT_S, PostgresBinaries
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.wal import last_record_end
-from boreal.errors import CorruptWal, ProcessFailed
+from boreal.errors import CorruptWal
 from boreal.observability import logs
 from boreal.quorum import Lineage
 from boreal.rpc.generated import control_pb2
@@ -32,11 +31,11 @@ from boreal.types import (
     wal_file_name,
     wal_segment_start,
 )
-from compute_node.config import ADMIN, ComputeConfig
+from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.bundles.bundle import Bundle
 from compute_node.engines.postgres.bundles.files import collect_files
-from compute_node.engines.postgres.names import DATABASE, LOCALE
-from compute_node.engines.postgres.server import catalog, control_file, pgdata
+from compute_node.engines.postgres.bundles.initdb import initialize
+from compute_node.engines.postgres.server import control_file, pgdata
 from compute_node.engines.postgres.server.pgdata import RelationFile
 from compute_node.shipping.wal_copy import EVERY_NODE, ship_initial_wal
 from compute_node.storage.page_import import MAX_IMPORT_BYTES, PageRun, Runs
@@ -59,34 +58,10 @@ class FreshCluster:
     """Its WAL from the start of the checkpoint's segment up to `end`."""
 
 
-def initdb(path: Path, binaries: PostgresBinaries) -> None:
-    """Make an empty data directory at `path`. Blocks for a second or two."""
-    shutil.rmtree(path, ignore_errors=True)
-    path.mkdir(mode=0o700)
-    binaries.account.own(path)
-    binaries.run(
-        "initdb",
-        f"--pgdata={path}",
-        f"--username={ADMIN}",
-        "--encoding=UTF8",
-        f"--locale={LOCALE}",
-        "--auth=reject",
-        "--no-sync",
-        "--no-instructions",
-        *binaries.major.initdb_options,
-        "--set=dynamic_shared_memory_type=mmap",  # a kill leaves nothing in /dev/shm
-    )
-
-
 def make_cluster(config: ComputeConfig, binaries: PostgresBinaries) -> FreshCluster:
-    """Run initdb and create Boreal's roles and functions. Blocks for a second or two."""
+    """Make a data directory with Boreal's roles and functions. Blocks."""
     path = config.data_dir / "initdb"
-    initdb(path, binaries)
-    for_all, roles = catalog.database_sql(), catalog.role_sql()
-    shared = catalog.new_volume_sql(config.master_password, binaries.major)
-    run_single_user(binaries, path, "template1", [*roles, *for_all])
-    run_single_user(binaries, path, "template0", for_all)
-    run_single_user(binaries, path, DATABASE, [*for_all, *shared])
+    initialize(path, binaries, config.master_password)
     return read_cluster(path)
 
 
@@ -106,29 +81,6 @@ def read_cluster(path: Path) -> FreshCluster:
         end=end,
         wal=segment[: end - start],
     )
-
-
-def run_single_user(
-    binaries: PostgresBinaries, path: Path, database: str, statements: Sequence[str]
-) -> None:
-    """Run one-line statements without a server. ProcessFailed."""
-    done = subprocess.run(
-        [
-            *(str(binaries.tool("postgres")), "--single", "-D", str(path)),
-            *("-c", "fsync=off", "-c", "exit_on_error=true", "-c", "log_checkpoints=off"),
-            *("-c", "search_path=pg_catalog,pg_temp", "--", database),
-        ],
-        input="".join(f"{statement}\n" for statement in statements),
-        env=binaries.environment(),
-        capture_output=True,
-        text=True,
-        cwd=path,
-        timeout=TOOL_TIMEOUT_S,
-        check=False,
-        **binaries.account.popen_arguments(),
-    )
-    if done.returncode != 0:
-        raise ProcessFailed(f"could not prepare {database}: {done.stderr.strip()[-2000:]}")
 
 
 def base_pages(cluster: Path, files: Iterable[RelationFile] | None = None) -> Iterator[PageRun]:

@@ -11,7 +11,7 @@ from typing import Final
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from compute_node.config import ADMIN, ComputeConfig
-from compute_node.engines.postgres.bundles.create_volume import initdb, run_single_user
+from compute_node.engines.postgres.bundles.initdb import initdb, run_single_user
 from compute_node.engines.postgres.major_upgrade.preserved import Preserved
 from compute_node.engines.postgres.server import admin_session, catalog, orphans, replica_status
 from compute_node.server_process import ServerProcess, kill_processes_in

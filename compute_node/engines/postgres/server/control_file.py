@@ -22,6 +22,9 @@ _SHUT_DOWN_IN_RECOVERY = 2
 _IN_ARCHIVE_RECOVERY = 5
 _VERSION_AT, _STATE_AT, _CHECKPOINT_AT, _REDO_AT, _TIMELINE_AT = 8, 16, 32, 40, 48
 _MINIMUM_AT, _CHECKSUMS_AT = 136, 252
+_NONCE_AT = 257
+NONCE_BYTES = 31
+"""The part of mock_authentication_nonce that is the same in all versions; 18 moved it by a byte."""
 _NEEDED_AT = 180
 _NEEDED = (
     "max_connections",
@@ -47,6 +50,15 @@ def system_identifier_of(content: bytes) -> int:
     """The system identifier."""
     _check(content)
     return int.from_bytes(content[:8], "little")
+
+
+def with_identity(content: bytes, system_identifier: int, nonce: bytes) -> bytes:
+    """A copy for another cluster, with this identifier and `NONCE_BYTES` for mock logins."""
+    _check(content)
+    changed = bytearray(content)
+    struct.pack_into("<Q", changed, 0, system_identifier)
+    struct.pack_into(f"{NONCE_BYTES}s", changed, _NONCE_AT, nonce)
+    return _with_crc(changed)
 
 
 def checkpoint_of(content: bytes) -> Lsn:

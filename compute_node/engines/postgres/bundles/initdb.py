@@ -1,0 +1,149 @@
+"""The data directory that a new volume is made from: initdb's, with Boreal's roles and functions.
+
+What all volumes of a build have in common comes from a template (`compute_node.engines.templates`).
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+import shutil
+import subprocess
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from boreal.engines import POSTGRES
+from boreal.engines.postgres.binaries import TOOL_TIMEOUT_S, PostgresBinaries
+from boreal.errors import ProcessFailed
+from boreal.types import wal_file_name
+from compute_node.config import ADMIN
+from compute_node.engines.postgres.names import DATABASE, LOCALE
+from compute_node.engines.postgres.server import catalog, control_file
+from compute_node.engines.templates import Template
+
+_OPTIONS = (
+    f"--username={ADMIN}",
+    "--encoding=UTF8",
+    f"--locale={LOCALE}",
+    "--auth=reject",
+    "--no-sync",
+    "--no-instructions",
+    "--set=dynamic_shared_memory_type=mmap",  # a kill leaves nothing in /dev/shm
+)
+_SYSTEM_IDENTIFIER_AT = 24
+"""xlp_sysid in XLogLongPageHeaderData, which no checksum covers."""
+
+
+def initialize(path: Path, binaries: PostgresBinaries, master_password: str) -> None:
+    """Make the data directory of a new volume at `path`, shut down cleanly. Blocks."""
+    for_all = catalog.database_sql()
+    scripts = {
+        "template1": [*catalog.role_sql(), *for_all],
+        "template0": for_all,
+        # The volume's WAL begins with its last checkpoint's segment, so begin a new one.
+        DATABASE: [*for_all, "select pg_switch_wal()"],
+    }
+    template = Template(POSTGRES, _build_of(binaries), _OPTIONS, scripts)
+    _make_empty(path, binaries)
+    if not template.copy_to(path, binaries.account):
+        _make_template(path, binaries, scripts)
+        template.save(path)
+    _give_identity(path)
+    own = catalog.new_volume_sql(master_password, binaries.major)
+    run_single_user(binaries, path, DATABASE, own)
+
+
+def initdb(path: Path, binaries: PostgresBinaries) -> None:
+    """Make an empty data directory at `path`. Blocks for a second or two."""
+    _make_empty(path, binaries)
+    binaries.run("initdb", f"--pgdata={path}", *_OPTIONS, *binaries.major.initdb_options)
+
+
+def run_single_user(
+    binaries: PostgresBinaries, path: Path, database: str, statements: Sequence[str]
+) -> None:
+    """Run one-line statements without a server. ProcessFailed."""
+    done = subprocess.run(
+        [
+            *(str(binaries.tool("postgres")), "--single", "-D", str(path)),
+            *("-c", "fsync=off", "-c", "exit_on_error=true", "-c", "log_checkpoints=off"),
+            *("-c", "search_path=pg_catalog,pg_temp", "--", database),
+        ],
+        input="".join(f"{statement}\n" for statement in statements),
+        env=binaries.environment(),
+        capture_output=True,
+        text=True,
+        cwd=path,
+        timeout=TOOL_TIMEOUT_S,
+        check=False,
+        **binaries.account.popen_arguments(),
+    )
+    if done.returncode != 0:
+        raise ProcessFailed(f"could not prepare {database}: {done.stderr.strip()[-2000:]}")
+
+
+def _make_empty(path: Path, binaries: PostgresBinaries) -> None:
+    shutil.rmtree(path, ignore_errors=True)
+    path.mkdir(mode=0o700)
+    binaries.account.own(path)
+
+
+def _make_template(
+    path: Path, binaries: PostgresBinaries, scripts: Mapping[str, Sequence[str]]
+) -> None:
+    initdb(path, binaries)
+    for database, statements in scripts.items():
+        run_single_user(binaries, path, database, statements)
+    needed = _checkpoint_segment(path)
+    # The catalogs' free space maps would be most of the first bundle, and VACUUM rebuilds them.
+    for file in (*(path / "pg_wal").glob("0*"), *path.rglob("*_fsm")):
+        if file != needed:
+            file.unlink()
+
+
+def _give_identity(path: Path) -> None:
+    """Give a copy of the template its own system identifier, made as in BootStrapXLOG."""
+    seconds, microseconds = divmod(time.time_ns() // 1000, 1_000_000)
+    identifier = seconds << 32 | microseconds << 12 | secrets.randbits(12)
+    with _checkpoint_segment(path).open("r+b") as segment:
+        segment.seek(_SYSTEM_IDENTIFIER_AT)
+        segment.write(identifier.to_bytes(8, "little"))
+    control = path / control_file.PATH
+    nonce = secrets.token_bytes(control_file.NONCE_BYTES)
+    control.write_bytes(control_file.with_identity(control.read_bytes(), identifier, nonce))
+
+
+def _checkpoint_segment(path: Path) -> Path:
+    checkpoint = control_file.checkpoint_of((path / control_file.PATH).read_bytes())
+    return path / "pg_wal" / wal_file_name(1, checkpoint)
+
+
+def _build_of(binaries: PostgresBinaries) -> tuple[object, ...]:
+    """What initdb's result depends on. It records the locales of libc and ICU, with versions."""
+    server = binaries.tool("postgres")
+    loaded = _output([str(server), "--version"], {"LD_TRACE_LOADED_OBJECTS": "1"})
+    files = [server, *map(Path, re.findall(r"=> (/.*) \(0x", loaded))]
+    return (
+        (binaries.origin, binaries.version, binaries.major.initdb_options),
+        [(file.resolve().name, file.stat().st_size) for file in files],
+        os.confstr("CS_GNU_LIBC_VERSION"),
+        _output(["locale", "-a"], binaries.environment()),
+    )
+
+
+def _output(command: Sequence[str], variables: Mapping[str, str]) -> str:
+    try:
+        return subprocess.run(
+            command,
+            env=variables,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            timeout=TOOL_TIMEOUT_S,
+            check=False,
+        ).stdout
+    except FileNotFoundError:
+        return ""
