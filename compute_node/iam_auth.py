@@ -7,7 +7,9 @@ reason for refusal, which the server logs but does not send to the client. Then 
 from __future__ import annotations
 
 import asyncio
+import importlib
 import re
+import sys
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 from pathlib import Path
@@ -24,6 +26,7 @@ YES = b"yes"
 _MAX_REQUEST_BYTES = 64 + 4096 + 2
 _MAX_RESPONSE_BYTES = 500
 _TIMEOUT_S = 5.0
+_TOKEN_MODULE = "boreal.iam_token"  # noqa: S105
 _ISSUED_KEY = re.compile(r"X-Amz-Credential=(A[KS]IA[A-Z2-7]{16})(?:%2[Ff]|/)")
 
 Check = Callable[[str, str], Awaitable[None]]
@@ -39,15 +42,17 @@ def checker(config: ComputeConfig, ask_service: Check) -> Check:
     that IAM or STS may have issued go to `ask_service`.
     """
     keys = AccessKeys(config.access_keys) if config.access_keys else None
-    if keys:
-        # Imported late: it takes 0.1 s, and most instances do not need it.
-        from boreal import iam_token
 
     async def check(token: str, role: str) -> None:
         issued = _ISSUED_KEY.search(token)
         if issued and not (keys and keys.secret_of(issued[1])):
             await ask_service(token, role)
         elif keys:
+            # Its import takes 0.2 s, which neither a start nor a commit should wait for.
+            if _TOKEN_MODULE not in sys.modules:
+                await asyncio.to_thread(importlib.import_module, _TOKEN_MODULE)
+            from boreal import iam_token
+
             iam_token.check(token, role, config.known_as, keys.secret_of, datetime.now(UTC))
         else:
             raise InvalidToken("this instance was started without --access-keys")

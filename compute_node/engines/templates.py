@@ -61,7 +61,7 @@ class Template:
                 path.mkdir(mode=member.mode)
             else:
                 with path.open("xb") as file:
-                    file.write(content[member.offset_data : member.offset_data + member.size])
+                    file.write(memoryview(content)[member.offset_data :][: member.size])
                     file.truncate(int(member.pax_headers.get(_SIZE, member.size)))
                 path.chmod(member.mode)
             account.own(path)

@@ -9,9 +9,9 @@ from __future__ import annotations
 import os
 import shutil
 import struct
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
@@ -45,6 +45,7 @@ _LEFT_OUT = b"-"
 """The note in place of a page that the source could not materialize."""
 LOST = b"lost"
 """The note in place of a damaged page. The index has images wherever it is still read."""
+_BATCH_PAGES = 1024
 _MAX_GAP_BLOCKS = 65_536
 
 
@@ -63,6 +64,15 @@ class CopiedRun(NamedTuple):
     first_block: int
     pages: bytes | None
     """None stands for one page that the peer could not materialize."""
+
+
+@dataclass(slots=True)
+class _Batch:
+    """Pages that were added and are not written yet, with their forks' sizes."""
+
+    rows: list[tuple[bytes, bytes]] = field(default_factory=list)
+    sizes: dict[RelationFork, int] = field(default_factory=dict)
+    compressed: bool = False
 
 
 class PageStore:
@@ -96,6 +106,7 @@ class PageStore:
         self._closed = False
         self._sizes: dict[RelationFork, int] = {}
         self._page_count = 0
+        self._batch: _Batch | None = None
         self._imported: Imported | None = None
         if self._marker_path.exists():
             self._open_images(sync=True, readonly=readonly)
@@ -222,16 +233,38 @@ class PageStore:
         *,
         compressed: bool = False,
     ) -> None:
-        images = self.images
         blocks = range(first_block, first_block + len(contents))
-        size = max(self._sizes.get(fork, 0), blocks.stop)
-        rows = list(zip(_keys(fork_key(fork), blocks), contents, strict=True))
-        with raising_no_space(self.directory):
-            images.database.write_now(
-                lambda: _put(images, rows, {fork: size}, compressed=compressed)
-            )
-        self._sizes[fork] = size
-        self._page_count += len(contents)
+        with self.batch() as batch:
+            if compressed != batch.compressed:
+                self._write(batch)
+                batch.compressed = compressed
+            batch.rows += zip(_keys(fork_key(fork), blocks), contents, strict=True)
+            batch.sizes[fork] = self._sizes[fork] = max(self._sizes.get(fork, 0), blocks.stop)
+            self._page_count += len(contents)
+            if len(batch.rows) >= _BATCH_PAGES:
+                self._write(batch)
+
+    @contextmanager
+    def batch(self) -> Iterator[_Batch]:
+        """Store what is added within it in few transactions. After an error, `begin` again."""
+        if self._batch is not None:
+            yield self._batch
+            return
+        self._batch = _Batch()
+        try:
+            yield self._batch
+            self._write(self._batch)
+        finally:
+            self._batch = None
+
+    def _write(self, batch: _Batch) -> None:
+        images = self.images
+        if batch.sizes:
+            with raising_no_space(self.directory):
+                images.database.write_now(
+                    lambda: _put(images, batch.rows, batch.sizes, compressed=batch.compressed)
+                )
+        batch.rows, batch.sizes = [], {}
 
     def write_back(self) -> None:
         """Write what was added so far to the disk. It may run in a thread, beside `add`."""

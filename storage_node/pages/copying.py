@@ -187,7 +187,8 @@ async def take_import(
             volume.check_epoch(Epoch(message.volume.epoch))
             if (message.volume.volume_id, message.lsn) != (volume.volume, first.lsn):
                 raise MalformedRequest("one import is about one volume and one LSN")
-            _store(volume, message)
+            with volume.store.batch():  # a new volume has a thousand small forks
+                _store(volume, message)
             if message.last:
                 await write_back.wait()
                 await volume.finish_import(Lsn(message.lsn))

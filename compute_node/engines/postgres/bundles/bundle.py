@@ -8,6 +8,7 @@ files of the right length, and lets PostgreSQL's own recovery do the rest.
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -253,10 +254,13 @@ def _place(
 
 def _make_sparse(path: Path, fork: RelationFork, blocks: int, binaries: PostgresBinaries) -> None:
     for segment, size in pgdata.segment_sizes(blocks):
-        target = path / pgdata.relation_path(fork, segment)
-        if not target.parent.exists():
+        target = f"{path}/{pgdata.relation_path(fork, segment)}"
+        try:
+            descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+        except FileNotFoundError:
             continue  # its database was dropped while the bundle was taken; redo drops it again
-        with target.open("wb") as file:
-            file.truncate(size * PAGE_BYTES)
-        target.chmod(0o600)
+        try:
+            os.ftruncate(descriptor, size * PAGE_BYTES)
+        finally:
+            os.close(descriptor)
         binaries.account.own(target)

@@ -32,6 +32,9 @@ _OPTIONS = (
     "--no-instructions",
     "--set=dynamic_shared_memory_type=mmap",  # a kill leaves nothing in /dev/shm
 )
+_LEFT_OUT = ("pg_wal/0*", "**/*_fsm")
+"""WAL but for the last checkpoint's; and the catalogs' free space maps, which would be most of the
+first bundle. VACUUM rebuilds them."""
 _SYSTEM_IDENTIFIER_AT = 24
 """xlp_sysid in XLogLongPageHeaderData, which no checksum covers."""
 
@@ -45,7 +48,7 @@ def initialize(path: Path, binaries: PostgresBinaries, master_password: str) -> 
         # The volume's WAL begins with its last checkpoint's segment, so begin a new one.
         DATABASE: [*for_all, "select pg_switch_wal()"],
     }
-    template = Template(POSTGRES, _build_of(binaries), _OPTIONS, scripts)
+    template = Template(POSTGRES, _build_of(binaries), _OPTIONS, scripts, _LEFT_OUT)
     _make_empty(path, binaries)
     if not template.copy_to(path, binaries.account):
         _make_template(path, binaries, scripts)
@@ -97,8 +100,7 @@ def _make_template(
     for database, statements in scripts.items():
         run_single_user(binaries, path, database, statements)
     needed = _checkpoint_segment(path)
-    # The catalogs' free space maps would be most of the first bundle, and VACUUM rebuilds them.
-    for file in (*(path / "pg_wal").glob("0*"), *path.rglob("*_fsm")):
+    for file in [file for pattern in _LEFT_OUT for file in path.glob(pattern)]:
         if file != needed:
             file.unlink()
 
