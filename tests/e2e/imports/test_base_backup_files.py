@@ -117,6 +117,7 @@ def test_a_killed_command_leaves_no_server_and_no_copy(fleet, name, backup, temp
     assert not postmaster.is_running() or postmaster.status() == psutil.STATUS_ZOMBIE
 
 
+@pytest.mark.long
 def test_a_missing_locale_is_named(fleet, server, tmp_path):
     set_locale = f"update pg_database set datctype = '{{}}' where datname = $${DATABASE}$$"
     server.run(set_locale.format("xx_XX.UTF-8"), database="template1")

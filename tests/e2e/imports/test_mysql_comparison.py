@@ -88,7 +88,7 @@ def finish(fleet, name, capsys):
 
 
 @pytest.mark.expects("restart")
-@pytest.mark.heavy
+@pytest.mark.long
 def test_tables_that_come_to_differ_are_copied_again(fleet, name, finish):
     settings = {"gtid_mode": "ON", "enforce_gtid_consistency": "ON"}
     with stock_mysql(settings, environment={"TZ": "Europe/Berlin"}) as source:

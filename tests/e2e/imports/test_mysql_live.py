@@ -15,13 +15,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pymysql
 import pytest
 
-from boreal.errors import NotNow
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest
 from boreal_cli.imports.destination import Destination
-from boreal_cli.imports.mysql.address import parse
 from boreal_cli.imports.mysql.agent import Agent
 from boreal_cli.imports.mysql.live import LiveMysql
-from boreal_cli.imports.mysql.snapshot import Snapshot
 from boreal_cli.reporter import Silent
 from tests.e2e.backups.helpers import await_restorable
 from tests.e2e.imports.json_output import checked_json
@@ -122,39 +119,10 @@ def test_the_check_names_what_cannot_be_imported(fleet, name):
     assert not fleet.catalog(lambda catalog: catalog.find(name))
 
 
-@pytest.mark.long
-def test_a_snapshot_holds_no_lock_and_notices_a_swap_of_tables():
-    with stock_mysql() as source:
-        address = parse(url_of(source) + "?ssl-mode=REQUIRED")
-        source.run("create database d", "create table d.a (id int)", "create table d.b (id int)")
-        with address.connect() as session:
-            snapshot = Snapshot(address, session)
-            source.run("set lock_wait_timeout = 5", "insert into d.a values (1)")
-            snapshot.check_definitions()
-            source.run("rename table d.a to d.c, d.b to d.a, d.c to d.b")
-            with pytest.raises(NotNow, match="altered or renamed"):
-                snapshot.check_definitions()
-
-
-@pytest.mark.long
-def test_a_snapshot_waits_for_a_prepared_transaction():
-    with stock_mysql() as source, ThreadPoolExecutor(1) as pool:
-        address = parse(url_of(source))
-        source.run("create database d", "create table d.a (id int)")
-        source.run(*PREPARE_XA[:1], "insert into d.a values (1)", *PREPARE_XA[1:])
-        with address.connect() as session:
-            beginning = pool.submit(Snapshot, address, session)
-            unlocks = "show global status like 'Com_unlock_tables'"
-            until(lambda: source.run(unlocks)[0][1] != "0", "the first attempt")
-            source.run("xa commit 'x'")
-            beginning.result()
-            assert session.rows("select * from d.a") == [(1,)]
-
-
 def test_a_managed_server_without_gtids_moves_in(fleet, name):
     with stock_mysql() as source:
         url = url_of(source, lock="LOCK TABLES")
-        source.run(*SHOP)
+        source.run(*SHOP, "create user gone")
         with writing(source):
             output = fleet.boreal("import", name, f"--from={url}", "--yes", "--json")
             assert checked_json("--from (mysql)", output)["stage"] == "following"
@@ -168,6 +136,8 @@ def test_a_managed_server_without_gtids_moves_in(fleet, name):
             "use shop",
             "alter table orders add column later int",
             "update no_key set f = 2 where f > 1",
+            "drop user gone",
+            "create user boreal identified by 'not the master password'",
             "create user late identified by 'late-pw'",
             "grant super, file, system_user on *.* to late",
             "create definer = late procedure added() do 1",
@@ -196,10 +166,12 @@ def test_a_managed_server_without_gtids_moves_in(fleet, name):
         assert "shop.unlogged" in refused_cutover(fleet, name, source)
         source.run("set sql_log_bin = 0", "drop table shop.unlogged")
 
+        source.run("set sql_log_bin = 0", "update shop.orders set n = 9")  # it has a trigger
         source.run("set global super_read_only = on")
         output = fleet.boreal("import", name, "--finish", "--json")
         assert checked_json("--finish (mysql)", output)["stage"] == "finished"
         assert "shop.orphan (nobody@%)" in output
+        assert "shop.orders differed" in output
 
         expected = contents(source.connect(), "shop", without={"ticks"})
         assert contents(cluster.connect(), "shop", without={"ticks"}) == expected
@@ -211,6 +183,7 @@ def test_a_managed_server_without_gtids_moves_in(fleet, name):
             assert cluster.run(question) == source.run(question)
     until(lambda: cluster.run(our_ticks) != [(0,)], "the event to run here")
     assert_no_channel(cluster)
+    assert cluster.run("select user from mysql.user where user = 'gone'") == []
     cluster.connect(user="late", password="late-pw", database=None).close()
     with cluster.connect(user="app", password="app-pw", database="shop") as app:
         rows(app, "insert into orders (n) values (-5)")
@@ -356,7 +329,7 @@ def test_a_cutover_that_fails_or_is_interrupted_can_be_repeated(fleet, name, set
         rows(app, "call p()")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_an_interrupted_copy_starts_over_and_later_grants_arrive(fleet, name):
     with stock_mysql() as source, ThreadPoolExecutor(1) as pool:
         url = url_of(source)

@@ -296,7 +296,6 @@ def test_the_cutover_skips_only_tables_that_cannot_have_diverged(fleet, source, 
         assert contents(new) == contents(old)
 
 
-@pytest.mark.heavy
 def test_after_a_schema_change_or_a_backtrack_only_abort_works(fleet, source, name, small):
     assert "say --yes" in fleet.boreal("import", name, "--from", small, check=False)
     result = import_json(fleet, name, "--from", small, "--yes")
@@ -365,7 +364,7 @@ def held_up(fleet, source, name, url):
                 process.kill()
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_dropping_a_killed_import_cleans_up_the_source(fleet, source, name, small):
     with held_up(fleet, source, name, small) as process:
         process.kill()
@@ -399,7 +398,7 @@ def test_ctrl_c_and_sigterm_leave_nothing(fleet, source, name, small, number):
     assert name not in fleet.boreal("clusters")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_copy_starts_over_when_the_source_restarts(fleet, source, name, small):
     with held_up(fleet, source, name, small) as process:
         source.server.stop()
@@ -436,7 +435,7 @@ def test_the_check_names_all_obstacles_and_changes_nothing(fleet, source, name, 
     assert name not in fleet.boreal("clusters")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_cluster_of_18_takes_what_16_lacks(fleet, name):
     with running_source(18) as source:
         source.server.run(

@@ -125,7 +125,7 @@ def findings(fleet, name, url, *more):
 
 
 @pytest.mark.parametrize(
-    "major", [16, *(pytest.param(x, marks=pytest.mark.heavy) for x in (17, 18))]
+    "major", [16, *(pytest.param(x, marks=pytest.mark.long) for x in (17, 18))]
 )
 def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, name, major):
     with running_source(major, physical=True, wal_log_hints="on", max_connections="150") as source:
@@ -289,10 +289,7 @@ def test_what_appears_later_on_the_source_stops_the_import(fleet, source, name):
     fleet.boreal("import", name, "--from", source.url("postgres"), "--yes")
     server.run("create extension adminpack")
     assert "postgres: adminpack" in fleet.boreal("import", name, "--finish", check=False)
-    server.run("drop extension adminpack", "alter table t set unlogged")
-    said = fleet.boreal("import", name, "--finish", check=False)
-    assert "SET LOGGED on the source, or drop them: postgres: public.t" in said
-    server.run("alter table t set logged")
+    server.run("drop extension adminpack")
     assert problems(fleet, name) == ""
 
     server.run("checkpoint", "set wal_compression = on", "insert into t default values")
@@ -437,9 +434,15 @@ def test_a_damaged_page_ends_the_import(fleet, source, name):
     assert source.leftovers("postgres") == []
 
 
-def test_a_failover_of_the_source_ends_the_import(fleet, source, name):
+def test_an_unlogged_table_and_a_failover_of_the_source_stop_the_import(fleet, source, name):
     server, url = source.server, source.url("postgres")
     fleet.boreal("import", name, "--from", url, "--yes")
+    server.run("alter table t set unlogged")
+    said = fleet.boreal("import", name, "--finish", check=False)
+    assert "SET LOGGED on the source, or drop them: postgres: public.t" in said
+    server.run("alter table t set logged")
+    assert problems(fleet, name) == ""
+
     server.stop()
     server.open_timeline()
     until(lambda: "restored or promoted" in problems(fleet, name), "the refusal")

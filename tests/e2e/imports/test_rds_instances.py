@@ -43,10 +43,8 @@ class Engine:
             return [row[0] for row in cursor.fetchall()] if cursor.description else None
 
 
-ENGINES = [
-    Engine("postgres", "16.4", "aurora-postgresql", "RDSToAuroraPostgreSQLReplicaLag"),
-    Engine("mysql", "8.0.39", "aurora-mysql", "AuroraBinlogReplicaLag"),
-]
+POSTGRES = Engine("postgres", "16.4", "aurora-postgresql", "RDSToAuroraPostgreSQLReplicaLag")
+MYSQL = Engine("mysql", "8.0.39", "aurora-mysql", "AuroraBinlogReplicaLag")
 LEDGER = "select id from ledger order by id"
 
 
@@ -64,7 +62,7 @@ def instance(rds):
     return rds.describe_db_instances(**SHOP)["DBInstances"][0]
 
 
-@pytest.fixture(scope="module", params=ENGINES, ids=lambda each: each.rds)
+@pytest.fixture(scope="module", params=[POSTGRES, MYSQL], ids=lambda each: each.rds)
 def engine(request):
     return request.param
 
@@ -97,6 +95,12 @@ def add_instance(rds, engine, name, instance_class="db.t4g.medium", cluster="aur
     return available(rds, cluster)
 
 
+@pytest.mark.parametrize(
+    "engine",
+    [POSTGRES, pytest.param(MYSQL, marks=pytest.mark.long)],
+    ids=lambda each: each.rds,
+    indirect=True,
+)
 def test_by_snapshot(account, rds, engine, source):
     assert names(rds) == ["main"]
     taken = account.aws(

@@ -9,10 +9,6 @@ import subprocess
 
 import pytest
 
-from boreal_cli.imports.mysql.load import load_dump
-from boreal_cli.imports.mysql.session import SqlFailed
-from boreal_cli.imports.source import Target
-from boreal_cli.reporter import Silent
 from tests.e2e.imports import mysql_source
 from tests.e2e.imports.postgres_files import client
 from tests.e2e.imports.postgres_source import contents, imported
@@ -104,6 +100,7 @@ def test_a_psql_script(fleet, name, tmp_path):
         assert ann.execute("select id from child order by 1").fetchall() == [(1,), (2,), (4,), (4,)]
 
 
+@pytest.mark.long
 def test_a_mysql_script(fleet, name, tmp_path):
     path = tmp_path / "shop.sql"
     path.write_text(MYSQL, encoding="utf-8", newline="\r\n")
@@ -115,9 +112,3 @@ def test_a_mysql_script(fleet, name, tmp_path):
     assert "InnoDB: myisam" in fleet.boreal("import", name, f"--from={path}", "--yes")
     cluster = mysql_source.imported(fleet, name)
     assert mysql_source.contents(cluster.connect(), "shop") == expected
-
-    at = cluster.entry().state.placement
-    target = Target(host=at.writer_host, port=at.port, password=cluster.config.password)
-    latin1 = b"use absent; create table t (v text);\ninsert into t values ('Zo\xeb Ray');"
-    with pytest.raises(SqlFailed, match=r"line 2 .*SET NAMES latin1"):
-        load_dump([latin1], target, Silent())

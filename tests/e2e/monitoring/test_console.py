@@ -107,7 +107,7 @@ def reader(postgres):
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.heavy
+@pytest.mark.long
 async def test_a_failover_by_keyboard(page, reader):
     await visit(page, "/topology")
     await expect(group(page, reader)).to_contain_text("serving")
@@ -255,7 +255,7 @@ async def test_the_pages_of_snapshots_cost_and_storage(page):
     await expect(group(page, "Up")).to_contain_text("6 of 6")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 async def test_a_stopped_cluster_is_started(page, fleet, postgres):
     named = {"DBClusterIdentifier": "console-stopped"}
 
@@ -289,7 +289,7 @@ def past(postgres):
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.heavy
+@pytest.mark.long
 async def test_snapshot_restore_backtrack_and_a_paused_clone(page, fleet, past):
     await visit(page, "/snapshots")
     await expect(page.get_by_text("No continuous backup")).to_be_visible()
@@ -334,7 +334,7 @@ async def test_snapshot_restore_backtrack_and_a_paused_clone(page, fleet, past):
     await expect(page.get_by_text("console-")).to_have_count(0)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 async def test_a_killed_control_plane_shows_and_is_restarted(page, fleet, repaired):
     await visit(page, "/topology")
     await expect(page.get_by_role("region", name="Zones")).to_be_visible()
@@ -372,7 +372,7 @@ def managed(account):
     return name
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 async def test_with_only_the_apis(browser, fleet, account, managed):
     config = fleet.config
     remote = (

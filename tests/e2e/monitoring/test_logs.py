@@ -103,7 +103,7 @@ def test_a_slow_statement_is_one_event(database, configure, logs, account):
 
 @pytest.mark.expects("restart", "failover")
 @pytest.mark.parametrize("database", MYSQL_IS_LONG, indirect=True)
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_crash_is_in_the_log_and_sampling_continues(database, configure, logs):
     cluster, writer = database.cluster, database.cluster.writer_name()
     former = cluster.instance_status(writer)

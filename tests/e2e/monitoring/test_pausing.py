@@ -73,7 +73,7 @@ def test_a_login_resumes_a_clone_which_is_another_resource(account, source, clon
 
 
 @pytest.mark.parametrize("source", ["postgres"], indirect=True)
-@pytest.mark.heavy
+@pytest.mark.long
 def test_sums_are_exact_across_pauses_and_a_stop_of_the_service(fleet, account, clone):
     def totals_at_pause():
         await_pause(clone)

@@ -96,8 +96,16 @@ def await_connected(rds, name):
     until(lambda: statuses() == {"connected"}, f"the secondaries of {name}")
 
 
+def test_both_regions_describe_a_global_cluster_that_the_command_made(regions):
+    for rds in regions:
+        await_primary(rds, "main-global", arn(EAST, "main"))
+        await_connected(rds, "main-global")
+        members = global_cluster(rds, "main-global")["GlobalClusterMembers"]
+        assert {each["DBClusterArn"] for each in members} == {arn(EAST, "main"), arn(WEST, "main")}
+
+
 @pytest.mark.expects("restart")
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_global_cluster_from_creation_to_deletion(account, regions):
     east, west = regions
     shop, replica = {"GlobalClusterIdentifier": "shop"}, "shop-in-the-west-with-a-name-that-is-long"
@@ -243,7 +251,7 @@ def test_an_encrypted_mysql_cluster_becomes_global(regions):
     east.delete_global_cluster(**ledger)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_cloudwatch_has_the_secondarys_lag_and_traffic(account, east):
     cloudwatch = account.client("cloudwatch", region_name=WEST)
 

@@ -87,7 +87,7 @@ def test_the_urls_in_notifications_lead_to_their_region(account):
 
 
 @pytest.mark.usefixtures("main_global")
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_url_and_the_keys_outlive_their_region_and_fail_it_over(account, east, west):
     survivor = account.client("rds", region_name=WEST)
     await_connected(survivor, GLOBAL)

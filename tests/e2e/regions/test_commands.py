@@ -107,7 +107,7 @@ def test_two_machines_from_invitations_to_unlink(make_region, tmp_path):
     assert (report["links"], report["global_clusters"]) == ([], [])
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_secondary_starts_without_its_primary_and_is_forgotten_when_deleted(make_region):
     one = make_region(EAST, engine=MYSQL)
     one.query("create table orders (id int primary key) select 1 as id")

@@ -19,7 +19,7 @@ from tests.support.waiting import TIMEOUT_S
 expect.set_options(timeout=TIMEOUT_S * 1000)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 async def test_a_secondarys_console(west):
     require("chromium")
     with running_console("console", BOREAL_DATA_DIR=str(west.directory)) as console:

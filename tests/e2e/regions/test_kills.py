@@ -3,8 +3,7 @@ and ends with one primary that the other region follows.
 
 Method: two regions 200 ms apart, and a ledger at the global endpoint. A control plane logs each
 step once it is committed; the victim is killed as that line appears, and is started again. CI has
-a switchover and a rejoin; with `heavy`, each change, each victim and each step of a switchover
-once. `make long` has all combinations.
+a switchover and a rejoin; `make long` has all combinations.
 """
 
 import itertools
@@ -44,20 +43,12 @@ IN_CI = {
     "switchover-yielding-old-db-1",
     "rejoin-sealing_tail-old-sn-1",
 }
-HEAVY = {
-    "seeding-base_image-new-replicator",
-    "switchover-draining-new-sn-1",
-    "switchover-promoting-new-control",
-    "switchover-sealing-old-replicator",
-    "switchover-comparing-old-control",
-    "rejoin-comparing-new-db-1",
-}
 _tables = (f"kills_{number}" for number in itertools.count())
 
 
 def case(change, step, side, process):
     name = f"{change}-{step}-{side}-{process}".replace(" ", "_")
-    marks = () if name in IN_CI else pytest.mark.heavy if name in HEAVY else pytest.mark.long
+    marks = () if name in IN_CI else pytest.mark.long
     return pytest.param(step, side, process, id=name, marks=marks)
 
 

@@ -31,7 +31,7 @@ expectations:
 """
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_commits_of_a_partitioned_primary_are_in_its_snapshot(tmp_path):
     (file := tmp_path / "partition.yaml").write_text(_PARTITION)
     command = (BOREAL, "experiment", "run", str(file), f"--report={tmp_path / 'run.html'}")

@@ -224,7 +224,6 @@ def test_readers_equal_the_primary_after_a_wide_workload_amid_which_one_is_added
         secondary.boreal("remove-reader", second)
 
 
-@pytest.mark.heavy
 def test_after_a_failover_the_former_primary_rejoins_without_its_lost_commit(pair, east, west):
     first, second = pair.primary, pair.secondary
     first.run("create table kept (n int primary key)", "insert into kept values (1)")

@@ -82,7 +82,7 @@ def test_an_encrypted_snapshot_is_copied_and_restored_in_another_region(west, co
         assert restored.query("select word from kept") == [(SECRET,)]
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_copy_of_a_snapshot_is_archived_in_its_region(west, copy, archive):
     until(lambda: west.catalog(lambda catalog: catalog.get(copy)).state.backup.windows, "a window")
     options = (f"--archive={archive}", f"--snapshot={copy}", "--retention=0")

@@ -178,7 +178,7 @@ async def test_the_port_is_open_only_with_links_and_waits_while_it_is_taken(regi
     await answers(east, west)
 
 
-@pytest.mark.parametrize("round_trip_ms", [0, 20])
+@pytest.mark.parametrize("round_trip_ms", [0, pytest.param(20, marks=pytest.mark.long)])
 async def test_a_link_that_does_not_work_says_why(regions, round_trip_ms):
     west, east, europe = regions
     await west.link(europe.invitation())

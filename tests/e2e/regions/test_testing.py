@@ -15,7 +15,7 @@ def execute(dsn, statement):
         return cursor.fetchall() if cursor.description else []
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_headless_secondary_takes_over_and_the_primary_comes_back():
     with Cluster(region="us-east-2") as east, Cluster(secondary_of=east) as west:
         east.link(west, round_trip_ms=80)

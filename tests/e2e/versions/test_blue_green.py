@@ -84,23 +84,15 @@ def test_aws_switches_over_to_a_newer_version_with_other_parameters(fleet, rds, 
     assert rds.describe_blue_green_deployments()["BlueGreenDeployments"] == []
 
 
-@pytest.mark.heavy
-@pytest.mark.parametrize(
-    ("change", "reason"),
-    [
-        ("alter table orders drop constraint orders_pkey", "the schema in database postgres"),
-        ("select lo_create(0)", "large objects"),
-        ("create role clerk", "a role"),
-    ],
-)
-def test_what_replication_misses_blocks_the_switchover_and_blue_writes_on(shop, change, reason):
+def test_a_change_of_the_schema_blocks_the_switchover_and_blue_writes_on(shop):
+    """tests/integration/compute_node has the other changes that replication misses."""
     shop.query("create table orders (id int primary key); insert into orders values (1)")
     shop.boreal("blue-green create")
     assert "blue/green" in shop.boreal("upgrade", "--to=18", check=False)
-    shop.query(change)
+    shop.query("alter table orders drop constraint orders_pkey")
     shop.query("update orders set id = 2")
 
-    assert reason in shop.boreal("blue-green switchover", check=False)
+    assert "the schema in database postgres" in shop.boreal("blue-green switchover", check=False)
 
     assert deployment(shop)["status"] == "INVALID_CONFIGURATION"
     assert shop.query("update orders set id = 3 where id = 2 returning id") == [(3,)]
@@ -154,7 +146,6 @@ def test_one_changed_row_in_200_mb_among_200_tables_stops_the_switchover(fleet, 
     assert shop.query("select count(*) from t99_big where ascii(pad) = 120") == [(250_000,)]
 
 
-@pytest.mark.heavy
 def test_mysql_carries_ddl_and_keyless_rows_over_a_failover_of_blue(fleet, name):
     fleet.boreal("create", name, "--engine=mysql")
     shop, green = (MysqlCluster(directory_of(fleet.directory, x)) for x in (name, "green"))
@@ -181,7 +172,33 @@ def test_mysql_carries_ddl_and_keyless_rows_over_a_failover_of_blue(fleet, name)
         green.run("insert into orders values ()")
 
 
-@pytest.mark.heavy
+def test_a_switchover_that_loses_the_control_plane_keeps_rows_encryption_and_backup(
+    fleet, archive, name
+):
+    def stage():
+        return shop.entry().spec.blue_green.stage
+
+    fleet.boreal("create", name, "--encrypt", "--retention=1")
+    shop = cluster_of(fleet, name)
+    shop.query("create table t (n int primary key); insert into t values (1)")
+    with writing(shop):
+        shop.boreal("blue-green create", "--setting=work_mem=7MB")
+        switchover = BlueGreenChange(name=name, switchover={})
+        shop.catalog(lambda catalog: catalog.change_blue_green(switchover))
+        changed(stage, BlueGreen.PREPARING)
+        kill(fleet, shop, "control")
+        until(lambda: stage() not in SWITCHING_OVER, "the switchover to end")
+        if stage() != BlueGreen.COMPLETED:
+            shop.boreal("blue-green switchover")
+    assert (shop.entry().spec.encrypted, shop.query("show work_mem")) == (True, [("7MB",)])
+    shop.query("insert into t values (2)")
+    await_restorable(fleet, name=name)
+    after = time_text(await_restorable(fleet, name=name))
+    fleet.boreal("restore", "later", f"--from={name}", f"--to={after}", f"--archive={archive}")
+    assert cluster_of(fleet, "later").query("select n from t order by n") == [(1,), (2,)]
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("victim", ["control", "blue", "green"])
 def test_a_kill_at_each_step_ends_on_one_version_with_every_row(fleet, shop, name, victim):
     killed_at = set()
@@ -217,7 +234,7 @@ def test_a_kill_at_each_step_ends_on_one_version_with_every_row(fleet, shop, nam
     print(sorted(killed_at))
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_an_encrypted_serverless_cluster_keeps_its_backup_across_a_switchover(fleet, archive, name):
     fleet.boreal("create", name, "--encrypt", "--retention=1", "--capacity=0.5:2")
     shop, times = cluster_of(fleet, name), {}

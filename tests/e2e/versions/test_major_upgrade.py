@@ -7,7 +7,7 @@ from botocore.exceptions import ClientError
 
 from boreal.rpc.generated.catalog_pb2 import Upgrade, UpgradeRequest
 from tests.e2e import rds as calls
-from tests.e2e.backups.helpers import await_restorable, cluster_of, now_us, time_text
+from tests.e2e.backups.helpers import await_restorable, cluster_of, time_text
 from tests.e2e.versions.helpers import changed, kill, major_of, writing
 from tests.support.waiting import until
 
@@ -44,6 +44,7 @@ def test_aws_upgrades_a_cluster_whose_snapshot_and_backup_still_restore(fleet, r
     given = {"DBClusterIdentifier": name}
     rds.modify_db_cluster(**given, BackupRetentionPeriod=1, ApplyImmediately=True)
     contents = filled(shop)
+    shop.boreal("add-reader")
     await_restorable(fleet, name=name)
     before = await_restorable(fleet, name=name)
     calls.available(rds, name)
@@ -51,13 +52,17 @@ def test_aws_upgrades_a_cluster_whose_snapshot_and_backup_still_restore(fleet, r
     with pytest.raises(ClientError, match="AllowMajorVersionUpgrade"):
         rds.modify_db_cluster(**upgrade)
 
-    rds.modify_db_cluster(**upgrade, AllowMajorVersionUpgrade=True)
-    until(lambda: shop.entry().spec.upgrade.stage in _ENDED, "the upgrade")
+    with writing(shop):
+        rds.modify_db_cluster(**upgrade, AllowMajorVersionUpgrade=True)
+        until(lambda: shop.entry().spec.upgrade.stage in _ENDED, "the upgrade")
 
     described = calls.available(rds, name)
     assert described["EngineVersion"].startswith("18.")
     assert described["DBClusterParameterGroup"] == "default.aurora-postgresql18"
     assert (major_of(shop), shop.query(_CONTENTS)) == (18, contents)
+    assert major_of(shop, shop.reader_dsn) == 18
+    assert "0  pages differ" in shop.boreal("verify")
+    assert "upgrade" in shop.boreal("backtrack", f"--to={time_text(before)}", check=False)
     assert shop.query("select n, nextval('t_id_seq') from scratch, replicas") == [(7, 20002)]
     shop.query("alter extension pg_stat_statements update")
     shop.query("create extension amcheck")
@@ -72,13 +77,29 @@ def test_aws_upgrades_a_cluster_whose_snapshot_and_backup_still_restore(fleet, r
         assert (major_of(restored), restored.query(_CONTENTS)) == (16, contents)
 
 
-@pytest.mark.heavy
-def test_a_refusal_and_a_failure_leave_the_old_version_serving_and_say_why(fleet, shop, name):
+def test_a_refusal_and_a_writer_killed_in_the_conversion_keep_every_row(fleet, shop, name):
+    def stage():
+        return shop.entry().spec.upgrade.stage
+
     contents = filled(shop)
     assert "--allow-major-version-upgrade" in shop.boreal("upgrade", "--to=18", check=False)
     shop.query("select pg_create_logical_replication_slot('feed', 'pgoutput')")
     assert "logical replication slots: feed" in shop.boreal(*_UPGRADE, check=False)
     shop.query("select pg_drop_replication_slot('feed')")
+
+    request = UpgradeRequest(name=name, to="18", allow_major=True)
+    with writing(shop):
+        shop.catalog(lambda catalog: catalog.upgrade(request))
+        assert changed(stage, Upgrade.CHECKING) == Upgrade.CONVERTING
+        kill(fleet, shop, "writer")
+        until(lambda: stage() in _ENDED, "the upgrade to end")
+    assert major_of(shop) == (18 if stage() == Upgrade.COMPLETED else 16)
+    assert shop.query(_CONTENTS) == contents
+
+
+@pytest.mark.long
+def test_a_failure_leaves_the_old_version_serving_and_says_why(shop, name):
+    contents = filled(shop)
 
     # The rehearsal's dump has its snapshot before this commits, so only pg_upgrade fails.
     with shop.connect() as late:
@@ -96,18 +117,16 @@ def test_a_refusal_and_a_failure_leave_the_old_version_serving_and_say_why(fleet
     assert "drop the view public.stale" in shop.boreal(*_UPGRADE, check=False)
     shop.query("drop view stale")
     shop.boreal("add-reader")
-    before = now_us()
     with writing(shop):
         shop.boreal("upgrade", "--to=17", "--allow-major-version-upgrade")
     assert (major_of(shop, shop.reader_dsn), shop.query(_CONTENTS)) == (17, contents)
     assert "0  pages differ" in shop.boreal("verify")
-    assert "upgrade" in shop.boreal("backtrack", f"--to={time_text(before)}", check=False)
     shop.boreal("failover")
     shop.boreal(*_UPGRADE)
     assert (major_of(shop), shop.query(_CONTENTS)) == (18, contents)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.parametrize("victim", ["control", "writer"])
 def test_a_kill_at_each_step_ends_on_one_version_with_every_row(fleet, shop, name, victim):
     """The control plane's loss delays an upgrade. The writer's fails it, and it is tried again."""

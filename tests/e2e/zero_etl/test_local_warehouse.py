@@ -106,6 +106,7 @@ def test_status_answers_while_it_is_paused(started):
     arrives(started)
 
 
+@pytest.mark.long
 def test_a_new_limit_restarts_it(started):
     run(started, "warehouse limits", "memory_mib=1", exit_code=2)
     run(started, "warehouse limits", "statement_timeout_s=88")

@@ -415,11 +415,20 @@ async def test_minimal_metadata_is_refused(two):
             await two.create()
 
 
+async def test_a_stream_continues_after_the_writer_is_killed(two):
+    await two.disconnect()
+    two.run("update a set v = 7")
+    await asyncio.to_thread(kill_writer, two.cluster)
+    two.cluster.query("update app.b set v = 8")
+    assert await two.check() == set()
+    assert (two.table("a"), two.table("b")) == ([("1", "7"), ("2", "7")], [("3", "8")])
+
+
 def binlogs(cluster):
     return [name for name, *_ in cluster.query("show binary logs")]
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 async def test_binlogs_are_held_through_a_failover_but_not_in_a_clone(two):
     cluster = two.cluster
     two.run("flush binary logs")

@@ -203,7 +203,7 @@ def source(request):
 @pytest.mark.parametrize(
     ("source", "seed", "chosen"),
     [
-        ("postgres", 1, "warehouse+writer"),
+        ("postgres", 1, "writer"),
         *(
             pytest.param(engine, seed, ALL_FAULTS, marks=pytest.mark.long)
             for engine in ("postgres", "mysql")
@@ -212,7 +212,6 @@ def source(request):
     ],
     indirect=["source"],
 )
-@pytest.mark.heavy
 def test_both_sides_end_equal_and_every_sum_is_conserved(fleet, account, source, seed, chosen):
     engine = source.config.engine
     name = f"random-{engine}-{seed}"

@@ -124,7 +124,7 @@ def test_a_stopped_warehouse_catches_up_and_drops_what_was_deleted(fleet, accoun
         assert deleted.sql(IDS) == [(1,)]
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_stopped_source_needs_attention_and_stays_stopped(account, source):
     rds = account.client("rds")
 
@@ -149,7 +149,7 @@ def test_a_stopped_source_needs_attention_and_stays_stopped(account, source):
 
 
 @needed
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_panels_and_alerts_have_data(fleet, account, source, tmp_path):
     dashboard = json.loads((DEPLOY / "grafana" / "dashboards" / "boreal.json").read_text())
     queries = [each["expr"] for panel in dashboard["panels"] for each in panel.get("targets", [])]

@@ -22,6 +22,8 @@ from bench.workspace import make_workspace
 from boreal.engines.postgres.binaries import find_binaries
 from boreal.errors import ProcessFailed
 
+pytestmark = pytest.mark.long
+
 STEP = Step(phase=Phase.NEW_READERS, clients=2, readers=1, seconds=1, slices=2)
 
 

@@ -49,20 +49,20 @@ def test_dsn_is_one_line(config: cluster.ClusterConfig) -> None:
 
 
 @pytest.mark.parametrize(
-    ("verb", "heavy"),
+    ("verb", "unneeded"),
     [
         ("dsn", {"grpc", "rich", "psycopg", "psutil", "asyncio"}),
         ("status", {"rich", "psycopg", "psutil", "boreal.quorum"}),
     ],
 )
-def test_a_verb_loads_nothing_heavy_that_it_does_not_need(
-    config: cluster.ClusterConfig, verb: str, heavy: set[str]
+def test_a_verb_loads_no_package_that_it_does_not_need(
+    config: cluster.ClusterConfig, verb: str, unneeded: set[str]
 ) -> None:
     code = (
         "import sys; from boreal_cli.main import main\n"
         f"try: main(['{verb}'])\n"
         "except SystemExit as end: assert not end.code\n"
-        f"loaded = {heavy!r} & set(sys.modules)\n"
+        f"loaded = {unneeded!r} & set(sys.modules)\n"
         "sys.exit(f'loaded {loaded}' if loaded else 0)"
     )
     subprocess.run(

@@ -144,6 +144,23 @@ async def test_a_change_on_green_is_found(switchover, green, change, undo, messa
     run(green, undo)
 
 
+@pytest.mark.parametrize(
+    ("change", "undo", "what"),
+    [
+        ("create table later ()", "drop table later", "the schema in database postgres"),
+        ("select lo_create(77)", "select lo_unlink(77)", "large objects"),
+        ("create role clerk", "drop role clerk", "a role"),
+    ],
+)
+async def test_a_change_that_replication_misses_is_refused(switchover, blue, change, undo, what):
+    await switchover.compare()
+    run(blue, change)
+    with pytest.raises(BadUsage, match=f"does not carry blue's change of {what}"):
+        await switchover.take_over()
+    await switchover.give_up()
+    run(blue, undo)
+
+
 async def test_a_row_that_keeps_changing_is_compared_at_one_position(switchover, blue, green):
     client = SimpleNamespace(connect=lambda: blue.connect(user=MASTER_USER))
     with repeating(client, "update hot set n = n + 1", "select pg_sleep(0.001)"):

@@ -68,7 +68,6 @@ async def blocked(made, name):
     await until_async(lambda: made.control.status(name).rpo_blocked, f"{name} to block commits")
 
 
-@pytest.mark.heavy
 async def test_commits_wait_for_a_secondary_and_nothing_else_does():
     async with cluster() as made:
         made.control.global_view = global_view(enforce_rpo=True)

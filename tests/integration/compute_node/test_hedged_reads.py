@@ -77,7 +77,7 @@ async def read(client: VolumeClient, block: int, count: int = 1) -> None:
     assert pages == [bytes([number % 255 + 1]) * PAGE_BYTES for number in numbers]
 
 
-@pytest.mark.parametrize("count", [1, 16])
+@pytest.mark.parametrize("count", [1, pytest.param(16, marks=pytest.mark.long)])
 async def test_a_stopped_node_does_not_show_in_the_tail(count: int) -> None:
     async with three() as (client, processes):
         for block in range(60):

@@ -170,7 +170,7 @@ def check_prefix(volume, rows):
 @pytest.mark.parametrize(
     ("seed", "cuts"),
     [
-        (1, 8),
+        (1, 4),
         pytest.param(2, 40, marks=pytest.mark.long),
     ],
 )

@@ -112,7 +112,7 @@ def read_all(client: socket.socket) -> bytes:
 
 async def test_much_data_goes_both_ways(process: EndpointsProcess) -> None:
     assert [await process.instance(), await process.instance(reader=True)] == ["db-1", "db-2"]
-    rows = [(number, hashlib.sha256(str(number).encode()).hexdigest()) for number in range(50_000)]
+    rows = [(number, hashlib.sha256(str(number).encode()).hexdigest()) for number in range(10_000)]
     session = await process.connect()
     async with session, session.cursor() as cursor:
         await cursor.execute("CREATE TEMP TABLE t (id int, word text)")

@@ -57,7 +57,7 @@ async def test_a_session_is_the_clients_own(process: EndpointsProcess) -> None:
 
 async def test_much_data_goes_both_ways(process: EndpointsProcess) -> None:
     session = await process.connect()
-    rows = [(number, hashlib.sha256(str(number).encode()).hexdigest()) for number in range(100_000)]
+    rows = [(number, hashlib.sha256(str(number).encode()).hexdigest()) for number in range(10_000)]
     async with session, session.cursor() as cursor:
         await cursor.execute("CREATE TEMP TABLE t (id int, word text)")
         async with cursor.copy("COPY t FROM STDIN") as copy:

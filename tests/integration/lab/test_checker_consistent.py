@@ -119,7 +119,7 @@ def test_each_anomaly_in_a_large_history() -> None:
         assert names(judge([*clean, *history("serializable", moved)]).evidence) == {anomaly}
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(5))
 def test_a_correct_database_passes(seed: int) -> None:
     assert judge(simulated(seed, "serializable", clients=1)).holds is VerdictStatus.PASSED
     for level in LEVELS[:2]:

@@ -58,7 +58,7 @@ def dsn(postgres: StockPostgres) -> str:
 def test_each_workload(postgres: StockPostgres, script: Path, kind: str) -> None:
     options = {"file": str(script)} if kind == "script" else {}
     run = Run(dsn(postgres), make(kind, **options), TIMEOUT_S)
-    run.wait_for(Outcome.OK, 300)
+    run.wait_for(Outcome.OK, 100)
     history = run.stop()
     assert {each.instance for each in history} == {"me"}
     assert {each.client for each in history} == {0, 1, 2, 3}
@@ -73,7 +73,10 @@ def test_transactions_that_postgresql_rolls_back(postgres: StockPostgres, level:
     assert {each.outcome for each in run.stop()} == {Outcome.OK, Outcome.FAILED}
 
 
-@pytest.mark.parametrize("kind", ["ledger", "append", "bank", "ddl"])
+@pytest.mark.parametrize(
+    "kind",
+    ["ledger", "ddl", *(pytest.param(each, marks=pytest.mark.long) for each in ("append", "bank"))],
+)
 def test_a_server_that_crashes(postgres: StockPostgres, kind: str) -> None:
     run = Run(dsn(postgres), make(kind))
     run.wait_for(Outcome.OK, 100)

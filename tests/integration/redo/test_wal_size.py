@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
+import pytest
+
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.types import InstanceName, parse_lsn
 from compute_node.config import ComputeConfig
@@ -63,6 +65,7 @@ def _position(server: StockPostgres) -> int:
     return parse_lsn(row[0])
 
 
+@pytest.mark.long
 def test_the_log_is_as_small_as_stocks(tmp_path: Path) -> None:
     production = _production_settings(tmp_path, laid_out())
     assert "wal_consistency_checking" not in production

@@ -127,7 +127,7 @@ async def test_generated_queries(pair, seed):
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(2), *(pytest.param(each, marks=pytest.mark.long) for each in range(2, 21))]
+    "seed", [0, *(pytest.param(each, marks=pytest.mark.long) for each in range(1, 21))]
 )
 async def test_quotients_have_every_digit(pair, seed):
     for sql in quotients(Random(seed)):

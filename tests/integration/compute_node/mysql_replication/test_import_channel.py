@@ -97,7 +97,6 @@ def assert_no_channel(server):
         run(master, "delete from d.t")
 
 
-@pytest.mark.heavy
 def test_a_cutover_can_be_repeated_after_a_kill_and_a_failover(following, server, source):
     source.run("insert into d.t values (2)")
     following.call(ControlImportRequest.SUSPEND)  # as a cut-over that is then killed

@@ -15,7 +15,7 @@ from boreal_cli.imports.mysql import cutover, inventory, labels, rows
 from boreal_cli.imports.mysql.address import parse
 from boreal_cli.imports.mysql.load import load_dump
 from boreal_cli.imports.mysql.schema import Schema
-from boreal_cli.imports.mysql.session import target_session
+from boreal_cli.imports.mysql.session import SqlFailed, target_session
 from boreal_cli.imports.source import Target
 from boreal_cli.reporter import Silent
 from tests.integration.compute_node.mysql_replication.servers import as_admin
@@ -78,6 +78,12 @@ def test_a_dump_that_has_lost_labels_is_refused(server):
     dump = "USE d; CREATE TABLE `e` (\n  `v` enum('?','?')\n);\nINSERT INTO e VALUES ('👍');\n"
     with pytest.raises(BadUsage, match=r"e\.v is not among its labels"):
         load_dump([dump.encode()], target_of(server), Silent())
+
+
+def test_a_script_in_an_undeclared_character_set_is_refused(server):
+    latin1 = b"use d; create table s (v text);\ninsert into s values ('Zo\xeb Ray');"
+    with pytest.raises(SqlFailed, match=r"line 2 .*SET NAMES latin1"):
+        load_dump([latin1], target_of(server), Silent())
 
 
 def test_indexes_find_what_the_sources_find(following, server, source):
