@@ -110,6 +110,11 @@ def test_every_container_has_a_bounded_log() -> None:
         assert {"max-size", "max-file"} <= set(service["logging"]["options"])
 
 
+def test_docker_restarts_every_process_that_crashes():
+    policies = {name: each.get("restart") for name, each in SERVICES.items()}
+    assert set(policies.values()) <= {"always", "unless-stopped"}, policies
+
+
 def test_docker_creates_no_directory_for_a_missing_secret():
     mounts = [each for service in SERVICES.values() for each in service["volumes"]]
     secrets = [each for each in mounts if "secrets" in str(each)]

@@ -20,7 +20,7 @@ def versions(stack, name):
     return {row["postgres"]["version"] for row in rows}
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 @pytest.mark.timeout(1200, func_only=True)
 def test_a_clone_is_upgraded_in_place_and_main_by_blue_green(image):
     with with_builds(image, NEW) as both, composed_cluster(both) as stack:

@@ -137,6 +137,7 @@ class TestCompose:
         dsn = stack.boreal("dsn", "--instance=db-2")
         assert query(dsn, "select aurora_db_instance_identifier()") == [("db-2",)]
 
+    @pytest.mark.long
     def test_a_cluster_of_the_aws_api_serves_the_host(self, stack):
         names = {"DBClusterIdentifier": "shop", "Engine": "aurora-postgresql"}
         with closing(Account(stack.boreal("aws-env")).client("rds")) as rds:
@@ -178,7 +179,6 @@ class TestCompose:
         assert state(stack.container, "ExitCode") == "0"
 
 
-@pytest.mark.heavy
 def test_testcontainers_runs_mysql_with_given_secrets(image, monkeypatch):
     monkeypatch.setenv("TESTCONTAINERS_RYUK_DISABLED", "true")  # its image needs a registry
     from testcontainers.core.container import DockerContainer

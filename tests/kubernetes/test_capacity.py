@@ -68,7 +68,8 @@ async def test_resizes_are_rate_limited_retried_and_given_up_when_refused():
     assert await calls_after(INTERVAL_S, SMALL) == 3
 
 
-@pytest.mark.parametrize(("before", "after"), [(2, 1), pytest.param(1, 2, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize(("before", "after"), [(2, 1), (1, 2)])
 def test_a_resource_changes_its_range_without_a_restart(k8s, before, after):
     """Requests shrink with the limits, but grow only `INTERVAL_S` after them."""
 
@@ -131,7 +132,7 @@ def test_main_becomes_serverless_and_back_without_a_restart(k8s):
     assert k8s.pods("db-") == pods
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_pod_that_cannot_be_resized_is_replaced_for_a_new_maximum(k8s):
     def is_refused():
         try:

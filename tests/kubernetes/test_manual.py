@@ -12,7 +12,7 @@ import pytest
 MANUAL = (Path(__file__).parents[2] / "docs" / "kubernetes.md").read_text().replace("\\\n", "")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_aws_commands_make_a_serverless_instance(k8s):
     for command in re.findall(r"^\$ aws (.*)", MANUAL, re.MULTILINE):
         k8s.account().aws(command.replace("shop", "manual"))  # another test has a shop

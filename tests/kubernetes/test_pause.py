@@ -54,7 +54,7 @@ def endpoints(k8s):
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.heavy
+@pytest.mark.long
 def test_main_pauses_and_resumes_behind_two_endpoint_pods(k8s, endpoints):
     def next_value(pod):
         with connect(k8s, pod) as connection:

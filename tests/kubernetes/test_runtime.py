@@ -71,7 +71,7 @@ def test_what_cannot_run_is_refused(k8s, spec, why):
 
 
 @pytest.mark.expects("failover")
-@pytest.mark.heavy
+@pytest.mark.long
 def test_single_instances_are_removed_resized_and_updated(k8s):
     new = ClusterSpec(name="many", origin={"source": "main"}, instances=[PLAIN] * 3)
     k8s.catalog(lambda catalog: catalog.create(new))

@@ -176,9 +176,7 @@ def test_the_image_runs_mysql(cluster: ComposedCluster, tmp_path, monkeypatch) -
     rds = cluster.account().client("rds")
     ReportedEndpoints(rds, "shop", cluster.secrets / "tls/ca.crt").check("db-1")
     shop = "--cluster=shop"
-    cluster.boreal("add-reader", shop)
-    assert "readers compared: db-2" in cluster.boreal("verify", shop)
-    assert '"process": "db-2"' in cluster.boreal("logs", shop, "db-2")
+    assert '"process": "db-1"' in cluster.boreal("logs", shop, "db-1")
     assert '"event"' in cluster.boreal("logs", shop, "endpoints")
     # The secret's password is now rejected, so the command goes on to the file's.
     mysql_query(cluster.dsn_at(port, "mysql"), "alter user current_user() identified by 'changed'")
@@ -187,6 +185,17 @@ def test_the_image_runs_mysql(cluster: ComposedCluster, tmp_path, monkeypatch) -
     assert cluster.boreal("mysql", shop, "-Ne", "select n from items") == "7\n"
     cluster.note_crashes()
     cluster.boreal("drop", "shop", "--yes")
+    await_containers(cluster)
+
+
+@pytest.mark.long
+def test_a_mysql_reader_is_added_and_verified(cluster: ComposedCluster) -> None:
+    cluster.boreal("create", "pair", "--engine=mysql")
+    cluster.boreal("mysql", "--cluster=pair", "-e", "create table items as select 7 as n")
+    cluster.boreal("add-reader", "--cluster=pair")
+    assert "readers compared: db-2" in cluster.boreal("verify", "--cluster=pair")
+    cluster.note_crashes()
+    cluster.boreal("drop", "pair", "--yes")
     await_containers(cluster)
 
 
@@ -200,6 +209,9 @@ def test_a_clone_is_listed_by_aws_and_outlives_compose_down(cluster: ComposedClu
     assert cluster.runtime_containers() == {}
     cluster.up("RUNTIME=docker")
     assert cluster.query("select n from kept", cluster.dsn_at(port)) == [(1,)]
+    cluster.note_crashes()
+    cluster.boreal("drop", "kept", "--yes")
+    await_containers(cluster)
 
 
 @pytest.mark.long

@@ -26,7 +26,6 @@ def test_the_first_commands(running):
     assert f"writer {running.cluster.writer()}" in said
 
 
-@pytest.mark.heavy
 def test_a_clone_without_the_runtime(running):
     cluster, (port,) = running.cluster, free_ports(1)
     clone, delete = example("make compose-clone")
@@ -39,7 +38,7 @@ def test_a_clone_without_the_runtime(running):
     assert "dev" not in cluster.boreal("clusters")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_serverless_instances(running):
     cluster = running.cluster
     run_commands(cluster, example("BOREAL_CAPACITY=0.5:16"))
@@ -47,20 +46,20 @@ def test_serverless_instances(running):
     cluster.boreal("capacity", "none")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_zero_etl(running):
     assert "lab_background" in run_commands(running.cluster, example("boreal integration create"))
     running.cluster.boreal("integration", "drop", "--yes")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_break_it(running):
     run_commands(running.cluster, example("docker kill sn-3 sn-4"))
     running.progress()
     whole(running.cluster)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_clone_gets_a_serverless_reader(cluster):
     _up, *commands, drop = example("--db-instance-identifier dev-reader")
     run_commands(cluster, commands)
@@ -69,7 +68,7 @@ def test_a_clone_gets_a_serverless_reader(cluster):
     await_containers(cluster)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_backups(cluster):
     *commands, restore = example("boreal backups retention")
     cluster.query("create table restored as select 1 as n")

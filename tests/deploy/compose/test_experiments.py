@@ -35,7 +35,7 @@ def _is_supervised(cluster, name):
     return "lab.faults.supervisor" in docker("top", cluster.prefix + name)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_network_and_disk_faults_take_effect(running, tmp_path):
     running.cluster.experiment(str(FAULTS_FILE), f"--report={tmp_path}/report.html")
     check_effects(tmp_path / "report.html")
@@ -43,7 +43,7 @@ def test_network_and_disk_faults_take_effect(running, tmp_path):
     whole(running.cluster)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_faults_of_a_killed_lab_are_undone(running, tmp_path, monkeypatch):
     cluster = running.cluster
     monkeypatch.setenv("COMPOSE_PROJECT_NAME", cluster.variables["COMPOSE_PROJECT_NAME"])

@@ -6,7 +6,7 @@ from outside. Faults that other suites inject on local processes are `long` here
 
 from __future__ import annotations
 
-from itertools import product
+from itertools import combinations
 from time import monotonic
 
 import psycopg
@@ -44,32 +44,9 @@ def test_a_storage_zone_dies_unnoticed(running: Running) -> None:
 
 
 @pytest.mark.long
-def test_the_writer_dies_and_a_reader_takes_over(running: Running) -> None:
-    cluster = running.cluster
-    former = cluster.writer()
-    cluster.kill(former)
-    running.progress()
-    assert cluster.writer() != former
-    cluster.start(former)
-    whole(cluster)
-    until(lambda: cluster.instance(former)["role"] == "reader", "it to report as a reader")
-
-
 @pytest.mark.parametrize(
-    "kinds",
-    [
-        ("control", "writer"),
-        *(
-            pytest.param(pair, marks=pytest.mark.long)
-            for pair in (
-                ("endpoints", "sn-1"),
-                *product(("control", "writer"), ("endpoints", "sn-1")),
-            )
-        ),
-    ],
-    ids="-".join,
+    "kinds", list(combinations(("control", "writer", "endpoints", "sn-1"), 2)), ids="-".join
 )
-@pytest.mark.heavy
 def test_any_two_kinds_crash_at_once(running: Running, kinds: tuple[str, str]) -> None:
     """Docker restarts them, as the control plane does with bare processes."""
     cluster = running.cluster
@@ -103,6 +80,7 @@ def test_all_goes_on_without_the_control_plane(running: Running) -> None:
     whole(cluster)
 
 
+@pytest.mark.long
 def test_the_endpoints_may_be_restarted(running: Running) -> None:
     """Their network namespace ends, and every session with it: its locks are released."""
     cluster = running.cluster
@@ -154,7 +132,7 @@ def test_a_writer_that_is_cut_off_is_replaced_and_comes_back_as_a_reader(running
     until(lambda: cluster.instance(former)["role"] == "reader", "it to report as a reader")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_writer_that_is_cut_off_from_storage_alone_is_replaced(running: Running) -> None:
     """It still reports and has clients, but neither it nor one of the readers reaches storage."""
     cluster = running.cluster

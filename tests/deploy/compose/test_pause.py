@@ -21,7 +21,7 @@ def _has_server(cluster: ComposedCluster) -> bool:
     return any("checkpointer" in docker("top", cluster.prefix + name) for name in INSTANCES)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_first_cluster_pauses_and_stops(running: Running) -> None:
     cluster, rds = running.cluster, running.cluster.account().client("rds")
     running.ledger.stop()

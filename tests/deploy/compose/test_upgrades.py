@@ -19,6 +19,7 @@ def versions(stack):
     return {row["postgres"]["version"] for row in stack.status()["compute"]}
 
 
+@pytest.mark.long
 def test_a_build_that_does_not_start_is_rolled_back(running):
     stack, writer = running.cluster, running.cluster.writer()
     with pytest.raises(AssertionError, match=f"keeps ending on {BROKEN}"):

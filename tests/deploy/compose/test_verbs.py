@@ -60,7 +60,6 @@ def test_logs_are_those_of_the_container(running):
         running.cluster.boreal("logs", "db-9")
 
 
-@pytest.mark.heavy
 def test_verify_compares_pages_and_rows(running):
     whole(running.cluster)
     report = running.cluster.boreal("verify")
