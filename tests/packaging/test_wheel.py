@@ -9,7 +9,6 @@ import os
 import shlex
 import shutil
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
@@ -20,6 +19,7 @@ from boreal.accounts import Account
 from boreal.engines.downloads import cached_download
 from tests.support.manual import run_page
 from tests.support.ports import free_ports
+from tests.support.wheels import build_wheel
 
 pytestmark = pytest.mark.timeout(1800)
 
@@ -59,9 +59,8 @@ def conda_python():
 
 
 def wheel(home):
-    run(sys.executable, "-m", "pip", "wheel", "--no-deps", "-w", home, copy_of_checkout(home))
+    built = build_wheel(copy_of_checkout(home), home)
     shutil.rmtree(home / "source")
-    (built,) = home.glob("boreal-*.whl")
     return built.as_uri()
 
 
@@ -131,20 +130,23 @@ def home(user):
     home = user["cwd"]
     tools = ("pytest", "pytest-asyncio", "pytest-timeout", "hypothesis", "boto3")
     run("pip", "install", "--no-compile", *tools, **user)
-    install_the_warehouse_as_advised(user)
     shutil.copytree(ROOT / "tests", home / "tests", ignore=shutil.ignore_patterns("__pycache__"))
     for name in ("README.md", "pyproject.toml"):
         shutil.copy(ROOT / name, home)
     return home
 
 
-@pytest.mark.parametrize(
-    "selection",
-    [MYSQL_CASE, pytest.param("tests/smoke", marks=pytest.mark.heavy)],
-    ids=["mysql", "all"],
-)
-def test_the_smoke_suite_passes_on_the_installation(home, selection):
-    """As the account that runs these tests, whose cache has the engines."""
+def run_tests(home, selection):
+    """Run them on the installation, as the account of this test, whose cache has the engines."""
     variables = {name: x for name, x in os.environ.items() if not name.startswith("PYTEST_")}
-    smoke = (home / "venv/bin/python", "-m", "pytest", selection)
-    assert " passed" in run(*smoke, cwd=home, env=variables)
+    return run(home / "venv/bin/python", "-m", "pytest", selection, cwd=home, env=variables)
+
+
+def test_mysql_loses_no_commit_on_the_installation(home):
+    assert "1 passed" in run_tests(home, MYSQL_CASE)
+
+
+@pytest.mark.long
+def test_the_smoke_suite_passes_with_the_warehouse_installed_as_advised(user, home):
+    install_the_warehouse_as_advised(user)
+    assert " passed" in run_tests(home, "tests/smoke")

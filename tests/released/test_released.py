@@ -38,16 +38,23 @@ def converted(cluster: LocalCluster) -> bool:
     return max(sizes) < 4 << 20
 
 
-@pytest.mark.parametrize("replace_node", [False, pytest.param(True, marks=pytest.mark.long)])
-def test_a_released_format_opens_whole(released: tuple[str, LocalCluster], replace_node) -> None:
+def test_a_released_format_opens_whole(released: tuple[str, LocalCluster]) -> None:
+    name, cluster = released
+    cluster.boreal("up", timeout_s=TIMEOUT_S)
+    assert answers(cluster, name) == (RELEASED / f"{name}.txt").read_text()
+    assert cluster.query("select pg_has_role('rds_superuser', 'usage')", shop(cluster)) == [(True,)]
+    until(lambda: converted(cluster), "the nodes to convert their pages")
+    cluster.boreal("verify", timeout_s=TIMEOUT_S)
+
+
+@pytest.mark.long
+def test_a_new_node_a_clone_and_a_backtrack_have_it_all(released: tuple[str, LocalCluster]) -> None:
     name, cluster = released
     expected = (RELEASED / f"{name}.txt").read_text()
     cluster.boreal("up", timeout_s=TIMEOUT_S)
     assert answers(cluster, name) == expected
-    if replace_node:
-        cluster.boreal("storage", "replace", "sn-3")
-        cluster.boreal("verify", "--node=sn-7")
-    assert cluster.query("select pg_has_role('rds_superuser', 'usage')", shop(cluster)) == [(True,)]
+    cluster.boreal("storage", "replace", "sn-3")
+    cluster.boreal("verify", "--node=sn-7")
     until(lambda: converted(cluster), "the nodes to convert their pages")
     cluster.boreal("verify", timeout_s=TIMEOUT_S)
     with clone(cluster, "dev") as dev:

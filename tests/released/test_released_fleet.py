@@ -134,9 +134,9 @@ def test_the_aws_cluster_is_described_and_answers(fleet: Fleet) -> None:
     ] == expected("aws")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_node_is_replaced(fleet: Fleet) -> None:
-    """The following tests restore and verify what it has copied."""
+    """The later `long` tests verify what it has copied."""
     fleet.main.boreal("storage", "replace", "sn-3")
     assert "sn-7" in {each["name"] for each in fleet.main.status()["storage"]}
 
@@ -152,7 +152,9 @@ def test_the_state_that_the_backtrack_left_is_restored(fleet: Fleet) -> None:
     assert found == expected("left by the backtrack")
 
 
-@pytest.mark.parametrize("name", ["main", pytest.param("dev", marks=pytest.mark.long), "orphan"])
+@pytest.mark.parametrize(
+    "name", ["main", *(pytest.param(each, marks=pytest.mark.long) for each in ("dev", "orphan"))]
+)
 def test_each_cluster_takes_writes_and_its_pages_agree(fleet: Fleet, name: str) -> None:
     cluster = fleet.cluster(name)
     cluster.query("select fill(20001, 20100)", shop(cluster))

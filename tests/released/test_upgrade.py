@@ -7,13 +7,14 @@ records. Then this checkout starts the same directory.
 
 import shutil
 import subprocess
-import sys
 import sysconfig
 import venv
 from dataclasses import dataclass
 
 import pytest
 
+from boreal.cached_files import ensure_file
+from boreal.engines.downloads import cached_download
 from boreal.local.cluster import directory_of
 from tests.e2e.clones import created
 from tests.e2e.local import LocalCluster, fleet_directory
@@ -24,6 +25,7 @@ from tests.support.aws_account import Account
 from tests.support.incidents import expect
 from tests.support.services import only_if
 from tests.support.waiting import until
+from tests.support.wheels import build_wheel, uv
 
 RELEASE = "c57796ae"
 REPOSITORY = RELEASED.parents[1]
@@ -42,14 +44,27 @@ pytestmark = [
 ]
 
 
+def release_wheel(scratch):
+    """The release's wheel, which is built once and then kept in Boreal's cache."""
+    cache = cached_download(f"release-{RELEASE}")
+    if not any(cache.glob("boreal-*.whl")):
+        archive, source = scratch / "source.tar", scratch / "source"
+        archived = git("archive", f"--output={archive}", RELEASE)
+        assert archived.returncode == 0, f"try `git fetch --unshallow`: {archived.stderr}"
+        source.mkdir()
+        subprocess.run(["tar", "-xf", archive, "-C", source], check=True)
+        built = build_wheel(source, scratch)
+        ensure_file(cache / built.name, built.read_bytes())  # it appears whole or not at all
+    (wheel,) = cache.glob("boreal-*.whl")
+    return wheel
+
+
 def install_release(directory):
     """Return the release's `boreal`. It shares this checkout's third-party packages."""
-    source = directory / "source.tar"
-    archived = git("archive", "--prefix=boreal/", f"--output={source}", RELEASE)
-    assert archived.returncode == 0, f"try `git fetch --unshallow`: {archived.stderr}"
+    wheel = release_wheel(directory)
     venv.create(directory, symlinks=True)
-    pip = (sys.executable, "-m", "pip", f"--python={directory / 'bin' / 'python'}")
-    subprocess.run([*pip, "install", "--quiet", "--no-deps", source], check=True)
+    python = f"--python={directory / 'bin' / 'python'}"
+    uv("pip", "install", python, "--no-deps", "--no-cache", "--compile-bytecode", wheel)
     (packages,) = directory.glob("lib/python*/site-packages")
     (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
     return directory / "bin" / "boreal"

@@ -1,0 +1,29 @@
+"""Builds and installs wheels with uv, whose cache has the build tools since `make setup`."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+
+def uv(*arguments: str | Path) -> None:
+    """Run uv as the Makefile does: with pip's index and the system's certificates."""
+    variables = dict(os.environ)
+    if index := variables.get("PIP_INDEX_URL") or _configured_index():
+        variables.setdefault("UV_DEFAULT_INDEX", index)
+    command = [sys.executable, "-m", "uv", "--system-certs", *arguments]
+    subprocess.run(command, env=variables, stdin=subprocess.DEVNULL, check=True)
+
+
+def build_wheel(source: Path, directory: Path) -> Path:
+    """Build Boreal's wheel from a source tree into `directory`, and return its path."""
+    uv("build", "--wheel", f"--python={sys.executable}", f"--out-dir={directory}", source)
+    (built,) = directory.glob("boreal-*.whl")
+    return built
+
+
+def _configured_index() -> str:
+    command = [sys.executable, "-m", "pip", "config", "get", "global.index-url"]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
