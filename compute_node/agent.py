@@ -194,12 +194,15 @@ class Agent:
         )
 
     def is_idle(self, request: control_pb2.ComputeHeartbeatRequest) -> bool:
-        """Whether it is a reader of a healthy cluster, and has nothing new to report.
+        """Whether it has nothing new to report, as a healthy cluster's reader or only instance.
 
-        A serverless reader never is: the responses tell it when the writer grows.
+        A serverless instance never is: the responses tell a reader when the writer grows. Nor is a
+        writer with readers, for which a late heartbeat would cause a failover.
         """
-        view = self._view
-        return view.capacity is None and view.is_settled and view.shows_reader(request.status)
+        view, status = self._view, request.status
+        if view.capacity is not None or not view.is_settled:
+            return False
+        return view.shows_reader(status) or view.shows_only_writer(status)
 
     async def on_response(
         self,

@@ -54,6 +54,14 @@ class ClusterView:
         serves = status.state == compute_pb2.READER and status.takes_clients
         return serves and any(each.status == status for each in self.instances)
 
+    def shows_only_writer(self, status: compute_pb2.ComputeStatus) -> bool:
+        """Whether `status` is that of a serving writer without readers or other regions, and the
+        control plane has its VDL already.
+        """
+        serves = status.state == compute_pb2.WRITER and status.takes_clients
+        is_alone = len(self.instances) == 1 and self.global_view is None
+        return serves and is_alone and self.instances[0].status.vdl == status.vdl
+
     @property
     def writer_address(self) -> str | None:
         """The address of the writer's agent."""

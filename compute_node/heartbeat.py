@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import NoReturn, Protocol
 
 from grpc import aio
 
 from boreal.errors import BadUsage, BorealError
 from boreal.observability import logs
-from boreal.rpc.edge import FAILOVER_KEEPALIVE, await_reconnection, calling, open_channel
+from boreal.rpc.edge import await_reconnection, failover_keepalive, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
+from boreal.rpc.local_calls import UnaryMethod
 from boreal.tasks import TaskGroup
 from boreal.waiting import until_beat_s
 
@@ -27,6 +28,8 @@ _MAX_IN_FLIGHT_WITH_NEWS = 12
 _RECHECK_S = 0.1
 _TIMEOUT_S = 60.0
 """Generous, because the control plane takes a cancelled call for the death of the agent."""
+
+_Method = UnaryMethod[control_pb2.ComputeHeartbeatRequest, control_pb2.ComputeHeartbeatResponse]
 
 _log = logs.Log()
 
@@ -70,6 +73,8 @@ class Heartbeats:
         self._wait_ms = wait_ms
         self._report_due = asyncio.Event()
         self._in_flight: set[asyncio.Task[None]] = set()
+        self._waiting_calls = 0
+        """Fewer than `_in_flight`, whose tasks also apply a response or pause after a failure."""
         self._logged_refusal = ""
 
     def report_now(self) -> None:
@@ -78,11 +83,19 @@ class Heartbeats:
 
     async def run(self) -> NoReturn:
         """Send heartbeats until cancelled."""
-        async with open_channel(self._control, keepalive=FAILOVER_KEEPALIVE, bulk=False) as channel:
-            await self._report_on(channel)
+        keepalive = failover_keepalive(self._control)
+        async with open_channel(self._control, keepalive=keepalive, bulk=False) as channel:
+            control: _Method = UnaryMethod(
+                "the control plane",
+                self._control,
+                "ComputeHeartbeat",
+                control_pb2.ComputeHeartbeatResponse,
+                control_pb2_grpc.ControlStub(channel).ComputeHeartbeat,
+            )
+            with closing(control):
+                await self._report_on(channel, control)
 
-    async def _report_on(self, channel: aio.Channel) -> NoReturn:
-        control = control_pb2_grpc.ControlStub(channel)
+    async def _report_on(self, channel: aio.Channel, control: _Method) -> NoReturn:
         async with TaskGroup() as group:
             while True:
                 self._report_due.clear()
@@ -110,14 +123,11 @@ class Heartbeats:
     async def _report(
         self,
         channel: aio.Channel,
-        control: control_pb2_grpc.ControlAsyncStub,
+        control: _Method,
         request: control_pb2.ComputeHeartbeatRequest,
     ) -> None:
-        request.wait_ms = self._wait_ms
         try:
-            with calling("the control plane", "ComputeHeartbeat"):
-                timeout_s = _TIMEOUT_S + self._wait_ms / 1000
-                response = await control.ComputeHeartbeat(request, timeout=timeout_s)
+            response = await self._call(control, request)
         except BadUsage as error:
             if error.message != self._logged_refusal:
                 _log.error("the control plane refuses this instance", reason=error.message)
@@ -134,5 +144,17 @@ class Heartbeats:
         except BorealError as error:
             _log.warning("invalid heartbeat response", reason=error.message)
         else:
-            if len(self._in_flight) == 1:  # a new order completes all waiting polls
+            if not self._waiting_calls:  # a new order completes all waiting polls
                 self._report_due.set()
+
+    async def _call(
+        self,
+        control: _Method,
+        request: control_pb2.ComputeHeartbeatRequest,
+    ) -> control_pb2.ComputeHeartbeatResponse:
+        request.wait_ms = self._wait_ms
+        self._waiting_calls += 1
+        try:
+            return await control.call(request, _TIMEOUT_S + self._wait_ms / 1000)
+        finally:
+            self._waiting_calls -= 1

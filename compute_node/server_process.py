@@ -16,6 +16,7 @@ import psutil
 from boreal.errors import ProcessFailed
 from boreal.observability import logs
 from boreal.syscalls import pidfd_open
+from boreal.waiting import until_beat_s
 
 _CHECK_S = 1.0
 _FROZEN_CHECKS = 5
@@ -75,7 +76,7 @@ async def done_or_frozen(
 ) -> None:
     """Return once `task` is done; ProcessFailed if one of the processes is frozen meanwhile."""
     frozen = checks = 0
-    while not (await asyncio.wait({task}, timeout=look_s))[0]:
+    while not (await asyncio.wait({task}, timeout=until_beat_s(look_s)))[0]:
         checks += 1
         frozen = frozen + 1 if any(map(is_stopped, pids)) else 0
         if frozen == _FROZEN_CHECKS:

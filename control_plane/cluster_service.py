@@ -27,6 +27,7 @@ from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, control_pb2
 from boreal.rpc.generated.catalog_pb2 import Origin
 from boreal.settings_store import SettingsStore
 from boreal.types import InstanceName, Lsn, VolumeId, format_lsn, record_end_before
+from boreal.waiting import until_beat_s
 from control_plane import wire
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator
@@ -47,8 +48,8 @@ _IDLE_TICK_S = 600.0
 """The tick interval of an idle cluster, so that many paused clusters cost no CPU."""
 _TICK_AGAIN_S = 1.0
 """After a tick that failed: a full disk stays full for a while."""
-_LONGEST_POLL_S = 1.0
-"""Well below the heartbeat timeout."""
+_LONGEST_POLL_S = 1.2
+"""Longer than an idle instance's heartbeat interval, and well below the heartbeat timeout."""
 _FAILOVER_S = 60.0
 _STOP_TIMEOUT_S = 3.0
 """How long a stopped instance may take to time out."""
@@ -79,6 +80,8 @@ class ClusterService:
         self._compute: dict[str, control_pb2.ComputeHeartbeatRequest] = {}
         self._told_epoch: dict[str, int] = {}
         """The membership epoch in each instance's last answer."""
+        self._polls: dict[str, asyncio.Timeout] = {}
+        """The timeout of each instance's waiting heartbeat."""
 
     @property
     def state(self) -> ControlState:
@@ -99,12 +102,13 @@ class ClusterService:
                 _log.error("the control plane cannot decide", error=error.message)
                 await asyncio.sleep(_TICK_AGAIN_S)
                 continue
-            if not self._coordinator.idle:
-                await asyncio.sleep(_CALM_TICK_S if self._coordinator.steady else TICK_S)
-                continue
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_IDLE_TICK_S):
-                    await self.changed.wait()
+            steady = self._coordinator.steady
+            if (steady and self._coordinator.output.routes) or not self._coordinator.idle:
+                await asyncio.sleep(until_beat_s(_CALM_TICK_S) if steady else TICK_S)
+            else:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_IDLE_TICK_S):
+                        await self.changed.wait()
 
     # --- members ---------------------------------------------------------------------------------
 
@@ -152,7 +156,7 @@ class ClusterService:
         known = request.known if request.HasField("known") else None
         incarnation, membership = request.status.incarnation, self.state.current.membership
         with suppress(TimeoutError):
-            async with asyncio.timeout(min(request.wait_ms / 1000, _LONGEST_POLL_S)):
+            async with self._long_poll(request):
                 while (
                     request.wait_ms
                     and self._order(name, incarnation) == known
@@ -161,6 +165,25 @@ class ClusterService:
                 ):
                     await self.changed.wait()
         return self._order(name, incarnation)
+
+    @asynccontextmanager
+    async def _long_poll(self, request: control_pb2.ComputeHeartbeatRequest) -> AsyncIterator[None]:
+        """Raise TimeoutError after `wait_ms`, or as soon as the instance's next heartbeat arrives.
+
+        Answering one heartbeat when the next arrives saves a wakeup of both processes. One that
+        announces a pause waits in full: that is the endpoints' time to get the routing.
+        """
+        name = request.status.instance
+        if (former := self._polls.pop(name, None)) and not former.expired():
+            former.reschedule(0)
+        async with asyncio.timeout(min(request.wait_ms / 1000, _LONGEST_POLL_S)) as timeout:
+            if not request.status.pausing:
+                self._polls[name] = timeout
+            try:
+                yield
+            finally:
+                if self._polls.get(name) is timeout:
+                    del self._polls[name]
 
     def _order(self, name: InstanceName, incarnation: str) -> control_pb2.Order:
         last = self._compute.get(name)

@@ -2,6 +2,7 @@
 
 An overloaded control plane has heartbeats waiting in its queue, and their senders look silent. The
 queue is inside gRPC, so its length is measured from outside: the process calls its own server.
+It saves that call while it is idle and its timers are punctual, because it then has no queue.
 """
 
 from __future__ import annotations
@@ -18,12 +19,16 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.rpc.edge import calling, listen, open_channel
+from boreal.waiting import until_beat_s
 
 _INTERVAL_S: Final = 0.5
 _PROMPT_S: Final = 0.25
 """A call that takes longer means a backlog."""
 _SLOW_STEP_S: Final = 0.1
 """Not 0, so that a dead writer is replaced in the end even by a slow control plane."""
+_IDLE_CPU_S: Final = 0.025
+_PUNCTUAL_S: Final = 0.01
+"""A process is idle if it used less CPU time in an interval, and its timer was less late."""
 _TIMEOUT_S: Final = 60.0
 _WARN_EVERY_S: Final = 60.0
 
@@ -66,13 +71,17 @@ class ResponsiveClock:
 
     async def _probe(self, channel: aio.Channel) -> NoReturn:
         health, request = health_pb2_grpc.HealthStub(channel), health_pb2.HealthCheckRequest()
-        warned_at = float("-inf")
+        warned_at, took_s = float("-inf"), 0.0
         while True:
-            due_at = self._clock() + _INTERVAL_S
-            await asyncio.sleep(_INTERVAL_S)
+            pause_s, cpu_s = until_beat_s(_INTERVAL_S), time.process_time()
+            due_at = self._clock() + pause_s
+            await asyncio.sleep(pause_s)
+            is_idle = time.process_time() - cpu_s < _IDLE_CPU_S * pause_s / _INTERVAL_S
+            is_punctual = took_s <= _PROMPT_S and self._clock() - due_at < _PUNCTUAL_S
             try:
-                with calling("this process", "Check"):
-                    await health.Check(request, timeout=_TIMEOUT_S)
+                if not (is_idle and is_punctual):
+                    with calling("this process", "Check"):
+                        await health.Check(request, timeout=_TIMEOUT_S)
             except BorealError as error:  # only the time that it took matters
                 _log.debug("the control plane cannot call itself", why=error.message)
             took_s = self._clock() - due_at

@@ -254,7 +254,7 @@ async def _serve_catalog(
                     entry.service.changed.notify()
 
             server = make_server(bulk=False)
-            replication, regions, storage, copies = add_services(
+            replication, regions, storage, copies, control = add_services(
                 server,
                 catalog,
                 runtime,
@@ -282,11 +282,12 @@ async def _serve_catalog(
                 )
 
             async with served(config.host, config.metrics_port, collect, about=_ABOUT):
-                supervising = tasks.create_task(runtime.supervise(reconcile_soon))
-                await first_of(stopping.wait(), copies.contradicted.wait())
-                supervising.cancel()
-                await copies.flush()
-                responsive.stop()
+                async with control.local_heartbeats(config.host, config.port):
+                    supervising = tasks.create_task(runtime.supervise(reconcile_soon))
+                    await first_of(stopping.wait(), copies.contradicted.wait())
+                    supervising.cancel()
+                    await copies.flush()
+                    responsive.stop()
                 await stop_server(server, _GRACE_S)
     return copies.contradiction
 
@@ -301,7 +302,7 @@ def add_services(
     region: str | None = None,
     replace_after_s: float = REPLACE_AFTER_S,
     monotonic: Clock = time.monotonic,
-) -> tuple[Replication, RegionsService, StorageFleetService, CatalogCopies]:
+) -> tuple[Replication, RegionsService, StorageFleetService, CatalogCopies, ControlService]:
     """Serve all services and health checks, and begin to reconcile."""
     clock = replication_clock or StallFreeClock(monotonic, longest_s=1.5 * TICK_S)
     replicators = Replicators(clock, lambda _: runtime.pid_of(FIRST, REPLICATOR))
@@ -340,7 +341,7 @@ def add_services(
     diagnostics = DiagnosticsService(catalog, runtime)
     diagnostics_pb2_grpc.add_DiagnosticsServicer_to_server(diagnostics, server)
     add_health(server)
-    return replication, regions, storage, copies
+    return replication, regions, storage, copies, control
 
 
 def _apply_capacity(first: Entry, option: CapacityRange | None, *, joins: bool) -> None:

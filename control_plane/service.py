@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
 from typing import Any, Final
 
 from grpc import aio
@@ -17,6 +18,7 @@ from boreal.names import FIRST
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, DeleteEntryRequest, Origin
 from boreal.rpc.generated.region_port_pb2 import Envelope
+from boreal.rpc.local_calls import serve_locally
 from control_plane.catalog.capacity import is_serverless
 from control_plane.catalog.exclusions import Operation
 from control_plane.catalog.service import CatalogService
@@ -54,10 +56,20 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self._replication = replication
         self._regions = regions
 
+    @asynccontextmanager
+    async def local_heartbeats(self, host: str, port: int) -> AsyncIterator[None]:
+        """Also take heartbeats on Unix sockets, beside the gRPC server at HOST:PORT."""
+        storage, compute = control_pb2.StorageHeartbeatRequest, control_pb2.ComputeHeartbeatRequest
+        async with (
+            serve_locally(host, port, "StorageHeartbeat", storage, self.StorageHeartbeat),
+            serve_locally(host, port, "ComputeHeartbeat", compute, self.ComputeHeartbeat),
+        ):
+            yield
+
     # --- all clusters ----------------------------------------------------------------------------
 
     async def StorageHeartbeat(
-        self, request: control_pb2.StorageHeartbeatRequest, context: _Context
+        self, request: control_pb2.StorageHeartbeatRequest, context: _Context | None = None
     ) -> control_pb2.StorageHeartbeatResponse:
         """Take a storage node's heartbeat, and answer with the volumes that it must hold."""
         self._copies.check_heartbeat(request)
@@ -126,7 +138,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         check_promoted(self._of(name).state.current.replica, name, action)
 
     async def ComputeHeartbeat(
-        self, request: control_pb2.ComputeHeartbeatRequest, context: _Context
+        self, request: control_pb2.ComputeHeartbeatRequest, context: _Context | None = None
     ) -> control_pb2.ComputeHeartbeatResponse:
         """See ClusterService, as for all that follow."""
         entry, engine = self._catalog.get(request.cluster), request.engine or POSTGRES

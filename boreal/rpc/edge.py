@@ -10,7 +10,7 @@ import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -30,7 +30,7 @@ from boreal.memory import keep_freed
 from boreal.observability import logs
 from boreal.rpc.generated import common_pb2
 from boreal.rpc.identity import PEER_NAME, Identity
-from boreal.rpc.via import address_for
+from boreal.rpc.via import address_for, is_on_this_machine
 from boreal.types import Epoch, Fork, RelationFork, VolumeId
 
 MAX_MESSAGE_BYTES = 8 * 1024 * 1024
@@ -219,6 +219,13 @@ class _ErrorInterceptor(Interceptor):
         return wrap(  # type: ignore[no-any-return]
             unary, handler.request_deserializer, handler.response_serializer
         )
+
+
+def failover_keepalive(address: str) -> Keepalive:
+    """FAILOVER_KEEPALIVE, with rare pings for a peer that cannot lose power on its own."""
+    if is_on_this_machine(address.rpartition(":")[0]):
+        return replace(FAILOVER_KEEPALIVE, ask_after_ms=DEFAULT_KEEPALIVE.ask_after_ms)
+    return FAILOVER_KEEPALIVE
 
 
 def connection_options(keepalive: Keepalive, *, bulk: bool = True) -> list[tuple[str, int | str]]:

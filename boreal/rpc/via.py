@@ -7,6 +7,7 @@ all the others. So it knows whose connection it cuts or delays (docs/lab.md).
 from __future__ import annotations
 
 import os
+from ipaddress import ip_address
 from typing import Final
 
 VARIABLE: Final = "BOREAL_VIA"
@@ -20,6 +21,14 @@ def detoured() -> bool:
 def host_for(host: str) -> str:
     """Where to connect to, for what listens at `host`."""
     return os.environ.get(VARIABLE) or host
+
+
+def is_on_this_machine(host: str) -> bool:
+    """Whether `host` is a loopback address, and no proxy stands for a network on the way to it."""
+    try:
+        return ip_address(host).is_loopback and not detoured()
+    except ValueError:
+        return False
 
 
 def address_for(address: str) -> str:

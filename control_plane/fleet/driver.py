@@ -13,6 +13,7 @@ from boreal.errors import BorealError
 from boreal.names import REPLICATOR
 from boreal.observability import logs
 from boreal.types import NodeName
+from boreal.waiting import until_beat_s
 from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.liveness import Clock
@@ -80,7 +81,7 @@ class FleetDriver:
             self._woken.clear()
             pause_s = TICK_S
             try:
-                pause_s = _BUSY_TICK_S if self.tick() else TICK_S
+                pause_s = _BUSY_TICK_S if self.tick() else until_beat_s(TICK_S)
                 nodes = self._registry.nodes.values()
                 removed = [node.name for node in nodes if node.state is NodeState.REMOVED]
                 if removed and removed != cleaned:

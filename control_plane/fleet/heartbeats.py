@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
 from boreal.rpc.generated.control_pb2 import StorageHeartbeatRequest, StorageHeartbeatResponse
 from boreal.types import NodeName
+from boreal.waiting import until_beat_s
 from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.fleet.admission import Admission
@@ -60,8 +60,9 @@ class StorageHeartbeats:
         self._tick_clusters(name, returned=returned)
         if request.scrub.damages:
             self._events.note_damage(report)
+        # Nodes that are answered together call together, which wakes this process once for all.
         with suppress(TimeoutError):
-            async with asyncio.timeout(min(request.wait_ms / 1000, _until_turn_s())):
+            async with asyncio.timeout(min(request.wait_ms / 1000, until_beat_s(_LONGEST_POLL_S))):
                 while request.wait_ms and not self._has_news(name, request):
                     await self._changed.wait()
         answer = self._assignments.answer(name, request.groups_version)
@@ -90,10 +91,3 @@ class StorageHeartbeats:
         if self._retention is None or self._retention[0] != backup_lsn:
             self._retention = backup_lsn, StorageHeartbeatResponse(backup_lsn=backup_lsn)
         return self._retention[1]
-
-
-def _until_turn_s() -> float:
-    """The time to the next common answer. Nodes that are answered together call together, which
-    wakes this process once a second instead of once for each node.
-    """
-    return _LONGEST_POLL_S - time.monotonic() % _LONGEST_POLL_S

@@ -19,6 +19,7 @@ from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import recovery_pb2, recovery_pb2_grpc
 from boreal.rpc.generated.control_pb2 import StorageHeartbeatRequest
 from boreal.rpc.generated.recovery_pb2 import CatalogManifest, CopyPart, StoreFiles
+from boreal.waiting import until_beat_s
 from control_plane.catalog.store import Catalog, Entry, now_ms
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster_service import ClusterService
@@ -206,7 +207,7 @@ class CatalogCopies(recovery_pb2_grpc.RecoveryServicer):
                 _log.warning("the catalog is not copied to the storage nodes", why=problem)
             layout = self._layout()
             with suppress(TimeoutError):
-                async with asyncio.timeout(_PUBLISH_S):
+                async with asyncio.timeout(until_beat_s(_PUBLISH_S)):
                     while self._layout() == layout:
                         await self._changed.wait()
 

@@ -23,6 +23,7 @@ from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.observability import logs
 from boreal.syscalls import pidfd_open
 from boreal.tasks import TaskGroup
+from boreal.waiting import until_beat_s
 
 _POLL_S: Final = 1.0
 """How soon a process that a command started is found. The kernel reports the end of a known one."""
@@ -92,7 +93,7 @@ class Supervisor:
                         starts.create_task(self._restart(process))
                     dead = any(each.died_at is not None for each in watched)
                     with suppress(TimeoutError):
-                        async with asyncio.timeout(_DEAD_POLL_S if dead else _POLL_S):
+                        async with asyncio.timeout(_DEAD_POLL_S if dead else until_beat_s(_POLL_S)):
                             await self._news.wait()
         finally:
             for key in list(self._pidfds):

@@ -19,6 +19,7 @@ from boreal.observability import logs
 from boreal.quorum import Lineage, SegmentState
 from boreal.tasks import TaskGroup
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, NodeName, VolumeId
+from boreal.waiting import until_beat_s
 from storage_node.log.membership import Membership
 from storage_node.log.peers import Peers, states_of
 from storage_node.log.peers import Positions as ReportedPositions
@@ -185,8 +186,9 @@ class CatchUp:
                 before, appended = appended, self._volumes.appends
                 behind = any(each.behind or each.joining for each in segments.values())
                 idle = appended == before and not behind
+                pause_s = until_beat_s(_IDLE_TICK_SECONDS) if idle else TICK_SECONDS
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(_IDLE_TICK_SECONDS if idle else TICK_SECONDS):
+                    async with asyncio.timeout(pause_s):
                         await self._awake.wait()
                 if self._awake.is_set():
                     turns = count()

@@ -8,6 +8,7 @@ from itertools import count
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.types import VolumeId, format_lsn
+from boreal.waiting import until_beat_s
 from storage_node.disk import sync_directory
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
@@ -40,7 +41,7 @@ class LogTrimmer:
                     await self._trim(volume, segment)
             before, appended = appended, self._volumes.appends
             calm = appended == before
-            await asyncio.sleep(_CALM_INTERVAL_SECONDS if calm else INTERVAL_SECONDS)
+            await asyncio.sleep(until_beat_s(_CALM_INTERVAL_SECONDS) if calm else INTERVAL_SECONDS)
 
     async def _trim(self, volume: VolumeId, segment: Segment) -> None:
         before = segment.state.start

@@ -7,15 +7,16 @@ import os
 import time
 import uuid
 from collections.abc import Callable, Iterable
+from contextlib import closing
 from typing import NoReturn
 
 from grpc import aio
 
 from boreal.errors import BadUsage, BorealError
-from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
-from boreal.rpc.edge import FAILOVER_KEEPALIVE, await_reconnection, calling, open_channel
+from boreal.rpc.edge import await_reconnection, failover_keepalive, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc, fleet_pb2
+from boreal.rpc.local_calls import UnaryMethod
 from boreal.tasks import TaskGroup
 from boreal.types import VolumeId
 from storage_node.catalog_copy import CatalogCopy
@@ -28,10 +29,12 @@ from storage_node.log.volumes import Volumes
 
 INTERVAL_SECONDS = 1.0
 """Half the silence after which the control plane suspects the node."""
-_SHORT_PAUSE_SECONDS = 0.05
-"""The pause after a response, which the control plane holds until it has news or times out."""
-_TIMEOUT_SECONDS = 30.0
+_SHORTEST_INTERVAL_SECONDS = 0.05
+"""Between two calls. The control plane holds each until it has news or times out."""
+_TIMEOUT_SECONDS = 60.0
 """Long, because a slow control plane never answers calls that are given up in its queue."""
+
+_Method = UnaryMethod[control_pb2.StorageHeartbeatRequest, control_pb2.StorageHeartbeatResponse]
 
 _log = logs.Log()
 
@@ -73,11 +76,19 @@ class Heartbeat:
     async def run(self) -> NoReturn:
         """Send heartbeats until cancelled. BadUsage if the control plane refuses this node."""
         address = self._config.control
-        async with open_channel(address, keepalive=FAILOVER_KEEPALIVE, bulk=False) as channel:
-            await self._beat_on(channel)
+        keepalive = failover_keepalive(address)
+        async with open_channel(address, keepalive=keepalive, bulk=False) as channel:
+            control: _Method = UnaryMethod(
+                "control",
+                address,
+                "StorageHeartbeat",
+                control_pb2.StorageHeartbeatResponse,
+                control_pb2_grpc.ControlStub(channel).StorageHeartbeat,
+            )
+            with closing(control):
+                await self._beat_on(channel, control)
 
-    async def _beat_on(self, channel: aio.Channel) -> NoReturn:
-        control = control_pb2_grpc.ControlStub(channel)
+    async def _beat_on(self, channel: aio.Channel, control: _Method) -> NoReturn:
         async with TaskGroup() as tasks:
             tasks.create_task(self._catalog.run(channel))
             tasks.create_task(self._disk.run())
@@ -90,16 +101,13 @@ class Heartbeat:
                 beat.cancel()
                 news.cancel()
 
-    async def _beat(self, channel: aio.Channel, control: control_pb2_grpc.ControlAsyncStub) -> None:
+    async def _beat(self, channel: aio.Channel, control: _Method) -> None:
         """Send one heartbeat, apply the response, and pause."""
         sent_at = time.monotonic()
         about = self._volumes.names, self._volumes.changes, self._pages_served()
         report = self._report(full=self._delta.full_due(about))
         try:
-            with calling("control", "StorageHeartbeat"):
-                answer = await control.StorageHeartbeat(
-                    report, timeout=stretched_s(_TIMEOUT_SECONDS)
-                )
+            answer = await control.call(report, _TIMEOUT_SECONDS)
         except BorealError as error:
             self._delta.reset()
             if report.rest_as_told:
@@ -119,7 +127,7 @@ class Heartbeat:
             self._membership.learn(self._config.name, answer, sent_at)
             self._volumes.retain_for_backups(dict(answer.backup_lsn))
             self._changed(heard=True, why="it answered")
-            await asyncio.sleep(_SHORT_PAUSE_SECONDS)
+            await asyncio.sleep(sent_at + _SHORTEST_INTERVAL_SECONDS - time.monotonic())
 
     def _changed(self, *, heard: bool, why: str) -> None:
         if heard != self._heard:

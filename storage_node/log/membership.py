@@ -84,6 +84,7 @@ class Membership:
         self._whole_fleet: Group | None = None
         """The group of a volume that no group lists; None in a fleet of more than six."""
         self._answered = asyncio.Event()
+        self._last_answer: bytes | None = None
 
     @property
     def known(self) -> bool:
@@ -153,6 +154,13 @@ class Membership:
     ) -> None:
         """Apply the response to a heartbeat that was sent at `sent_at`."""
         self.as_of = sent_at
+        if (serialized := answer.SerializeToString()) != self._last_answer:
+            self._last_answer = serialized
+            self._apply(own, answer)
+        self._answered.set()
+        self._answered.clear()
+
+    def _apply(self, own: NodeName, answer: control_pb2.StorageHeartbeatResponse) -> None:
         self.scrub_request = answer.scrub_request
         self._learn_fleet(own, answer)
         if answer.groups_version != self.groups_version or answer.groups:
@@ -174,8 +182,6 @@ class Membership:
         if (branches, abandoned) != (self.branches, self.abandoned):
             self.branches, self.abandoned = branches, abandoned
             self.changed.set()
-        self._answered.set()
-        self._answered.clear()
 
     def _learn_fleet(self, own: NodeName, answer: control_pb2.StorageHeartbeatResponse) -> None:
         self._fleet = {

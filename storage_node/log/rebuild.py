@@ -25,6 +25,8 @@ from storage_node.log.peers import Peers
 from storage_node.log.volumes import Volumes
 
 TICK_S: Final = 1.0
+_LATE_ANSWER_S: Final = 0.1
+"""Heartbeats are answered once in a tick, so the timeout would come just before each answer."""
 _FIRST_PAUSE_S: Final = 0.25
 _LONGEST_PAUSE_S: Final = 5.0
 """The pause after a failure doubles up to this."""
@@ -95,7 +97,7 @@ class Rebuild:
                     self._assign_jobs(tasks)
                     await self._node.peers.close_unused()
                     with suppress(TimeoutError):
-                        async with asyncio.timeout(TICK_S):
+                        async with asyncio.timeout(TICK_S + _LATE_ANSWER_S):
                             await self._membership.next_answer()
         finally:
             await self._node.peers.close()

@@ -14,6 +14,7 @@ from boreal.observability import logs
 from boreal.rpc.generated import fleet_pb2
 from boreal.threads import in_thread
 from boreal.types import Lsn, VolumeId
+from boreal.waiting import until_beat_s
 from storage_node.config import StorageConfig
 from storage_node.disk import write_durably
 from storage_node.log.disk_usage import own_bytes
@@ -35,6 +36,8 @@ DUTY_CYCLE: Final = 0.01
 _LONGEST_PAUSE_S: Final = 60.0
 """A step that took longer than this allows for has mostly waited for a timeout."""
 _POLL_S: Final = 1.0
+_EARLY_S: Final = 0.002
+"""A timer may fire this early."""
 _SAVE_EVERY_S: Final = 30.0
 _ATTEMPTS: Final = 30
 """How often a pass tries a step that cannot check, before it reports that and goes on."""
@@ -122,8 +125,8 @@ class Scrubber:
     async def _work(self) -> bool:
         """Do what is due; return whether that was a step."""
         now = time.monotonic()
-        if now >= self._poll_at:
-            self._poll_at = now + _POLL_S
+        if now >= self._poll_at - _EARLY_S:
+            self._poll_at = now + until_beat_s(_POLL_S)
             self._collect_suspects()
             self._follow_rebuilds()
             await self._begin_pass_if_due()

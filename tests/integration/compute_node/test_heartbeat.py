@@ -12,9 +12,12 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
-from boreal.errors import MalformedRequest, NotNow
+import pytest
+
+from boreal.errors import MalformedRequest, NotNow, Refused
 from boreal.rpc.edge import make_server
 from boreal.rpc.generated import control_pb2
+from compute_node import heartbeat
 from compute_node.heartbeat import Heartbeats
 from tests.support.compute_node.agent_kit import add_control
 from tests.support.ports import free_ports
@@ -97,6 +100,21 @@ async def test_an_answer_that_leaves_none_in_flight_is_followed_by_another_call(
         await until_async(lambda: len(control.calls) == 4, "the next call")
         assert [call.wait_ms for call in control.calls] == [20_000] * 4
         assert control.cut == 0
+
+
+async def test_a_refused_call_does_not_delay_the_call_after_an_order(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(heartbeat, "_IDLE_INTERVAL_S", 1000.0)  # the pause after the refusal
+    control, (port,) = Control(), free_ports(1)
+    async with serving(control, port), reporting(port, every_s=60) as (_, line):
+        await until_async(lambda: len(control.calls) == 1, "the former incarnation's call")
+        line.report_now()
+        await until_async(lambda: len(control.calls) == 2, "the new incarnation's call")
+        control.answers.put_nowait(Refused("another incarnation has reported"))
+        await until_async(lambda: line._waiting_calls == 1, "the refusal")
+        control.answers.put_nowait("wait")
+        await until_async(lambda: len(control.calls) == 3, "a call for the next order")
 
 
 async def test_calls_to_a_slow_control_plane_are_bounded_and_never_cancelled() -> None:

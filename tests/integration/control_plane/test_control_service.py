@@ -220,6 +220,19 @@ async def test_an_order_that_stays_is_said_again_in_the_end(members: Members) ->
     assert (writer.address, writer.status.state) == ("host-1:1", compute_pb2.WRITER)
 
 
+async def test_a_waiting_call_is_answered_when_the_next_one_arrives(
+    members: Members, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service_module, "_LONGEST_POLL_S", 1000.0)  # else it might come by itself
+    await members.serving()
+    order = await members.two.report()
+    calls = [asyncio.create_task(members.two.call(wait_ms=1_000_000)) for _ in range(2)]
+    (answered,), (waiting,) = await asyncio.wait(calls, return_when=asyncio.FIRST_COMPLETED)
+    assert answered.result().order == order
+    await members.two.call()
+    assert (await waiting).order == order
+
+
 async def test_a_waiting_call_is_answered_when_a_new_incarnation_reports(members: Members) -> None:
     await members.serving()
     await members.two.report()
