@@ -442,22 +442,28 @@ class StorageLink:
 
     async def _watch(self, stream: _AppendStream) -> None:
         """Return when the node's SCL has left the buffer; raise if the connection fails."""
-        behind = asyncio.ensure_future(self._fell_behind.wait())
+        loop = asyncio.get_running_loop()
         interval_s = min(self._timing.ack_timeout_s, self._timing.contact_interval_s)
+
+        def tick() -> None:
+            nonlocal timer
+            # All links use the same ticks, so the process wakes once, not six times.
+            timer = loop.call_later(until_beat_s(interval_s), tick)
+            self._keep_contact()
+            silent_s = monotonic() - self._sent_at
+            if self._in_flight is not None and silent_s > self._timing.ack_timeout_s:
+                stream.end(UnknownOutcome(f"{self.address.name} was silent for {silent_s:.1f} s"))
+
+        timer = loop.call_later(until_beat_s(interval_s), tick)
+        behind = asyncio.ensure_future(self._fell_behind.wait())
+        either: set[asyncio.Future[Any]] = {stream.ended, behind}
         try:
-            while not behind.done():
-                either: set[asyncio.Future[Any]] = {stream.ended, behind}
-                # All links use the same ticks, so the process wakes once, not six times.
-                timeout_s = until_beat_s(interval_s)
-                await asyncio.wait(either, timeout=timeout_s, return_when="FIRST_COMPLETED")
-                if stream.ended.done():
-                    raise stream.ended.result()
-                self._keep_contact()
-                silent_s = monotonic() - self._sent_at
-                if self._in_flight is not None and silent_s > self._timing.ack_timeout_s:
-                    raise UnknownOutcome(f"{self.address.name} was silent for {silent_s:.1f} s")
+            await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
         finally:
+            timer.cancel()
             behind.cancel()
+        if stream.ended.done():
+            raise stream.ended.result()
 
     def _transition(self, to: LinkState, why: str) -> None:
         """The only place where the state changes."""

@@ -227,7 +227,7 @@ async def test_a_waiting_storage_node_learns_of_a_branch_at_once(
 ) -> None:
     """Were it told when its time is over, there would be nothing left to make."""
     # A poll ends at the clock's next full second, which may come before the branch.
-    monkeypatch.setattr("control_plane.fleet.heartbeats._until_turn_s", lambda: 1000.0)
+    monkeypatch.setattr("control_plane.fleet.heartbeats.until_beat_s", lambda _: 1000.0)
     waiting = asyncio.create_task(fleet.storage.beat(1, wait_ms=1_000_000))
     made = await fleet.create("dev")
     answer = await waiting

@@ -154,7 +154,7 @@ async def test_a_drain_takes_each_step_once_and_deletes_last(fleet, restarts):
 
 async def test_new_members_end_the_long_polls_and_are_enforced_once_known(fleet, monkeypatch):
     monkeypatch.setattr(cluster_service, "_LONGEST_POLL_S", 1000.0)
-    monkeypatch.setattr(heartbeats, "_until_turn_s", lambda: 1000.0)
+    monkeypatch.setattr(heartbeats, "until_beat_s", lambda _: 1000.0)
     await fleet.drain("sn-1")
     await fleet.run(2)
     known = (await fleet.instance()).order

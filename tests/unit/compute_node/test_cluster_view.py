@@ -1,0 +1,34 @@
+"""Which writer may send its heartbeats less often. Uses views as the control plane sends them."""
+
+import pytest
+
+from boreal.rpc.generated.compute_pb2 import PROMOTING, READER, WRITER, ComputeStatus
+from boreal.rpc.generated.control_pb2 import GlobalView, InstanceStatus
+from compute_node.cluster_view import ClusterView
+
+SERVING = ComputeStatus(instance="db-1", state=WRITER, takes_clients=True, vdl=100)
+ALONE = [InstanceStatus(alive=True, status=SERVING)]
+READING = InstanceStatus(alive=True, status=ComputeStatus(instance="db-2", state=READER))
+
+
+def test_a_lone_writer_whose_vdl_is_known_is_idle():
+    assert ClusterView(instances=ALONE).shows_only_writer(SERVING)
+
+
+@pytest.mark.parametrize(
+    "view",
+    [
+        ClusterView(),
+        ClusterView(instances=[*ALONE, READING]),
+        ClusterView(instances=ALONE, global_view=GlobalView()),
+    ],
+    ids=["unanswered", "with a reader", "with other regions"],
+)
+def test_a_writer_that_may_have_a_successor_is_not(view):
+    assert not view.shows_only_writer(SERVING)
+
+
+@pytest.mark.parametrize("change", [{"vdl": 101}, {"state": PROMOTING}, {"takes_clients": False}])
+def test_a_writer_with_news_is_not(change):
+    status = ComputeStatus(**{"state": WRITER, "takes_clients": True, "vdl": 100, **change})
+    assert not ClusterView(instances=ALONE).shows_only_writer(status)
