@@ -107,7 +107,7 @@ async def test_a_refused_call_does_not_delay_the_call_after_an_order(
 ) -> None:
     monkeypatch.setattr(heartbeat, "_IDLE_INTERVAL_S", 1000.0)  # the pause after the refusal
     control, (port,) = Control(), free_ports(1)
-    async with serving(control, port), reporting(port, every_s=60) as (_, line):
+    async with serving(control, port), reporting(port, every_s=1000) as (_, line):
         await until_async(lambda: len(control.calls) == 1, "the former incarnation's call")
         line.report_now()
         await until_async(lambda: len(control.calls) == 2, "the new incarnation's call")
