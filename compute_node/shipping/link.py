@@ -444,6 +444,7 @@ class StorageLink:
         """Return when the node's SCL has left the buffer; raise if the connection fails."""
         loop = asyncio.get_running_loop()
         interval_s = min(self._timing.ack_timeout_s, self._timing.contact_interval_s)
+        timer: asyncio.TimerHandle
 
         def tick() -> None:
             nonlocal timer
