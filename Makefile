@@ -50,7 +50,7 @@ ENGINE_OF = for _ in $$(seq 120); do $(REMOTE) clusters --json 2>/dev/null && br
 DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connection_string(*sys.argv[1:]))' \
       "$$($(call ENGINE_OF,$(1)))" 127.0.0.1 $(2) "$$(cat $(SECRETS)/master-password)"
 
-.PHONY: test test-all test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-versions test-zero-etl test-fleet test-packaging test-kubernetes
+.PHONY: test presubmit durations test-all test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-versions test-zero-etl test-fleet test-packaging test-kubernetes
 .PHONY: install setup constraints lock-engines up down global-up global-down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
 .PHONY: compose-global-up compose-global-down
@@ -110,6 +110,12 @@ ifdef ARGS
 else
 	@$(RUN_SUITES) --suites=unit,smoke
 endif
+
+presubmit: check   ## in ten minutes, the tests that a change is most likely to break (ARGS=--dry-run)
+	@$(BIN)/python -m tests.presubmit $(ARGS)
+
+durations: setup   ## record the last run's durations in tests/durations.txt (SUITES=unit)
+	@$(RUN_SUITES) --record --suites="$(SUITES)"
 
 test-all: setup    ## every suite, as CI runs them (SUITES=mysql,backups, ARGS=--resume)
 	@$(RUN_SUITES) --suites="$(SUITES)" $(ARGS)

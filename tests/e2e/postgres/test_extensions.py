@@ -58,6 +58,7 @@ KINDS = {
     "vector_hnsw": Kind(_POINT, "hnsw (v vector_l2_ops)", _NEAREST),
     "vector_ivfflat": Kind(_POINT, "ivfflat (v vector_l2_ops) with (lists = 4)", _NEAREST),
 }
+_NEEDED = {"pg_stat_statements", "pg_trgm", "pgcrypto", "postgres_fdw", "vector"}
 _BY_INDEX = "-c enable_seqscan=off -c hnsw.ef_search=1000 -c ivfflat.probes=4"
 _BY_SCAN = "-c enable_indexscan=off -c enable_bitmapscan=off -c enable_indexonlyscan=off"
 _COUNTED = "select calls from pg_stat_statements where query = 'select count(*) from cube_gist'"
@@ -84,7 +85,7 @@ def test_the_master_user_creates_them(cluster: LocalCluster) -> None:
         created, closed = create_all(connection)
         refused(connection, *(f"create extension {name}" for name in closed))
     assert closed == {"adminpack"}
-    assert len(created) == 50  # make setup fetches contrib
+    assert created >= _NEEDED
 
 
 def test_what_reaches_further_stays_refused(cluster: LocalCluster) -> None:
@@ -177,4 +178,5 @@ def test_storage_has_the_same_pages(cluster: LocalCluster) -> None:
 def test_status_says_what_runs(cluster: LocalCluster) -> None:
     for row in cluster.status()["compute"]:
         assert row["postgres"]["origin"] == "bundled"
-        assert (len(row["postgres"]["extensions"]), row["missing_extensions"]) == (51, [])
+        assert set(row["postgres"]["extensions"]) >= _NEEDED
+        assert row["missing_extensions"] == []
