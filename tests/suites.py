@@ -35,6 +35,7 @@ LOGS = TESTS.parent / "build" / "test-logs"
 SUITES = (
     "unit",
     "unit/aws_api",
+    "unit/warehouse",
     "smoke",
     "integration",
     "integration/compute_node",

@@ -210,8 +210,9 @@ class FakeStorageNode(
         if request.lineage_epoch:
             self.state.check_lineage(request.lineage_epoch)
         data = bytes(self.log[request.start_lsn - LOG_START : request.end_lsn - LOG_START])
-        for at in range(0, len(data), 1000):
-            yield storage_pb2.LogChunk(start_lsn=request.start_lsn + at, data=data[at : at + 1000])
+        size = max(1000, len(data) // 16)  # short WAL comes in several chunks, long WAL in few
+        for at in range(0, len(data), size):
+            yield storage_pb2.LogChunk(start_lsn=request.start_lsn + at, data=data[at : at + size])
 
     # --- pages ---------------------------------------------------------------------------------
 

@@ -33,6 +33,13 @@ from tests.support.archive_kit import (
 from tests.support.wal_builder import WalBuilder, body
 
 SECOND_US, HOUR_US, MONTH_US = 1_000_000, DAY_US // 24, 30 * DAY_US
+OFFSETS_US = [
+    MONTH_US,
+    pytest.param(HOUR_US, marks=pytest.mark.long),
+    -HOUR_US,
+    pytest.param(-MONTH_US, marks=pytest.mark.long),
+]
+"""CI has a jump ahead that exceeds the retention period, and a jump back within it."""
 
 
 class Fleet:
@@ -112,7 +119,7 @@ class Fleet:
             assert (await BackupReader.open(self.archive, "shop", unix_us=unix_us)).end == end
 
 
-@pytest.mark.parametrize("offset_us", [MONTH_US, HOUR_US, -HOUR_US, -MONTH_US])
+@pytest.mark.parametrize("offset_us", OFFSETS_US)
 @pytest.mark.parametrize("whole_fleet", [False, True])
 @pytest.mark.parametrize(("age_days", "restarts"), [(0, False), (10, True)])
 async def test_a_clock_that_was_wrong_for_seconds_costs_no_time_before_or_after(
@@ -157,7 +164,7 @@ async def test_a_gap_that_begins_under_a_wrong_clock_stays_a_gap(offset_us, ends
     assert len(await fleet.windows()) == 2
 
 
-@pytest.mark.parametrize("offset_us", [MONTH_US, HOUR_US, -HOUR_US, -MONTH_US])
+@pytest.mark.parametrize("offset_us", OFFSETS_US)
 @pytest.mark.parametrize("commits", [0, 2])
 async def test_a_backtrack_under_a_wrong_clock_keeps_the_times_that_it_undid(offset_us, commits):
     fleet = await Fleet().start()

@@ -17,6 +17,7 @@ from random import Random
 from xml.etree import ElementTree as ET
 
 import cbor2
+import pytest
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
@@ -29,7 +30,6 @@ from aws_api.wire.responses import failure
 from tests.support.aws_api.serving import ACCESS_KEY, REGION, SECRET, Handler, client, serving
 
 SEED = 20260401
-ROUNDS = 350
 PARSED = 6000
 
 STATEMENT = {
@@ -113,11 +113,11 @@ def written(request: Request) -> tuple[bytes, bytes]:
     return f"{request.method} {request.path} HTTP/1.1".encode(), headers.encode()
 
 
-def messages(chance: Random) -> Iterator[bytes]:
+def messages(chance: Random, rounds: int) -> Iterator[bytes]:
     """None of them may get in."""
     rightly = {name: signed(name, SECRET) for name in CALLS}
     wrongly = {name: signed(name, "guessed") for name in CALLS}
-    for _ in range(ROUNDS):
+    for _ in range(rounds):
         name = chance.choice(list(CALLS))
         line, headers = written(rightly[name])
         body = rightly[name].body
@@ -165,11 +165,12 @@ def code_of(answer: Response) -> str:
     return code
 
 
-async def test_every_bad_request_gets_an_error() -> None:
+@pytest.mark.parametrize("rounds", [80, pytest.param(1000, marks=pytest.mark.long)])
+async def test_every_bad_request_gets_an_error(rounds: int) -> None:
     handler = Handler()
     async with serving(handler) as url:
         host, port = url.removeprefix("http://").split(":")
-        for sent in messages(Random(SEED)):
+        for sent in messages(Random(SEED), rounds):
             answer = await answered(host, int(port), sent)
             assert answer.headers["server"] == "Server"
             assert code_of(answer), sent

@@ -8,6 +8,7 @@ import pytest
 
 from boreal.types import Lsn
 from compute_node.replay_lag import ReplayLag
+from tests.support.seeds import seeds
 
 
 def test_nothing_given_is_no_lag() -> None:
@@ -31,7 +32,7 @@ def test_the_oldest_that_waits_counts() -> None:
     assert (lag.lag_us(9.0), lag.replayed) == (0, 200)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(4, long=20))
 def test_against_a_plain_list(seed: int) -> None:
     seeded = random.Random(seed)
     lag, given = ReplayLag(), list[tuple[int, float]]()

@@ -125,28 +125,31 @@ def play(script: Callable[[SimulatedCluster], None], survives: int, *, before: b
         cluster.close()
 
 
-SCRIPTS = [
-    agent_killed,
-    postgres_killed,
-    frozen,
-    planned,
+ONE_EVENT = [agent_killed, postgres_killed, frozen, cut_off, planned, backtracked]
+TWO_EVENTS = [
     planned_and_target_dies,
     planned_and_writer_dies,
     successor_dies_too,
-    cut_off,
     successor_hangs,
-    backtracked,
     backtracked_and_writer_dies,
     backtracked_and_successor_dies,
 ]
 
 
-@pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
+@pytest.mark.parametrize(
+    ("script", "kills"),
+    [
+        *((script, "before after") for script in ONE_EVENT),
+        *((script, "after") for script in TWO_EVENTS),
+        # A kill before a commit leaves the store as a kill after the previous commit does.
+        *(pytest.param(script, "before", marks=pytest.mark.long) for script in TWO_EVENTS),
+    ],
+)
 def test_a_failover_survives_a_control_plane_killed_at_any_step(
-    script: Callable[[SimulatedCluster], None],
+    script: Callable[[SimulatedCluster], None], kills: str
 ) -> None:
     commits = play(script, -1, before=False)
     assert commits >= 2
     for step in range(commits):
-        for before in (True, False):
-            play(script, step, before=before)
+        for kill in kills.split():
+            play(script, step, before=kill == "before")

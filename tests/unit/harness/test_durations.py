@@ -11,7 +11,7 @@ from tests import durations
 from tests.durations import TESTS, Duration, elapsed_s
 from tests.suites import SUITES, suite_of, suite_seconds
 
-MAKE_TEST = ("unit", "unit/aws_api", "smoke")
+MAKE_TEST = ("unit", "unit/aws_api", "unit/warehouse", "smoke")
 MAKE_TEST_BUDGET_S = 4 * 60
 CI_BUDGET_S = 55 * 60
 SETUP_AND_CHECK_S = 3 * 60

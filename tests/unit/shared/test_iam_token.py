@@ -24,6 +24,8 @@ KEY, SECRET = "AKIAEXAMPLE000000001", "a secret/with+signs="
 KEYS = {KEY: SECRET, "AKIAEXAMPLE000000002": "another"}
 HOST, PORT, ROLE = "db.example.com", 54320, "jane"
 ADDRESS = f"{HOST}:{PORT}"
+SESSION = Session()
+"""Shared, because each session loads the model of RDS."""
 
 
 def made(
@@ -35,7 +37,7 @@ def made(
     secret: str = SECRET,
     session_token: str | None = None,
 ) -> str:
-    client: Any = Session().create_client(
+    client: Any = SESSION.create_client(
         "rds",
         region_name=region,
         aws_access_key_id=key,

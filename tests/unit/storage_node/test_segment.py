@@ -31,6 +31,7 @@ from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata, read_state
 from storage_node.log.volumes import Volumes
 from storage_node.shared_state import SharedState
+from tests.support.seeds import seeds
 from tests.support.storage_node.segment_kit import change, log_file, new_segment, reopened
 
 START = Lsn(7 * WAL_SEGMENT_BYTES)
@@ -185,7 +186,7 @@ def test_zeros_written_ahead_are_no_log(segment: Segment) -> None:
     assert reopened(segment).state.scl == START + len(expected)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(2, long=8))
 def test_any_order_of_appends_kills_and_new_writers(segment: Segment, seed: int) -> None:
     """Against a model: a byte string, the part of it that was acknowledged, and the lineage."""
     choose = random.Random(seed)

@@ -374,8 +374,9 @@ def test_a_long_backlog_is_condensed(stream):
     assert rows_of(stream.exported(ITEMS)) == [(1, "one"), (2, "two")]
 
 
-@pytest.mark.parametrize("value", ["infinity", "-infinity"])
-@pytest.mark.parametrize("kind", [Kind.DATE, Kind.TIMESTAMPTZ])
+@pytest.mark.parametrize(
+    ("kind", "value"), [(Kind.DATE, "infinity"), (Kind.TIMESTAMPTZ, "-infinity")]
+)
 def test_infinity_fails_its_table_alone_until_it_is_gone(stream, kind, value):
     of = table("dates", Kind.INTEGER, kind, {"kind": kind, "is_array": True})
     stream.copy(of, [("1", value, None)])

@@ -117,9 +117,10 @@ def test_a_damaged_or_missing_event_loses_the_position():
             decoded(packets)
 
 
-def test_mutated_events_raise_nothing_else():
+@pytest.mark.parametrize("rounds", [1000, pytest.param(20_000, marks=pytest.mark.long)])
+def test_mutated_events_raise_nothing_else(rounds):
     pick = random.Random(43)
-    for _ in range(5000):
+    for _ in range(rounds):
         events = [query(b"BEGIN"), table_map(), insert(pick.choice([30, 31, 32]))]
         index = pick.randrange(3)
         kind, body = events[index][0], bytearray(events[index][1])
