@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
+from pathlib import PurePath
 
 import click
 
@@ -79,6 +80,7 @@ def plan(
     """
     parts = _parts(files, recorded)
     sources = [path for path in changed if not path.endswith(".md")]
+    namesakes = tuple(f"/test_{PurePath(path).stem}.py" for path in sources)
     features = {
         suite
         for suite, words in FEATURES.items()
@@ -90,13 +92,15 @@ def plan(
         case_s = _case_s(parts[name])
         if name != file:  # a slow test needs its file, so it is considered after that
             case_s = max(case_s, _case_s(parts[file]))
+        without_fleet = file.startswith(_WITHOUT_FLEET)
+        is_quick = without_fleet and case_s <= _QUICK_CASE_S
         applies = {
             Priority.SMOKE: suite_of(file) == "smoke",
             Priority.FAILED: file in failed,
-            Priority.CHANGED: f"tests/{file}" in changed,
-            Priority.QUICK: file.startswith(_WITHOUT_FLEET) and case_s <= _QUICK_CASE_S,
+            Priority.CHANGED: f"tests/{file}" in changed or (is_quick and file.endswith(namesakes)),
+            Priority.QUICK: is_quick,
             Priority.FEATURE: suite_of(file) in features,
-            Priority.SLOW: file.startswith(_WITHOUT_FLEET),
+            Priority.SLOW: without_fleet,
             Priority.UNRELATED: True,
         }
         return min(priority for priority in Priority if applies[priority]), case_s, name

@@ -51,6 +51,13 @@ def test_a_failed_file_runs_before_longer_suites_and_before_its_neighbours():
     assert files_of(plan(set(recorded), recorded, failed={failed})) == [failed, SLOW, QUICK]
 
 
+def test_the_tests_of_a_changed_module_come_before_cheaper_ones():
+    namesake = "integration/test_catalog.py"
+    recorded = {SLOW: Duration(50, 500), namesake: Duration(50, 60)}
+    planned = plan(set(recorded), recorded, changed={"server/catalog.py"}, budget_s=80)
+    assert files_of(planned) == [namesake]
+
+
 def test_of_deploy_only_the_static_cases_run():
     static, containers = "deploy/test_k8s.py", "deploy/test_k8s_pods.py"
     recorded = dict.fromkeys((static, containers), Duration(1, 9))
