@@ -18,7 +18,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from boreal.disk_space import Space
 from boreal.errors import BadUsage, DiskFull
 from boreal.files import make_directory
 
@@ -93,17 +92,6 @@ def write_all(descriptor: int, data: bytes, offset: int) -> None:
     written = os.pwrite(descriptor, data, offset)
     while written < len(data):
         written += os.pwrite(descriptor, data[written:], offset + written)
-
-
-def preallocate(descriptor: int, size_bytes: int, directory: Path) -> None:
-    """Extend a file in `directory` with zeros. They take space only if there is plenty.
-
-    Otherwise one small commit could need a whole WAL segment on each of six nodes.
-    """
-    if Space.of(directory).is_ample:
-        os.posix_fallocate(descriptor, 0, size_bytes)
-    else:
-        os.ftruncate(descriptor, size_bytes)
 
 
 def sync_file(path: Path) -> None:

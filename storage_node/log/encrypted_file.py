@@ -28,7 +28,7 @@ from typing import Final, NamedTuple, Self
 from boreal.encryption import OVERHEAD_BYTES, TAG_BYTES, VolumeCipher
 from boreal.errors import CorruptData, CorruptWal
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
-from storage_node.disk import Pread, preallocate, sync_directory, write_all
+from storage_node.disk import Pread, sync_directory, write_all
 from storage_node.log.segment_file import SEGMENT_PAGES, ZEROS_AHEAD_BYTES
 
 ENCRYPTED_PAGE_BYTES: Final = PAGE_BYTES + OVERHEAD_BYTES
@@ -186,13 +186,13 @@ class EncryptedSegmentFile:
 
     @classmethod
     def create(cls, directory: Path, timeline: Timeline, start: Lsn, cipher: VolumeCipher) -> Self:
-        """Create an empty, preallocated segment. After an OSError nothing is left of it."""
+        """Create an empty, sparse segment. After an OSError nothing is left of it."""
         path = directory / wal_file_name(timeline, start)
         scratch = path.with_suffix(".new")
         try:
             descriptor = os.open(scratch, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
             try:
-                preallocate(descriptor, _FILE_BYTES, directory)
+                os.ftruncate(descriptor, _FILE_BYTES)
                 write_all(descriptor, _HEAD.pack(_MAGIC, start).ljust(PAGES_AT, b"\0"), 0)
                 seed = os.urandom(TAG_BYTES)
                 write_all(descriptor, seed, PAGES_AT - TAG_BYTES)

@@ -5,13 +5,16 @@ memory-mapped and holds one CRC-32C per full 8 KiB page and one *tail word*: the
 CRC-32C of the partial last page. The tail word is a single aligned 8-byte store, so a reader always
 sees a matching pair.
 
+The file has its full length from the start, but is sparse: it takes space as it is written. So an
+idle volume costs little, and no commit needs a whole segment's space on each of six nodes.
+
 Bytes are written and synced first, and the tail word moves afterwards. So a killed process leaves
 exactly what it acknowledged. The sidecar is synced only when the segment is full. After a power
 failure it may lag behind the bytes but never lead them, and the WAL beyond it is verified by its
 record CRCs (storage_node.log.tail).
 
 Bytes past the tail word may exist only in the page cache, after a failed fsync (storage_node.disk).
-So opening the file rewrites those that are kept and reallocates the rest.
+So opening the file rewrites those that are kept and frees the rest.
 """
 
 from __future__ import annotations
@@ -28,14 +31,15 @@ from google_crc32c import extend, value
 
 from boreal.errors import CorruptData
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
-from storage_node.disk import preallocate, sync_directory, write_all
+from storage_node.disk import sync_directory, write_all
 from storage_node.shared_state import mapped_address
 
 SEGMENT_PAGES = WAL_SEGMENT_BYTES // PAGE_BYTES
 ZEROS_AHEAD_BYTES = 128 * 1024
-"""The first write to a preallocated block changes file system metadata and doubles the fsync time.
-So zeros are written ahead, and only one small append in dozens pays that cost. (PostgreSQL zeroes a
-whole segment, see `wal_init_zero`; 16 MiB at once on six nodes would stall commits.)
+"""The first write to a block changes file system metadata and doubles the fsync time, whether it
+was a hole or preallocated. So zeros are written ahead, and only one small append in dozens pays
+that cost. (PostgreSQL zeroes a whole segment, see `wal_init_zero`; 16 MiB at once on six nodes
+would stall commits.)
 """
 
 _MAGIC = int.from_bytes(b"BOREALC1", "little")
@@ -162,7 +166,7 @@ class SegmentFile:
 
     @classmethod
     def create(cls, directory: Path, timeline: Timeline, start: Lsn) -> Self:
-        """Create an empty, preallocated segment.
+        """Create an empty segment.
 
         After an OSError, such as a full disk, only its sidecar is left.
         """
@@ -172,7 +176,7 @@ class SegmentFile:
         try:
             descriptor = os.open(scratch, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
             try:
-                preallocate(descriptor, WAL_SEGMENT_BYTES, directory)
+                os.ftruncate(descriptor, WAL_SEGMENT_BYTES)
                 os.fsync(descriptor)
             finally:
                 os.close(descriptor)
@@ -283,7 +287,7 @@ class SegmentFile:
         first = max(0, min(sound_bytes, filled_bytes - filled_bytes % PAGE_BYTES))
         unproven = min(first, self.filled_bytes - self.filled_bytes % PAGE_BYTES)
         if filled_bytes < WAL_SEGMENT_BYTES:
-            self._reallocate_tail(filled_bytes)
+            self._free_tail(filled_bytes)
         write_all(self.descriptor, data[unproven:filled_bytes], unproven)
         os.fdatasync(self.descriptor)
         self.filled_bytes, self._crc = first, 0
@@ -292,13 +296,11 @@ class SegmentFile:
         self.sidecar.sync()
         self._written_bytes = self._zeroed_bytes = self.filled_bytes
 
-    def _reallocate_tail(self, filled_bytes: int) -> None:
-        """Replace everything past `filled_bytes` with new zero blocks, on disk and in the page
-        cache.
-        """
+    def _free_tail(self, filled_bytes: int) -> None:
+        """Replace everything past `filled_bytes` with a hole, on disk and in the page cache."""
         os.ftruncate(self.descriptor, filled_bytes)
         with suppress(OSError):  # on a full disk the file stays short, and appends fail
-            preallocate(self.descriptor, WAL_SEGMENT_BYTES, self.path.parent)
+            os.ftruncate(self.descriptor, WAL_SEGMENT_BYTES)
 
     def truncate(self, filled_bytes: int) -> None:
         """See `LogFile.truncate`."""

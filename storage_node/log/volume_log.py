@@ -188,7 +188,7 @@ class VolumeLog:
 
     def _write_across(self, begin: Lsn, end: Lsn, data: bytes) -> None:
         """Write bytes that need files which are not open, or more than one."""
-        # Allocate first, so that a full disk fails the write before any of it is done.
+        # Create them first, so that a failure to do so leaves nothing written.
         files = [self._writable(Lsn(at)) for at in range(begin, end, WAL_SEGMENT_BYTES)]
         marks = [file.mark() for file in files]
         offset = 0

@@ -60,6 +60,18 @@ def assert_serves(segment: Segment, wal: Wal, end: int) -> None:
         assert segment.reader.read(Lsn(at), upto) == wal.at(at, upto)
 
 
+@pytest.mark.parametrize("encrypted", [False, True])
+def test_a_file_takes_space_only_as_it_is_written(tmp_path: Path, wal: Wal, encrypted) -> None:
+    segment = new_segment(tmp_path, wal.start, *([new_keys(tmp_path)] if encrypted else []))
+    end = Lsn(wal.start + 3 * PAGE_BYTES)
+    segment.stage(Epoch(1), wal.start, wal.at(wal.start, end), wal.start)
+    segment.flush()
+    assert_serves(reopened(segment), wal, end)
+    status = log_file(segment, wal.start).stat()
+    assert status.st_size >= WAL_SEGMENT_BYTES
+    assert status.st_blocks * 512 < WAL_SEGMENT_BYTES // 16
+
+
 def crashed(segment: Segment, home: Path) -> Path:
     """The disk as it is now, to be changed and opened."""
     shutil.rmtree(home, ignore_errors=True)
