@@ -1,7 +1,7 @@
 """The PostgreSQL binaries that Boreal runs, and the account that runs them.
 
 An installation (`installation.py`) is run through a link tree: a directory of symbolic links to its
-files, with two exceptions. Extension files are rewritten to say who may create them
+files and directories, with two exceptions. Extension files are rewritten to say who may create them
 (`extensions.py`). `postgres` and `pg_ctl` are copies: they find all else by their real path.
 
 PostgreSQL refuses to run as root, so Boreal started by root runs it as an unprivileged account. If
@@ -111,9 +111,10 @@ def find_binaries(into: Path, postgres: str = BUNDLED) -> PostgresBinaries:
     installed = obtain(postgres, into)
     version = installed.version
     vector = vector_for(installed)
-    files = {**lay_out(installed), **vector, **aws_extensions.files(installed, into.absolute())}
     sources = [installed, *([from_pypi(installed.major)] if vector else [])]
     linked = all(_may_run(each.home, account) for each in sources)
+    files = lay_out(installed, whole_directories=linked)
+    files |= vector | aws_extensions.files(installed, into.absolute())
     # The tree is named after its content, so concurrent processes agree on the name.
     listed = sorted((place, str(what)) for place, what in files.items())
     content = repr((version, linked, _COPIED, listed))

@@ -53,7 +53,7 @@ _PREFIX = re.compile(rb"'--prefix=([^'\0]+)'")
 _VERSION_TIMEOUT_S = 60.0
 
 Content = Path | str
-"""The content of a file in the link tree: another file, or literal text."""
+"""The content of a file in the link tree: another file or a directory, or literal text."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,13 +88,24 @@ class Installation:
         """Its `$libdir`, relative to `home`."""
         return "lib/postgresql" if (self.home / "lib/postgresql/plpgsql.so").exists() else "lib"
 
-    def files(self) -> Iterator[tuple[str, Path]]:
-        """Yield every file with its path relative to `home`."""
+    def files(self, *, whole_directories: bool = False) -> Iterator[tuple[str, Path]]:
+        """Yield every file with its path relative to `home`.
+
+        With `whole_directories`, a directory in which Boreal changes and adds nothing is yielded
+        instead of its files. Most files are in those: time zones, terminal types, messages.
+        """
+        changed = (self.modules, f"{self.share}/extension")
         for part in ("bin", "lib", self.share, *self.extra_directories):
             for directory, folders, names in os.walk(self.home / part):
                 place = os.path.relpath(directory, self.home)
-                links = [name for name in folders if Path(directory, name).is_symlink()]
-                for name in (*names, *links):
+                whole = [
+                    name
+                    for name in folders
+                    if Path(directory, name).is_symlink()
+                    or (whole_directories and f"{place}/{name}" not in changed)
+                ]
+                folders[:] = [name for name in folders if name not in whole]
+                for name in (*names, *whole):
                     path = Path(directory, name)
                     if path.exists():  # not a link to something optional
                         yield f"{place}/{name}", path
@@ -115,18 +126,15 @@ class Installation:
             return content
         old, new = known[1], str(home).encode()
 
-        start = content.find(old)
-        while start >= 0:
-            begin = content.rfind(b"\0", 0, start) + 1
-            end = content.index(b"\0", start)
-            room = len(content) - end - len(content[end:].lstrip(b"\0"))
-            text = content[begin:end].replace(old, new)
-            size = end + room - begin
+        patched = bytearray(content)
+        for found in re.finditer(re.escape(old) + rb"[^\0]*\0+", content):
+            begin = content.rfind(b"\0", 0, found.start()) + 1
+            text = content[begin : found.end()].rstrip(b"\0").replace(old, new)
+            size = found.end() - begin
             if len(text) >= size:
                 raise BadUsage(f"{home} is too long a path for {path.name}: use a shorter one")
-            content = content[:begin] + text.ljust(size, b"\0") + content[begin + size :]
-            start = content.find(old, begin + size)
-        return content
+            patched[begin : found.end()] = text.ljust(size, b"\0")
+        return bytes(patched)
 
 
 def resolve(asked: str | None) -> str:
@@ -290,14 +298,14 @@ def vector_for(installation: Installation) -> dict[str, Content]:
     }
 
 
-def lay_out(installation: Installation) -> dict[str, Content]:
+def lay_out(installation: Installation, *, whole_directories: bool = False) -> dict[str, Content]:
     """The files of the link tree for an installation, by path relative to its `place`."""
     scripts = f"{installation.share}/extension/"
     return {
         place: _extension_file(path.name.removesuffix(".control").partition("--")[0], path)
         if place.startswith(scripts)
         else path
-        for place, path in installation.files()
+        for place, path in installation.files(whole_directories=whole_directories)
     }
 
 

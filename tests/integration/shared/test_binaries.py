@@ -77,6 +77,20 @@ def test_it_is_run_through_links_where_the_account_can_follow_them(open_director
     assert control.read_text() == "comment = 'x'\ntrusted = true\n"
 
 
+def test_only_directories_that_it_does_not_change_are_linked_whole(open_directory: Path) -> None:
+    home = put_postgres(open_directory / "installed")
+    (home / "bin" / "postgres").chmod(0o755)
+    (home / "lib/postgresql/plpgsql.so").touch()
+    zones = Path("share/postgresql/timezone")
+    (home / zones / "Europe").mkdir(parents=True)
+    (home / zones / "Europe/Berlin").touch()
+    before = sorted(home.rglob("*"))
+    found = find_binaries(open_directory / "ours", str(home))
+    assert (found.home / zones).readlink() == home / zones
+    assert found.has_library("boreal_aws")
+    assert sorted(home.rglob("*")) == before
+
+
 @needs_root
 def test_it_is_copied_where_the_account_cannot_reach_it(
     open_directory: Path, closed_directory: Path
