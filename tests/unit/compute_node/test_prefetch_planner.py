@@ -129,15 +129,6 @@ async def test_what_an_invalidation_overtook_is_not_cached(tmp_path: Path) -> No
         assert not (tmp_path / "pages.shelf-1").exists()
 
 
-async def test_once_it_is_quiet_the_template_is_cached(tmp_path: Path) -> None:
-    make_files(tmp_path, CATALOG, OTHER)
-    storage = Storage()
-    async with planning(storage, tmp_path) as (planner, _ahead):
-        planner.requested(request(900, fork=HEAP))
-        await until_async((tmp_path / "pages.shelf-1").exists)
-        assert {run.fork for run, _ in storage.asked} == {CATALOG, OTHER}
-
-
 async def test_the_cache_states_the_lsn_of_its_oldest_page(tmp_path: Path) -> None:
     make_files(tmp_path, CATALOG, OTHER)
     async with planning(Storage(), tmp_path) as (planner, ahead):

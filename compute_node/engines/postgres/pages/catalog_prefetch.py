@@ -113,16 +113,6 @@ class CatalogPrefetch:
             progress.upto = None
         return True
 
-    def prepare(self, database: Database, invalidations: int) -> bool:
-        """Return whether to prefetch the database's first batch without a miss."""
-        progress = self._progress.get(database)
-        if progress and (
-            progress.stage is Stage.FETCHING or progress.invalidations == invalidations
-        ):
-            return False
-        self._progress[database] = _Progress()
-        return True
-
     def after(self, database: Database) -> RelationFork | None:
         """The fork after which the next batch starts."""
         progress = self._progress.get(database)

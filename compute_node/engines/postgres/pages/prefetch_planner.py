@@ -19,7 +19,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from boreal.observability import logs
 from boreal.threads import in_thread
@@ -33,16 +33,8 @@ from compute_node.engines.postgres.pages.catalog_prefetch import (
 )
 from compute_node.engines.postgres.pages.prefetch import ReadAhead
 from compute_node.engines.postgres.pages.shared_prefetch_cache import SharedPrefetchCache
-from compute_node.engines.postgres.server.pgdata import DEFAULT_TABLESPACE
 from compute_node.engines.postgres.shim.protocol import Operation, ShimRequest
 from compute_node.storage.volume_client import Run
-
-IDLE_S: Final = 3.0
-"""After this long without a miss, template1 is prefetched."""
-_RECENT_S = 5.0
-"""The maximum age of the snapshot used for that: storage may garbage-collect older pages."""
-_TEMPLATE = Database(DEFAULT_TABLESPACE, 1)
-"""template1 (Template1DbOid, catalog/pg_database.dat)."""
 
 _log = logs.Log()
 
@@ -65,20 +57,14 @@ class PrefetchPlanner:
         self._ahead = ahead
         self._cache = cache
         self._cache_lock = asyncio.Lock()
-        self._snapshot = ReadSnapshot(Lsn(0), 0)
-        """The newest of any request."""
         self._truncated_at = Lsn(0)
         self._catalogs = CatalogPrefetch()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._idle_timer: asyncio.TimerHandle | None = None
-        self._missed_at = 0.0
         self._closed = False
 
     async def close(self) -> None:
         """Cancel all prefetching. The page service closes later, and may still report requests."""
         self._closed = True
-        if self._idle_timer is not None:
-            self._idle_timer.cancel()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -93,32 +79,11 @@ class PrefetchPlanner:
             return
         if request.in_recovery and request.lsn <= self._truncated_at:
             return
-        self._snapshot = max(self._snapshot, ReadSnapshot(request.lsn, request.invalidations))
         if request.operation is Operation.GET_PAGES:
             fork = request.key.relation
             if self._catalogs.missed(fork, request.invalidations):
                 database = Database(fork.tablespace, fork.database)
                 self._prefetch_catalogs(database, ReadSnapshot(request.lsn, request.invalidations))
-            self._arm_idle_timer()
-
-    def _arm_idle_timer(self) -> None:
-        loop = asyncio.get_running_loop()
-        self._missed_at = loop.time()
-        if self._idle_timer is None:
-            self._idle_timer = loop.call_later(IDLE_S, self._on_idle_timer)
-
-    def _on_idle_timer(self) -> None:
-        """Prefetch template1 when idle, so that CREATE DATABASE is fast after a failover."""
-        loop = asyncio.get_running_loop()
-        since_s = loop.time() - self._missed_at
-        if since_s < IDLE_S:
-            self._idle_timer = loop.call_later(IDLE_S - since_s, self._on_idle_timer)
-            return
-        self._idle_timer = None
-        snapshot = self._snapshot
-        is_good = since_s < _RECENT_S and snapshot.invalidations == self._ahead.invalidations()
-        if is_good and self._catalogs.prepare(_TEMPLATE, snapshot.invalidations):
-            self._prefetch_catalogs(_TEMPLATE, snapshot)
 
     def _prefetch_catalogs(self, database: Database, snapshot: ReadSnapshot) -> None:
         task = asyncio.get_running_loop().create_task(self._fetch_batch(database, snapshot))
