@@ -75,7 +75,7 @@ def lay_out(
     for file in state.files.values():
         create(file.name, b"", file.size_bytes)
     log = redo_file.redo_file(redo.sn, redo.payload)
-    create(redo_file.FILE_NAME, log, len(log))
+    create(redo_file.FILE_NAME, log.rstrip(b"\0"), len(log))
     identity = f"[auto]\nserver-uuid={server_uuid}\n".encode()
     create("auto.cnf", identity, len(identity))
 

@@ -198,6 +198,20 @@ def test_a_redo_file_takes_no_space(volume):
         run(agent, script)
 
 
+def test_the_zeros_of_a_new_temporary_tablespace_take_no_space(volume):
+    with agent_of(volume) as agent:
+        script = """
+            fd, mib = os.open("ibtmp1", os.O_RDWR | os.O_CREAT), 1 << 20
+            for number in range(12):
+                assert os.pwrite(fd, bytes(mib), number * mib) == mib
+            assert os.fstat(fd).st_size == 12 * mib and os.fstat(fd).st_blocks < 100
+            os.pwrite(fd, b"row", 0)
+            os.pwrite(fd, bytes(mib), 0)
+            assert os.pread(fd, 3, 0) == bytes(3)
+        """
+        run(agent, script)
+
+
 def test_a_busy_extent_is_fetched_whole(volume):
     with agent_of(volume) as agent:
         run(agent, "[os.pread(os.open('mysql.ibd', 0), 1, n << 14) for n in range(127, 63, -1)]")

@@ -18,6 +18,8 @@
 /* All supported platforms have a 64-bit off_t, so these are the same functions. */
 #define ALIAS_64(name) EXPORT __typeof__(name##64) name##64 __attribute__((alias(#name)))
 
+enum { TEMPORARY_TABLESPACE_BYTES = 12 << 20 }; /* at a start (innodb_temp_data_file_path) */
+
 static bool redo_omitted;
 
 /* Makes the local file right for a read. */
@@ -89,11 +91,29 @@ write_file(struct file *file, int fd, const void *bytes, size_t length, uint64_t
 	return true;
 }
 
+/*
+ * Each start fills a new temporary tablespace with zeros, which need no space. Its later growth is
+ * written, so that a full disk fails the statement that causes it.
+ */
+static bool
+appends_initial_zeros(int fd, const void *bytes, size_t length, off_t offset)
+{
+	struct stat written, temporary;
+
+	return shim_enabled() && length >= BLOCK_BYTES &&
+		   offset + length <= TEMPORARY_TABLESPACE_BYTES && is_zeros(bytes, length) &&
+		   fstat(fd, &written) == 0 && written.st_size == offset &&
+		   stat("ibtmp1", &temporary) == 0 && temporary.st_dev == written.st_dev &&
+		   temporary.st_ino == written.st_ino;
+}
+
 EXPORT ssize_t
 pwrite(int fd, const void *bytes, size_t length, off_t offset)
 {
 	struct file *file = descriptor_get(fd).file;
 
+	if (!file && appends_initial_zeros(fd, bytes, length, offset))
+		return NEXT(ftruncate)(fd, offset + length) < 0 ? -1 : (ssize_t) length;
 	if (!file || length == 0 || offset < 0)
 		return NEXT(pwrite)(fd, bytes, length, offset);
 	return write_file(file, fd, bytes, length, offset) ? (ssize_t) length : -1;

@@ -15,6 +15,7 @@
  *	direct_read				page reads that bypass the agent
  *	direct_connection		the connection to a storage node that they use
  *	decoding				logical replication sees only durable WAL
+ *	wal_copy				a new timeline's first WAL segment stays sparse
  *	agent_client			requests to the agent
  *	tls						TLS for clients
  *	handover				client connections passed by an endpoint
@@ -29,7 +30,7 @@
  *	pg_abi					constants that differ between major versions
  *	common					types, clocks, shared files
  *
- * PostgreSQL is single-threaded, and its signal handlers make none of the interposed calls.
+ * PostgreSQL is single-threaded, and its signal handlers make no interposed call but write.
  */
 #include "common.h"
 

@@ -12,6 +12,7 @@
 #include "decoding.h"
 #include "handover.h"
 #include "relation_file.h"
+#include "wal_copy.h"
 
 EXPORT int
 open(const char *path, int flags, ...)
@@ -39,6 +40,7 @@ open(const char *path, int flags, ...)
 		return -1;
 	}
 	decoding_on_open(fd, path, flags);
+	wal_copy_on_open(fd, path, flags);
 	return fd;
 }
 
@@ -47,6 +49,7 @@ close(int fd)
 {
 	relation_on_close(fd);
 	handover_on_close(fd);
+	wal_copy_on_close(fd);
 	return NEXT(close)(fd);
 }
 
@@ -143,6 +146,15 @@ read(int fd, void *buffer, size_t length)
 	if (got > 0)
 		lseek(fd, offset + got, SEEK_SET);
 	return got;
+}
+
+/* Safe in a signal handler: the postmaster resolves NEXT when it writes its lock file. */
+EXPORT ssize_t
+write(int fd, const void *buffer, size_t length)
+{
+	if (wal_copy_append_hole(fd, buffer, length))
+		return (ssize_t) length;
+	return NEXT(write)(fd, buffer, length);
 }
 
 EXPORT ssize_t

@@ -1,0 +1,14 @@
+/*
+ * Keeps the first WAL segment of a new timeline sparse.
+ *
+ * A promotion copies the last segment and writes zeros up to its end (XLogFileCopy, xlog.c),
+ * whatever wal_init_zero says. That would cost every start of a writer up to 16 MiB.
+ */
+#pragma once
+#include "common.h"
+
+void wal_copy_on_open(int fd, const char *path, int flags);
+void wal_copy_on_close(int fd);
+
+/* Appends a hole if these are zeros for such a copy. Otherwise returns false: write them. */
+bool wal_copy_append_hole(int fd, const void *buffer, size_t length);
