@@ -21,11 +21,26 @@ function(boreal_library name)
   install(TARGETS ${name} DESTINATION boreal_libraries)
 endfunction()
 
+# Compiles the C files of a directory once, for all libraries that link to NAME.
+function(boreal_objects name directory)
+  file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${directory}/*.c)
+  add_library(${name} OBJECT ${sources})
+  target_include_directories(${name} PUBLIC ${directory})
+endfunction()
+
 set(wal_scanner boreal/engines/postgres/native)
-boreal_library(boreal_native ${wal_scanner})
-boreal_library(boreal_redo boreal/engines/postgres/redo/native ${wal_scanner})
-boreal_library(boreal_append storage_node/log ${wal_scanner})
-boreal_library(boreal_innodb boreal/engines/mysql/native boreal/engines/mysql/innodb ${wal_scanner})
+boreal_objects(scanner_objects ${wal_scanner})
+boreal_objects(innodb_objects boreal/engines/mysql/innodb)
+target_include_directories(innodb_objects PRIVATE ${wal_scanner})
+
+boreal_library(boreal_native)
+boreal_library(boreal_redo boreal/engines/postgres/redo/native)
+boreal_library(boreal_append storage_node/log)
+boreal_library(boreal_innodb boreal/engines/mysql/native)
+foreach(library boreal_native boreal_redo boreal_append boreal_innodb)
+  target_link_libraries(${library} PRIVATE scanner_objects)
+endforeach()
+target_link_libraries(boreal_innodb PRIVATE innodb_objects)
 boreal_library(boreal_disk_faults lab/faults/native/disk)
 boreal_library(boreal_clock_faults lab/faults/native/clock)
 boreal_library(boreal_network_faults lab/faults/native/network)
@@ -36,11 +51,10 @@ file(GLOB shim_sources CONFIGURE_DEPENDS ${postgres_shim}/*.c ${shared_shim}/*.c
 list(FILTER shim_sources EXCLUDE REGEX "/pg_abi.c$")
 add_library(boreal_shim OBJECT ${shim_sources})
 target_include_directories(boreal_shim PRIVATE ${shared_shim})
-boreal_library(boreal_mysql_shim compute_node/engines/mysql/shim ${shared_shim}
-  boreal/engines/mysql/innodb)
+boreal_library(boreal_mysql_shim compute_node/engines/mysql/shim ${shared_shim})
 target_sources(boreal_mysql_shim PRIVATE ${wal_scanner}/log.c)  # for its CRC-32C
 target_include_directories(boreal_mysql_shim PRIVATE ${wal_scanner})
-target_link_libraries(boreal_mysql_shim PRIVATE pthread)
+target_link_libraries(boreal_mysql_shim PRIVATE innodb_objects pthread)
 foreach(shim boreal_shim boreal_mysql_shim)
   # Some distributions fortify by default, which makes `read` and `open` inline functions.
   target_compile_options(${shim} PRIVATE -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=0)
@@ -49,6 +63,13 @@ endforeach()
 # build_support/backend.py defines POSTGRES_MAJORS, and POSTGRES_HEADERS_N for each.
 foreach(major ${POSTGRES_MAJORS})
   boreal_library(boreal_module_${major} compute_node/engines/postgres/extension)
+  target_compile_definitions(boreal_module_${major} PRIVATE _GNU_SOURCE)  # ppoll, syscall
+  if(CMAKE_C_COMPILER_ID STREQUAL GNU)
+    # Most of its files take longer to parse PostgreSQL's headers than to compile.
+    target_precompile_headers(boreal_module_${major} PRIVATE <postgres.h> <access/htup_details.h>
+      <access/xact.h> <access/xlog.h> <libpq/libpq.h> <miscadmin.h> <storage/buf_internals.h>
+      <tcop/utility.h> <utils/builtins.h> <utils/guc.h> <utils/rel.h> <utils/syscache.h>)
+  endif()
   boreal_library(boreal_aws_${major} boreal/engines/postgres/aws_extensions)
   add_library(boreal_shim_${major} MODULE ${postgres_shim}/pg_abi.c)
   set_target_properties(boreal_shim_${major} PROPERTIES PREFIX "")

@@ -11,7 +11,6 @@
  *
  * This only delays WAL, for a bounded time. The agent's replies alone release commits.
  */
-#define _GNU_SOURCE /* ppoll */
 #include "extension.h"
 
 #include <poll.h>

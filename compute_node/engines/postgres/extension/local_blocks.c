@@ -4,7 +4,6 @@
  * No descriptor is kept, so a dropped or recreated file needs no care. A remembered hole stays one
  * through truncations, drops and evictions. Only a write ends it, and the shim counts those.
  */
-#define _GNU_SOURCE /* syscall */
 #include "redo_skip.h"
 
 #include <fcntl.h>
