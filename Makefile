@@ -11,6 +11,9 @@ VENV   := .venv
 ORACLE := tests/integration/redo/test_oracle.py
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
+EXTRAS_STAMP := $(VENV)/.installed-extras
+# boreal/extras.py and build_support/aws.sh wait for this lock.
+EXTRAS_LOCK := $(VENV)/.installing-extras
 DEV_STAMP := $(VENV)/.installed-dev
 PIP    := $(BIN)/pip --quiet --disable-pip-version-check
 PACKAGES := aws_api boreal boreal_cli boreal_console compute_node control_plane db_proxy kubernetes_operator lab storage_node warehouse
@@ -20,6 +23,9 @@ DEV_EXTRAS := dev $(shell command -v cc >/dev/null || echo compiler)
 UV_INSTALL = index=$${PIP_INDEX_URL:-$$($(BIN)/pip config get global.index-url 2>/dev/null)}; \
              [ -z "$$index" ] || export UV_DEFAULT_INDEX="$${UV_DEFAULT_INDEX:-$$index}"; \
              $(BIN)/uv --quiet --system-certs pip install --python $(BIN)/python --constraint constraints.txt
+SUBMAKE = $(MAKE) --silent --no-print-directory
+# A second make waits, and then finds the stamp up to date.
+LOCKED_MAKE = mkdir -p build && flock build/install.lock $(SUBMAKE)
 PYTEST := $(BIN)/python -m pytest
 RUN_SUITES := $(BIN)/python -m tests.suites
 DOWNLOAD := $(BIN)/python -m boreal.engines.postgres.installation
@@ -52,25 +58,59 @@ DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connec
 
 .PHONY: test test-all test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-versions test-zero-etl test-fleet test-packaging test-kubernetes
 .PHONY: install setup constraints lock-engines up down global-up global-down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
+.PHONY: _install-core _install-dependencies _install-package _install-bytecode _install-engine _start-extras
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
 .PHONY: compose-global-up compose-global-down
 
 # A failed download is not fatal here: `make check` and `boreal up --postgres DIR` work without it.
-install: $(STAMP)  ## install into .venv, build the C libraries, download PostgreSQL
+install: _install-core  ## install into .venv, build the C libraries, download PostgreSQL
+	+@flock $(EXTRAS_LOCK) $(SUBMAKE) $(EXTRAS_STAMP)
 	@$(DOWNLOAD) || true
 
-setup: install $(DEV_STAMP)  ## that, with the tools for tests, checks and benchmarks
+setup: install     ## that, with the tools for tests, checks and benchmarks
+	+@$(LOCKED_MAKE) $(DEV_STAMP)
+
+# All that a cluster needs. Targets with an underscore are steps of others.
+_install-core:
+	+@$(LOCKED_MAKE) $(STAMP)
 
 $(STAMP): pyproject.toml constraints.txt CMakeLists.txt $(wildcard build_support/*.py) $(C_FILES)
-	@test -x $(BIN)/pip || $(PYTHON) -m venv --clear $(VENV)
 	@echo "installing into $(VENV) ..."
-	@$(PIP) install --constraint constraints.txt uv
-	@$(UV_INSTALL) --reinstall-package boreal --editable '.[aws-cli,console,warehouse]'
-	@# Otherwise all processes of the first cluster would compile bytecode at the same time.
-	@$(BIN)/python -m compileall -q -j 0 $(PACKAGES)
+	@test -x $(BIN)/pip || $(PYTHON) -m venv --clear --without-pip $(VENV)
+	+@$(SUBMAKE) --jobs _install-package _install-bytecode _install-engine
 	@touch $@
 
-$(DEV_STAMP): $(STAMP)
+_install-dependencies:
+	@test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)
+	@$(PIP) install --constraint constraints.txt uv
+	@$(UV_INSTALL) --requirement pyproject.toml
+
+# The C build chooses its own number of jobs.
+_install-package: _install-dependencies
+	@unset MAKEFLAGS; $(UV_INSTALL) --reinstall-package boreal --editable .
+
+# Otherwise all processes of the first cluster would compile bytecode at the same time.
+_install-bytecode:
+	@$(BIN)/python -m compileall -q $(PACKAGES)
+
+# Early, to overlap with the C build. What needs the download tries again, and reports a failure.
+_install-engine: _install-dependencies
+	@$(DOWNLOAD) 2>/dev/null || true
+
+$(EXTRAS_STAMP): pyproject.toml constraints.txt | $(STAMP)
+	@echo "installing the AWS CLI, the console and the warehouse ..."
+	@$(UV_INSTALL) --requirement pyproject.toml --extra=aws-cli --extra=console --extra=warehouse
+	@touch $@
+
+# The same in the background. The lock is taken first, so that every later command finds it held.
+_start-extras: _install-core
+	@$(SUBMAKE) --question $(EXTRAS_STAMP) && exit; \
+	exec 9>>$(EXTRAS_LOCK); flock --nonblock 9 || exit 0; \
+	test -e $(BIN)/aws || cp build_support/aws.sh $(BIN)/aws; \
+	echo "installing the AWS CLI, the console and the warehouse in the background"; \
+	nohup nice -n 19 $(SUBMAKE) $(EXTRAS_STAMP) </dev/null >$(VENV)/extras.log 2>&1 &
+
+$(DEV_STAMP): $(STAMP) $(EXTRAS_STAMP)
 	@echo "installing the development tools ..."
 	@$(UV_INSTALL) --compile-bytecode --requirement pyproject.toml $(DEV_EXTRAS:%=--extra=%)
 	@touch $@
@@ -85,22 +125,22 @@ constraints:       ## pin the newest versions that pyproject.toml allows
 lock-engines: $(STAMP)  ## lock the newest conda packages of the bundled engines
 	@$(BIN)/python -m boreal.local.lock_builds
 
-up: install        ## start a cluster (ARGS="--port N --data-dir DIR")
+up: _start-extras   ## start a cluster (ARGS="--port N --data-dir DIR")
 	@$(BIN)/boreal up $(ARGS)
 
-down: install      ## stop it
+down: _install-core ## stop it
 	@$(BIN)/boreal down $(ARGS)
 
 # The regions' directories are beside the default one: /var/lib/boreal-us-east-2 for root.
 GLOBAL_DIR ?= $$($(BIN)/python -c 'from boreal.local import cluster; print(cluster.default_data_dir())')
 
-global-up: install ## a global cluster in two regions (DELAY=80ms, ENGINE=mysql)
+global-up: _start-extras ## a global cluster in two regions (DELAY=80ms, ENGINE=mysql)
 	@$(BIN)/boreal up --data-dir "$(GLOBAL_DIR)-us-east-2" --region us-east-2 $(ENGINE:%=--engine %) $(ARGS)
 	@$(BIN)/boreal up --data-dir "$(GLOBAL_DIR)-us-west-2" --region us-west-2 \
 		--secondary-of "$(GLOBAL_DIR)-us-east-2" --round-trip $(DELAY)
 	@$(BIN)/boreal global status --data-dir "$(GLOBAL_DIR)-us-east-2"
 
-global-down: install ## stop both regions; their data stays
+global-down: _install-core ## stop both regions; their data stays
 	@$(BIN)/boreal down --data-dir "$(GLOBAL_DIR)-us-east-2"
 	@$(BIN)/boreal down --data-dir "$(GLOBAL_DIR)-us-west-2"
 
@@ -267,4 +307,5 @@ proto: setup       ## regenerate boreal/rpc/generated from proto/
 
 clean:             ## stop the cluster, remove .venv; the downloaded PostgreSQL stays in the cache
 	@test ! -x $(BIN)/boreal || $(BIN)/boreal down
+	@test ! -e $(EXTRAS_LOCK) || flock $(EXTRAS_LOCK) true
 	rm -rf $(VENV) build $(WHEELS)/postgresql* $(WHEELS)/mysql* deploy/builds/*

@@ -1,4 +1,4 @@
-"""The command that adds an extra's packages to this installation of Boreal.
+"""Extras that this installation of Boreal lacks: the wait for them, and the command that adds one.
 
 `boreal` on PyPI is another project, so the command names the checkout, URL or wheel that this
 installation came from, as its installer recorded it (PEP 610).
@@ -6,14 +6,50 @@ installation came from, as its installer recorded it (PEP 610).
 
 from __future__ import annotations
 
+import fcntl
+import importlib
 import json
 import shlex
 import sys
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 from urllib.parse import unquote, urlsplit
 
+from boreal.errors import NotNow
+from boreal.waiting import wait_until
+
 _PROJECT = "boreal"
+_LOCK = ".installing-extras"
+"""In the virtual environment. The Makefile holds it while it installs the extras."""
+_INSTALLED_WITHIN_S = 600.0
+
+
+def wait_for_installation(environment: Path = Path(sys.prefix)) -> None:
+    """Return once `make up` is not installing extras in the background. NotNow on a timeout.
+
+    A wait is announced on stderr. The installation may have failed.
+    """
+    if not (environment / _LOCK).exists():
+        return
+    with (environment / _LOCK).open("rb") as lock:
+        if not _is_free(lock):
+            sys.stderr.write("waiting for make to finish installing optional packages ...\n")
+            log = environment / "extras.log"
+            wait_until(
+                lambda: _is_free(lock),
+                timeout_s=_INSTALLED_WITHIN_S,
+                otherwise=lambda: NotNow(f"make is still installing optional packages; see {log}"),
+                poll_s=0.1,
+            )
+    importlib.invalidate_caches()  # this process may be older than the packages
+
+
+def _is_free(lock: IO[bytes]) -> bool:
+    try:
+        fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
 
 
 def install_command(extra: str) -> str:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from boreal.errors import BadUsage
-from boreal.extras import install_command
+from boreal.extras import install_command, wait_for_installation
 from boreal.local import allocation, cluster, process_record
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import command_line
@@ -26,7 +26,11 @@ _LISTENS_BOUND_S: Final = 20.0
 
 
 def is_installed() -> bool:
-    """Whether the packages of the extra `warehouse` are there. Imports none of them."""
+    """Whether the packages of the extra `warehouse` are there. Imports none of them.
+
+    Waits if they are being installed.
+    """
+    wait_for_installation()
     return all(map(find_spec, _EXTRA))
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from boreal.errors import BadUsage
-from boreal.extras import install_command
+from boreal.extras import install_command, wait_for_installation
 from boreal.names import HOST
 from boreal_cli.common import GlobalOptions, data_dir_option, not_empty, on_command_line, place_of
 
@@ -34,6 +34,7 @@ def console(context: click.Context, data_dir: Path, port: int, host: str, no_ope
     from contextlib import suppress
     from importlib.util import find_spec
 
+    wait_for_installation()
     if find_spec("nicegui") is None:
         raise BadUsage(f"the console needs NiceGUI; install it with: {install_command('console')}")
     from boreal.local.cluster import ClusterConfig

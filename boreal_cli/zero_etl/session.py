@@ -11,6 +11,7 @@ from boreal.client.control import Place
 from boreal.client.integrations import Integration, Integrations
 from boreal.client.warehouse import Warehouse
 from boreal.errors import BadUsage, BorealError
+from boreal.extras import wait_for_installation
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.warehouse import check_control_plane
 from boreal_cli.aws import environment
@@ -53,6 +54,7 @@ def connected(place: Place) -> Iterator[Session]:
         check_control_plane(
             place.fleet.directory
         )  # its AWS API may be as old, and not know the calls
+        wait_for_installation()  # or the AWS API would, without a word and past a call's timeout
         where = where_option(place.fleet.directory)
     with closing(AwsClient(environment(place))) as aws:
         try:
