@@ -185,10 +185,10 @@ async def test_a_legitimate_zero_page_is_answered_but_not_written(driver: Driver
     assert path.stat().st_blocks == 0
 
 
-async def test_zeros_in_the_copy_of_a_wal_segment_take_no_space(driver: Driver) -> None:
+async def test_the_filler_in_the_copy_of_a_wal_segment_takes_no_space(driver: Driver) -> None:
     path = driver.relation("base/5/100", 1).parents[2] / "pg_wal/xlogtemp.7"
     path.parent.mkdir(exist_ok=True)
-    pages = "[b'a' * 8192, bytes(8192), b'b' * 8192, *[bytes(8192)] * 125]"
+    pages = "[b'a' * 8192, bytes(8192), *[b'b' * 8192] * 126]"
     code = (
         "fd = libc.open(b'pg_wal/xlogtemp.7', os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600); "
         f"result = sum(map(lambda page, fd=fd: libc.write(fd, page, 8192), {pages}))"
