@@ -22,7 +22,7 @@ from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import ProcessFailed
 from boreal.local import aws, cluster
 from boreal.names import FIRST
-from boreal_cli.aws import environment
+from boreal.operations.aws import environment
 
 _SLOW_LOG = {
     POSTGRES: ("--setting=log_min_duration_statement=1s",),

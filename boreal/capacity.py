@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from enum import StrEnum
 from typing import Final
 
 from boreal.errors import BadUsage
@@ -68,3 +69,14 @@ class CapacityRange:
 
     def __str__(self) -> str:
         return f"{self.min_acu:g}:{self.max_acu:g}"
+
+
+class Kind(StrEnum):
+    """Whether an instance's capacity follows its load."""
+
+    SERVERLESS = "serverless"
+    PROVISIONED = "provisioned"
+
+
+InstanceCapacity = Kind | float
+"""A number is the ACUs of a provisioned instance."""

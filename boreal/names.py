@@ -111,3 +111,8 @@ def check_name(name: str) -> None:
         raise BadUsage(
             f"{name[:80]!r} is no name for a cluster: small letters, digits and '-', at most 31"
         )
+
+
+PUBLISHED_PORT: Final = "published-port"
+"""The key in `ClusterSpec.attributes` of a `--port` that was given without a runtime: the user
+publishes the instance there. As `ClusterSpec.port`, a later runtime would try to listen at it."""

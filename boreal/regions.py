@@ -63,3 +63,8 @@ def parse_rpo(text: str) -> int | None:
             "or -1 for no limit"
         )
     return int(text)
+
+
+def default_name(primary: str) -> str:
+    """The name of a global cluster that the user did not name."""
+    return f"{primary}-global"

@@ -40,10 +40,10 @@ from boreal.local.command_lines import check_name
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
 from boreal.names import DEFAULT_TIER
-from boreal_cli import clusters, instances, lifecycle
-from boreal_cli.prepare import UpOptions
-from boreal_cli.regions import current, links
-from boreal_cli.reporter import Silent
+from boreal.operations import clusters, current, instances, lifecycle
+from boreal.operations.prepare import UpOptions
+from boreal.operations.regions import links
+from boreal.operations.reporter import Silent
 
 __all__ = ["Cluster", "cloned"]
 

@@ -21,10 +21,10 @@ from boreal.client.catalog import CatalogClient
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.engines import lookup
 from boreal.errors import Failed, UnknownOutcome
+from boreal.operations.interrupt import on_interrupt
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
 from boreal.rpc.generated.catalog_pb2 import BlueGreen, BlueGreenChange, CatalogEntry, ClusterSpec
-from boreal_cli.interrupt import on_interrupt
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
 from boreal_cli.status_view import size
 from boreal_cli.table import Column, Line, table
 from boreal_cli.upgrades import builds

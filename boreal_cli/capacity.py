@@ -1,54 +1,16 @@
-"""`boreal capacity`: shows and changes a cluster's capacity range and its instances' capacity."""
+"""`boreal capacity`: shows a cluster's capacity range and its instances' capacity."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
-from boreal.capacity import ACU_MIB, CapacityRange
-from boreal.client.capacity import change_range, instance_size, range_of
+from boreal.capacity import ACU_MIB, Kind
+from boreal.client.capacity import range_of
 from boreal.client.control import Place, connect, of_control_plane
-from boreal.identifiers import get_instance, identifier_of
-from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
-from boreal_cli.capacity_options import InstanceCapacity, Kind
+from boreal.identifiers import identifier_of
+from boreal.rpc.generated.catalog_pb2 import InstanceSpec
 from boreal_cli.status import Json
 from boreal_cli.table import Column, Line, line, table
 
 _COLUMNS = (Column("instance"), Column("kind"), Column("ACUs", right=True))
-
-
-def apply_to_instance(instance: InstanceSpec, wanted: InstanceCapacity) -> None:
-    """`provisioned` without a number keeps the instance's size, or its lack of one."""
-    instance.serverless = wanted is Kind.SERVERLESS
-    if not isinstance(wanted, Kind):
-        instance.size.CopyFrom(instance_size(wanted))
-
-
-async def set_capacity(
-    place: Place, wanted: CapacityRange | None, pause_after_s: int | None = None
-) -> None:
-    """Change or remove the cluster's range. BadUsage."""
-
-    def change(spec: ClusterSpec) -> None:
-        change_range(spec, wanted)
-        if pause_after_s is not None:
-            spec.pause_after_s = pause_after_s
-
-    await _update(place, change)
-
-
-async def set_instance_capacity(place: Place, name: str, wanted: InstanceCapacity) -> None:
-    """Make one instance serverless or provisioned. BadUsage."""
-
-    def change(spec: ClusterSpec) -> None:
-        apply_to_instance(get_instance(spec, name), wanted)
-
-    await _update(place, change)
-
-
-async def _update(place: Place, change: Callable[[ClusterSpec], None]) -> None:
-    async with connect(place) as control:
-        entry = await of_control_plane(control.catalog.update(place.name, change), place)
-        await control.catalog.wait(entry.spec, lambda _: True, "the new capacity to apply")
 
 
 async def report(place: Place) -> Json:

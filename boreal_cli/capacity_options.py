@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from enum import StrEnum
 from typing import Any, TypeVar
 
 import click
 
-from boreal.capacity import MAX_ACU, STEP_ACU, CapacityRange
+from boreal.capacity import MAX_ACU, STEP_ACU, CapacityRange, InstanceCapacity, Kind
 from boreal.errors import BadUsage
 
 _F = TypeVar("_F", bound=Callable[..., Any])
@@ -16,17 +15,6 @@ _RANGE_HELP = (
     "Serverless: each instance's CPU and memory follow its load, between so many ACUs (2 GiB and "
     "a quarter of a CPU each), such as 0.5:16. With a MIN of 0 the cluster pauses when idle."
 )
-
-
-class Kind(StrEnum):
-    """Whether an instance's capacity follows its load."""
-
-    SERVERLESS = "serverless"
-    PROVISIONED = "provisioned"
-
-
-InstanceCapacity = Kind | float
-"""A number is the ACUs of a provisioned instance."""
 
 
 def parse_instance_capacity(text: str) -> InstanceCapacity:

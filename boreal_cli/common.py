@@ -14,7 +14,7 @@ from click.core import ParameterSource
 
 from boreal.errors import BadUsage, BorealError, Internal
 from boreal.local import cluster
-from boreal_cli import interrupt
+from boreal.operations import interrupt
 from boreal_cli.local_verbs import LOCAL_VERBS
 
 if TYPE_CHECKING:
@@ -174,7 +174,7 @@ def cluster_option(verb: Callable[..., Any]) -> Callable[..., Any]:
         click.get_current_context().meta[_CLUSTER] = cluster_name
         home = data_dir
         if cluster_name and not _elsewhere():
-            from boreal_cli.clusters import directory
+            from boreal.operations.clusters import directory
 
             home = directory(data_dir, cluster_name)
         return verb(*arguments, data_dir=home, **options)

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 
 from boreal.client.control import Place, connect, if_reachable, of_control_plane
+from boreal.operations.printable import printable
 from boreal.rpc.generated import control_pb2
-from boreal_cli.printable import printable
 from boreal_cli.status import Json
 from boreal_cli.table import Cell, Line, line
 

@@ -24,11 +24,11 @@ from boreal.local.process_record import ProcessState, look
 from boreal.local.processes import LocalProcesses
 from boreal.names import ENDPOINTS, connection_string
 from boreal.observability.metrics import served
+from boreal.operations.interrupt import interrupt_on_termination
+from boreal.operations.lifecycle import bring_up, take_down
+from boreal.operations.prepare import UpOptions
+from boreal.operations.regions.membership import is_secondary
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
-from boreal_cli.interrupt import interrupt_on_termination
-from boreal_cli.lifecycle import bring_up, take_down
-from boreal_cli.prepare import UpOptions
-from boreal_cli.regions.membership import is_secondary
 from boreal_cli.summary import Terminal
 from boreal_cli.wait import serving
 

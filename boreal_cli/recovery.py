@@ -12,9 +12,9 @@ from boreal.client.control import Place, RemoteCluster, connect, of_control_plan
 from boreal.errors import RecoveryNeeded, UnknownOutcome, Unreachable
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local import cluster
+from boreal.operations.lifecycle import bring_up
+from boreal.operations.prepare import UpOptions
 from boreal.rpc.generated.recovery_pb2 import RecoverResponse
-from boreal_cli.lifecycle import bring_up
-from boreal_cli.prepare import UpOptions
 
 _RESTART_S: Final = 10.0
 _POLL_S: Final = 0.1

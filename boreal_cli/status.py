@@ -12,13 +12,14 @@ from boreal.client.control import (
     Place,
     RemoteCluster,
     connect,
+    entry_if_known,
     if_reachable,
+    missing_extensions,
     of_control_plane,
     state_name,
 )
 from boreal.disk_space import refuses_writes
 from boreal.engines import MYSQL, POSTGRES
-from boreal.errors import UnknownCall
 from boreal.identifiers import find_instance, identifier_of, zone_of
 from boreal.local import proxy_list
 from boreal.local.cluster import ClusterConfig
@@ -118,14 +119,6 @@ async def entry_if_replicated(place: Place, remote: ControlClient) -> CatalogEnt
     if isinstance(place, ClusterConfig) and not place.fleet.replicators:
         return None
     return await entry_if_known(place, remote)
-
-
-async def entry_if_known(place: Place, remote: ControlClient) -> CatalogEntry | None:
-    """The cluster's entry, if the control plane answers and has one."""
-    try:
-        return await if_reachable(remote.catalog.find(place.name))
-    except UnknownCall:  # a control plane from before the catalog
-        return None
 
 
 def _zones(cluster: control_pb2.ClusterStatus) -> dict[str, str]:
@@ -403,15 +396,6 @@ def _instance(found: Gathered, member: InstancePlace, vdl: int) -> Json:
         "draining": is_draining(found.entry, member.name) if found.entry else None,
         "missing_extensions": missing_extensions(found.instances).get(member.name, []),
     }
-
-
-def missing_extensions(instances: Mapping[str, compute_pb2.ComputeStatus]) -> dict[str, list[str]]:
-    """What instances lack and others have: a failover to such a one would break what uses it."""
-    known = {
-        name: {*each.engine.extensions} for name, each in instances.items() if each.engine.version
-    }
-    everything = set().union(*known.values())
-    return {name: sorted(everything - own) for name, own in known.items() if own != everything}
 
 
 def _server(engine: compute_pb2.Engine) -> Json | None:

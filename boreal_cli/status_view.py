@@ -8,8 +8,8 @@ from datetime import datetime
 from boreal.disk_space import REMEDY
 from boreal.local.command_lines import lacking, listed
 from boreal.names import ENGINE_TITLES
+from boreal.operations.printable import printable
 from boreal_cli.backups.windows import days
-from boreal_cli.printable import printable
 from boreal_cli.status import Json
 from boreal_cli.table import Cell, Column, Line, line, table
 from boreal_cli.upgrades.view import notice

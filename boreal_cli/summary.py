@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import time
+from contextlib import AbstractContextManager
 
 import click
 
@@ -11,6 +12,7 @@ from boreal.engines import MYSQL
 from boreal.engines.postgres.installation import client_program
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.names import DATABASES
+from boreal.operations.reporter import ShowProgress
 
 
 class Terminal:
@@ -28,6 +30,12 @@ class Terminal:
     def phase(self, text: str, seconds: float) -> None:
         """One line."""
         click.echo(f"  {text:<52}{seconds:6.1f} s", err=self._err)
+
+    def progress(self) -> AbstractContextManager[ShowProgress]:
+        """Draw a progress bar."""
+        from boreal_cli.backups.progress import progress_bar  # loads rich
+
+        return progress_bar(in_bytes=True)
 
     def notice(self, text: str) -> None:
         """One that stands out."""

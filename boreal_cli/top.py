@@ -17,7 +17,7 @@ from boreal.client.aws import AwsClient
 from boreal.client.control import Place
 from boreal.client.insights import Report, Target
 from boreal.errors import BadUsage, BorealError
-from boreal_cli.aws import environment
+from boreal.operations.aws import environment
 from boreal_cli.top_view import View
 
 _REDRAW_S: Final = 1.0

@@ -20,11 +20,11 @@ from boreal.errors import BadUsage, Internal
 from boreal.local.cluster import ClusterConfig, load, where_option
 from boreal.local.command_lines import key_option
 from boreal.names import FIRST, is_storage_node
+from boreal.operations import current
+from boreal.operations.regions.membership import is_secondary
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Fork, format_lsn
 from boreal_cli.reader_rows import ReaderComparison, Totals, instance_logins
-from boreal_cli.regions import current
-from boreal_cli.regions.membership import is_secondary
 from boreal_cli.remote.addresses import check_running, entry_of
 from boreal_cli.storage import listing
 

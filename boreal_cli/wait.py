@@ -8,10 +8,10 @@ from boreal.client.control import Place, connect, if_reachable
 from boreal.errors import ProcessFailed
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local.command_lines import listed
+from boreal.operations.pausing import resumed
+from boreal.operations.regions.membership import is_secondary
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
-from boreal_cli.pausing import resumed
-from boreal_cli.regions.membership import is_secondary
 from boreal_cli.status import entry_if_replicated
 
 _POLL_S = 0.2

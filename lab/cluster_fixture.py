@@ -20,8 +20,8 @@ from boreal.local.fleet import ENGINE
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL, INSTANCE_NAMES
-from boreal_cli.lifecycle import bring_up, take_down
-from boreal_cli.prepare import UpOptions
+from boreal.operations.lifecycle import bring_up, take_down
+from boreal.operations.prepare import UpOptions
 from lab import runner
 from lab.backup_check import archive_of
 from lab.deployments import container_needs, regions_setup

@@ -16,7 +16,7 @@ from boreal.client.catalog import CatalogClient
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.client.regions import RegionsClient
 from boreal.client.storage import StorageFleetClient
-from boreal.errors import BadUsage, NotWriter, UnknownOutcome, Unreachable
+from boreal.errors import BadUsage, NotWriter, UnknownCall, UnknownOutcome, Unreachable
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import CONTROL, FIRST
 from boreal.rpc.edge import calling, open_channel
@@ -30,6 +30,7 @@ from boreal.rpc.generated import (
     recovery_pb2,
     recovery_pb2_grpc,
 )
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.rpc.identity import Identity
 
 if TYPE_CHECKING:  # services use this module, and must not load boreal.local
@@ -327,3 +328,20 @@ async def of_control_plane(call: Awaitable[_T], place: Place) -> _T:
 def state_name(status: compute_pb2.ComputeStatus) -> str:
     """An instance's state in a word."""
     return compute_pb2.ComputeState.Name(status.state).lower()
+
+
+async def entry_if_known(place: Place, remote: ControlClient) -> CatalogEntry | None:
+    """The cluster's entry, if the control plane answers and has one."""
+    try:
+        return await if_reachable(remote.catalog.find(place.name))
+    except UnknownCall:  # a control plane from before the catalog
+        return None
+
+
+def missing_extensions(instances: Mapping[str, compute_pb2.ComputeStatus]) -> dict[str, list[str]]:
+    """What instances lack and others have: a failover to such a one would break what uses it."""
+    known = {
+        name: {*each.engine.extensions} for name, each in instances.items() if each.engine.version
+    }
+    everything = set().union(*known.values())
+    return {name: sorted(everything - own) for name, own in known.items() if own != everything}

@@ -99,7 +99,7 @@ class ClusterConfig:
     secondary: bool = False
     foreign_password: str = ""
     """These two are what the control plane last said: whether the cluster is a secondary, and the
-    master password if its database began in another fleet (boreal_cli/regions/membership.py).
+    master password if its database began in another fleet (boreal.operations.regions).
     """
 
     def __post_init__(self) -> None:

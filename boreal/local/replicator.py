@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from boreal.archive.url import directory_url
 from boreal.local import allocation, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import command_line
@@ -47,3 +48,8 @@ def ensure(fleet: Path) -> None:
         if config != before:
             config.save()
         processes.start(REPLICATOR, command_line(config, REPLICATOR))
+
+
+def url_of(config: ClusterConfig) -> str:
+    """The URL of a local fleet's archive."""
+    return config.fleet.archive_url or directory_url(config.fleet.local_archive)

@@ -12,7 +12,7 @@ from boreal.archive import listing, maintenance
 from boreal.archive.credentials import credentials_for
 from boreal.archive.objects import Archive
 from boreal.archive.store import Store
-from boreal.archive.url import directory_url, parse_url
+from boreal.archive.url import parse_url
 from boreal.archive.verify import verify
 from boreal.client.control import ControlClient, Place, connect, of_control_plane
 from boreal.encryption import Keys, parse_key
@@ -20,6 +20,7 @@ from boreal.errors import BadUsage
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.master_key import keys_of
+from boreal.local.replicator import url_of
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess, BackupListing, Verification
 
@@ -139,11 +140,6 @@ def read_key(file: Path) -> bytes:
 def fingerprint(key_file: Path) -> str:
     """A master key's, as `Backup.master_key` has it; empty if there is no such file. BadUsage."""
     return Keys(key=read_key(key_file)).name if key_file.exists() else ""
-
-
-def url_of(config: ClusterConfig) -> str:
-    """The URL of a local fleet's archive."""
-    return config.fleet.archive_url or directory_url(config.fleet.local_archive)
 
 
 def is_in_data_dir(url: str, config: ClusterConfig) -> bool:

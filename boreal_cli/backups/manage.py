@@ -10,6 +10,7 @@ from boreal.client.control import Place, connect, of_control_plane
 from boreal.errors import BadUsage, CorruptData, NotNow, UnknownOutcome
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local.cluster import ClusterConfig
+from boreal.operations.printable import printable
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import Backup, Verification
 from boreal_cli.backups import choice
@@ -17,7 +18,6 @@ from boreal_cli.backups.archives import fingerprint, is_in_data_dir, opened
 from boreal_cli.backups.progress import progress_bar
 from boreal_cli.backups.view import IN_DATA_DIR, Report
 from boreal_cli.backups.windows import days
-from boreal_cli.printable import printable
 from boreal_cli.status_view import size
 
 _LAST_UPLOAD_S: Final = 20.0

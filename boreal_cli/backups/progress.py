@@ -13,9 +13,9 @@ import click
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, MofNCompleteColumn, Progress, TextColumn
 
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
 from boreal.rpc.generated.catalog_pb2 import RestoreState
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
 
 _LINE_EVERY_S: Final = 10.0
 _LASTING_S: Final = 4.0

@@ -22,22 +22,22 @@ from boreal.local import cluster, ports
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.master_key import keys_of
-from boreal.local.replicator import has_local_archive
+from boreal.local.replicator import has_local_archive, url_of
 from boreal.names import FIRST, check_name
+from boreal.operations import clusters
+from boreal.operations.interrupt import interrupt_on_termination, on_interrupt
+from boreal.operations.lifecycle import bring_up
+from boreal.operations.prepare import UpOptions
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter, Silent
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess, Backup, BackupListing
 from boreal.types import format_lsn
-from boreal_cli import clusters
 from boreal_cli.backups import choice
-from boreal_cli.backups.archives import Direct, ThroughFleet, access_to, fingerprint, url_of
+from boreal_cli.backups.archives import Direct, ThroughFleet, access_to, fingerprint
 from boreal_cli.backups.defaults import default_retention
 from boreal_cli.backups.progress import restore_progress
 from boreal_cli.backups.windows import time_text
-from boreal_cli.interrupt import interrupt_on_termination, on_interrupt
-from boreal_cli.lifecycle import bring_up
-from boreal_cli.prepare import UpOptions
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter, Silent
 
 _GRANT_EVERY_S: Final = 2.0
 _PROBLEMS_SHOWN: Final = 10

@@ -8,8 +8,8 @@ from typing import Final
 from boreal.client.control import Place, connect
 from boreal.errors import Failed
 from boreal.load_aware_timeout import stretched_s
+from boreal.operations.printable import printable
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
-from boreal_cli.printable import printable
 
 _FAILING_S: Final = 5.0
 """How long archiving may fail before the command gives up waiting."""

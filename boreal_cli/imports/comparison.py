@@ -11,9 +11,9 @@ from boreal.comparison.all_tables import Progress, compare_tables
 from boreal.comparison.server import Pair, Table
 from boreal.comparison.table import Result, Verdict
 from boreal.errors import Failed
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
 from boreal_cli.imports.source import Job
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
 
 BASELINE = "baseline"
 """A key of `Job.notes`: the servers' state at the last comparison that left all tables equal."""

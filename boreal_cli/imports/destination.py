@@ -15,11 +15,11 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.data_dir import IMPORT_SOURCE
 from boreal.loopback import Hosts
 from boreal.names import FIRST, connection_string
+from boreal.operations.pausing import can_pause
+from boreal.operations.reporter import Reporter
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec
 from boreal_cli.imports.record import ATTRIBUTE, Record, Stage, record_of
 from boreal_cli.imports.source import Job, Target
-from boreal_cli.pausing import can_pause
-from boreal_cli.reporter import Reporter
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

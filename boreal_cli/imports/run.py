@@ -14,8 +14,12 @@ from boreal.client.capacity import set_range
 from boreal.engines import majors
 from boreal.errors import BadUsage, BorealError, Failed
 from boreal.names import check_name
+from boreal.operations import clusters
+from boreal.operations.interrupt import Interrupted, interrupt_on_termination
+from boreal.operations.pausing import choose_pause_after_s
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter, Silent
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
-from boreal_cli import clusters
 from boreal_cli.backups.defaults import default_retention
 from boreal_cli.imports.destination import Destination
 from boreal_cli.imports.kinds import open_source
@@ -29,10 +33,6 @@ from boreal_cli.imports.source import (
     Source,
     Status,
 )
-from boreal_cli.interrupt import Interrupted, interrupt_on_termination
-from boreal_cli.pausing import choose_pause_after_s
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter, Silent
 
 _TOKEN_BYTES = 6
 _ATTEMPTS = 3

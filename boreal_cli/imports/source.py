@@ -13,8 +13,8 @@ from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn
 
 from boreal.errors import Failed
 from boreal.names import MASTER_USER
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
 
 DATABASE_NOTE = "database"
 """A key of `Job.notes`: the database for the connection string that the user gets."""

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 import click
 
+from boreal.operations.printable import printable
 from boreal_cli.imports.record import Record, Stage
 from boreal_cli.imports.source import Finding, Severity, Status
-from boreal_cli.printable import printable
 
 _COLORS = {Severity.REFUSED: "red", Severity.LEFT_BEHIND: "yellow", Severity.NOTE: "cyan"}
 

@@ -15,11 +15,11 @@ from boreal.errors import BadUsage
 from boreal.local import cluster, ports, regions
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
+from boreal.operations.printable import printable
+from boreal.operations.regions import links
+from boreal.operations.reporter import Reporter
 from boreal.regions import check_region
 from boreal.rpc.generated.regions_pb2 import Link
-from boreal_cli.printable import printable
-from boreal_cli.regions import links
-from boreal_cli.reporter import Reporter
 
 _LARGEST_BYTES: Final = 65_536
 _ADDRESS: Final = re.compile(r"([A-Za-z0-9_.-]{1,253}):([0-9]{1,5})")

@@ -8,23 +8,21 @@ from dataclasses import replace
 
 from boreal.client.capacity import add_instance
 from boreal.client.control import ControlClient, Place, connect, of_control_plane
-from boreal.errors import BadUsage, BorealError
-from boreal.local import cluster, regions
-from boreal.local.cluster import ClusterConfig, where_option
-from boreal.local.command_lines import control_plane_runs
+from boreal.errors import BadUsage
+from boreal.local import cluster
+from boreal.local.cluster import ClusterConfig
 from boreal.local.master_key import ensure_master_key
 from boreal.names import FIRST, check_name, connection_string
-from boreal.regions import SAME_REGION
+from boreal.operations import clusters
+from boreal.operations.interrupt import on_interrupt
+from boreal.operations.prepare import check_prerequisites
+from boreal.operations.printable import printable
+from boreal.operations.regions import following, links
+from boreal.operations.reporter import Reporter
+from boreal.regions import SAME_REGION, default_name
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, Origin
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState, Member
-from boreal_cli import clusters
-from boreal_cli.interrupt import on_interrupt
-from boreal_cli.prepare import check_prerequisites
-from boreal_cli.printable import printable
-from boreal_cli.regions import following, links
-from boreal_cli.regions.options import default_name
 from boreal_cli.remote.addresses import cluster_address
-from boreal_cli.reporter import Reporter
 
 
 async def chosen(place: Place, name: str | None) -> tuple[str, GlobalClusterState]:
@@ -162,35 +160,3 @@ async def delete(place: Place, record: GlobalCluster) -> None:
         if record.primary:
             await of_control_plane(control.regions.detach(record.name, record.primary), place)
         await of_control_plane(control.regions.delete(record.name), place)
-
-
-async def leave(config: ClusterConfig, reporter: Reporter) -> None:
-    """Before a stopped fleet is deleted: take its secondaries and its links out of the others."""
-    linked = regions.linked_fleets(config.fleet.directory)
-    for region, directory in config.fleet.links.items():
-        other = linked.get(region)
-        if directory and other is None:
-            continue  # it is gone too
-        problem = "it is down" if other else "it is on another machine"
-        if other and control_plane_runs(other):
-            try:
-                await _forget(other, config.fleet.region)
-                continue
-            except BorealError as error:
-                problem = printable(error.message)
-        where = where_option(other.fleet.directory) if other else ""
-        reporter.notice(
-            f"{region} still knows of {config.fleet.region}: {problem}. "
-            f"`boreal global status{where}` there shows what is left"
-        )
-
-
-async def _forget(other: ClusterConfig, region: str) -> None:
-    async with connect(other) as control:
-        records = [each.record for each in (await control.regions.listing(local=True)).clusters]
-        for record in records:
-            if record.primary != region and any(each.region == region for each in record.members):
-                await control.regions.detach(record.name, region)
-    if orphaned := [record.name for record in records if record.primary == region]:
-        raise BadUsage(f"it was the primary of {', '.join(orphaned)}, which now needs a failover")
-    await links.remove(other, region)

@@ -13,11 +13,6 @@ from boreal.regions import check_region
 _LONGEST_ROUND_TRIP_MS: Final = 2000
 
 
-def default_name(primary: str) -> str:
-    """The name of a global cluster that the user did not name."""
-    return f"{primary}-global"
-
-
 def region_name(_context: click.Context, _option: click.Parameter, name: str | None) -> str | None:
     """The callback of an option that names a region."""
     try:

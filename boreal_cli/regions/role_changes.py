@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.errors import BadUsage
 from boreal.local.cluster import ClusterConfig
+from boreal.operations.regions import links
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, MemberState, RoleChange
 from boreal.types import format_lsn
-from boreal_cli.regions import links
 from boreal_cli.regions.members import chosen, member_of
 
 

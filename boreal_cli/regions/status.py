@@ -12,9 +12,9 @@ from boreal.local.command_lines import control_plane_runs
 from boreal.local.data_dir import has_cluster
 from boreal.local.regions import linked_fleets
 from boreal.names import FIRST, connection_string
+from boreal.operations.regions import membership
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, LinkState, Member, MemberState
 from boreal.types import format_lsn
-from boreal_cli.regions import membership
 from boreal_cli.status import Json
 
 

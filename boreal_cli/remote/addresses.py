@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from boreal.client.control import RemoteCluster, connect, of_control_plane
 from boreal.errors import BadUsage
 from boreal.identifiers import get_instance
-from boreal.names import HOST
+from boreal.names import HOST, PUBLISHED_PORT
+from boreal.operations.current import NOT_A_MEMBER
+from boreal.operations.regions.membership import is_secondary
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
-from boreal_cli.regions.current import NOT_A_MEMBER
-from boreal_cli.regions.membership import is_secondary
-
-PUBLISHED_PORT: Final = "published-port"
-"""The key in `ClusterSpec.attributes` of a `--port` that was given without a runtime: the user
-publishes the instance there. As `ClusterSpec.port`, a later runtime would try to listen at it."""
 
 
 async def entry_of(place: RemoteCluster) -> CatalogEntry:

@@ -20,9 +20,9 @@ from boreal.client.control import RemoteCluster, connect
 from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import BadUsage, BorealError
 from boreal.names import FIRST, MASTER_USER
+from boreal.operations.aws import environment
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.rpc.identity import AUTHORITY_FILE
-from boreal_cli.aws import environment
 from boreal_cli.login import Login
 
 _FILE_VARIABLE: Final = "BOREAL_PASSWORD_FILE"

@@ -17,11 +17,11 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.fleet import StorageEntry
 from boreal.local.processes import LocalProcesses
 from boreal.names import is_storage_node
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
+from boreal.operations.starting import Start
 from boreal.rpc.generated.fleet_pb2 import ListNodesResponse, NodeSummary
 from boreal_cli.backups.progress import progress_bar
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
-from boreal_cli.starting import Start
 from boreal_cli.storage import listing
 
 _LASTING_S: Final = 10.0

@@ -12,8 +12,8 @@ from boreal.engines import POSTGRES, majors
 from boreal.engines.versions import POSTGIS, check_tested, is_version, release_of
 from boreal.local import builds
 from boreal.local.cluster import ClusterConfig
+from boreal.operations.printable import printable
 from boreal.rpc.generated.catalog_pb2 import CatalogListing
-from boreal_cli.printable import printable
 from boreal_cli.table import Column, Line, table
 
 _COLUMNS = (Column("engine"), Column("version"), Column("from"), Column("clusters", wraps=True))

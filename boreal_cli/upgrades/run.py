@@ -9,10 +9,10 @@ from boreal.client.catalog import CatalogClient
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.upgrades import BUSY, title
 from boreal.errors import Failed, UnknownOutcome
+from boreal.operations.interrupt import on_interrupt
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, Upgrade, UpgradeRequest
-from boreal_cli.interrupt import on_interrupt
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
 from boreal_cli.upgrades import builds
 
 _WAITS = 25

@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 from typing import Any
 
 from boreal.maintenance import DEFAULT_WINDOW
+from boreal.operations.printable import printable
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, Upgrade
-from boreal_cli.printable import printable
 
 Json = dict[str, Any]
 

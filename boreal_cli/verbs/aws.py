@@ -49,7 +49,7 @@ def aws_env(data_dir: Path, strict: bool | None, others: str | None) -> None:
     linked fleets on this machine: choose one with AWS's --region.
     """
     from boreal.local.command_lines import control_plane_runs
-    from boreal_cli.aws import serve
+    from boreal.operations.aws import serve
 
     others = others and aws.check_others(others)
     config = cluster.load(data_dir)

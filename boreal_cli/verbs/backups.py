@@ -92,9 +92,9 @@ def delete(data_dir: Path, name: str, url: str | None, yes: bool, force: bool) -
     import asyncio
 
     from boreal.local.cluster import ClusterConfig
+    from boreal.operations.printable import printable
     from boreal_cli.backups import archives, manage
     from boreal_cli.backups.windows import windows_text
-    from boreal_cli.printable import printable
 
     place = place_if_any(data_dir) if url else place_of(data_dir)
     if force and not url:

@@ -43,6 +43,7 @@ def capacity(
     import asyncio
     import json
 
+    from boreal.operations.capacity import set_capacity, set_instance_capacity
     from boreal_cli import capacity as run
     from boreal_cli.table import room, show
 
@@ -52,10 +53,10 @@ def capacity(
         raise BadUsage("--pause-after goes with the cluster's range, such as 0:16")
     place = place_of(data_dir)
     if instance and value is not None:
-        asyncio.run(run.set_instance_capacity(place, instance, parse_instance_capacity(value)))
+        asyncio.run(set_instance_capacity(place, instance, parse_instance_capacity(value)))
     elif value is not None:
         wanted = None if value == "none" else CapacityRange.parse(value)
-        asyncio.run(run.set_capacity(place, wanted, pause_after))
+        asyncio.run(set_capacity(place, wanted, pause_after))
     found = asyncio.run(run.report(place))
     if as_json:
         click.echo(json.dumps(found, indent=2))

@@ -133,9 +133,9 @@ def create(
     """
     from boreal.client.capacity import set_range
     from boreal.engines.versions import chosen_major
+    from boreal.operations.clusters import create as run
+    from boreal.operations.clusters import new_spec
     from boreal_cli.backups.defaults import default_retention
-    from boreal_cli.clusters import create as run
-    from boreal_cli.clusters import new_spec
     from boreal_cli.summary import Terminal
 
     spec, place = new_spec(name, "", None), place_of(data_dir)
@@ -176,8 +176,8 @@ def clone(
     every verb about a cluster takes --cluster NAME.
     """
     from boreal.client.capacity import set_range
-    from boreal_cli.clusters import create as run
-    from boreal_cli.clusters import new_spec
+    from boreal.operations.clusters import create as run
+    from boreal.operations.clusters import new_spec
     from boreal_cli.summary import Terminal
 
     spec = new_spec(name, source, moment or RecoveryTarget())
@@ -284,10 +284,11 @@ def snapshot(
     """
     import asyncio
 
+    from boreal.operations.clusters import new_spec
+    from boreal.operations.clusters import snapshot as run
+    from boreal.operations.interrupt import on_interrupt
     from boreal_cli.backups.snapshots import await_archived
-    from boreal_cli.clusters import copy_snapshot, new_spec
-    from boreal_cli.clusters import snapshot as run
-    from boreal_cli.interrupt import on_interrupt
+    from boreal_cli.clusters import copy_snapshot
     from boreal_cli.summary import Terminal
 
     place = place_of(data_dir)
@@ -341,7 +342,7 @@ def drop(data_dir: Path, name: str, yes: bool) -> None:
     import asyncio
 
     from boreal.names import FIRST
-    from boreal_cli.clusters import drop as run
+    from boreal.operations.clusters import drop as run
     from boreal_cli.imports.destination import Destination
     from boreal_cli.imports.run import release_source
     from boreal_cli.summary import Terminal

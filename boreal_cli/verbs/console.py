@@ -37,7 +37,7 @@ def console(context: click.Context, data_dir: Path, port: int, host: str, no_ope
     if find_spec("nicegui") is None:
         raise BadUsage(f"the console needs NiceGUI; install it with: {install_command('console')}")
     from boreal.local.cluster import ClusterConfig
-    from boreal_cli.aws import environment
+    from boreal.operations.aws import environment
     from boreal_console import server
     from boreal_console.fleet import Setup
 

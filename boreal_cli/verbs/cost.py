@@ -79,7 +79,7 @@ def cost(
 
     from boreal.client.aws import AwsClient
     from boreal.cost.estimate import estimate
-    from boreal_cli.aws import environment
+    from boreal.operations.aws import environment
     from boreal_cli.cost import lines
 
     with closing(AwsClient(environment(place_of(data_dir)))) as client:

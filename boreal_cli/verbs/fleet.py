@@ -243,8 +243,8 @@ def up(
 ) -> None:
     """Start the cluster, or what is missing of it; return when SQL is served."""
     from boreal.engines import lookup
-    from boreal_cli.lifecycle import bring_up
-    from boreal_cli.prepare import UpOptions, engine_of, former
+    from boreal.operations.lifecycle import bring_up
+    from boreal.operations.prepare import UpOptions, engine_of, former
     from boreal_cli.summary import Terminal, card
 
     if archive_timeout is not None and not 0 < archive_timeout <= _LONGEST_ARCHIVE_TIMEOUT_S:
@@ -312,9 +312,9 @@ def _start_other(
 ) -> None:
     import asyncio
 
-    from boreal_cli.capacity import set_capacity
-    from boreal_cli.clusters import directory, start
-    from boreal_cli.prepare import engine_of
+    from boreal.operations.capacity import set_capacity
+    from boreal.operations.clusters import directory, start
+    from boreal.operations.prepare import engine_of
     from boreal_cli.summary import Terminal
 
     config = cluster.load(directory(data_dir, name))
@@ -331,7 +331,7 @@ def _start_other(
 def down(context: click.Context, data_dir: Path) -> None:
     """Stop the cluster. Data stays; `boreal up` continues with it."""
     from boreal.local.data_dir import is_unused
-    from boreal_cli.lifecycle import take_down
+    from boreal.operations.lifecycle import take_down
     from boreal_cli.summary import Terminal
 
     terminal = Terminal()
@@ -350,8 +350,8 @@ def down(context: click.Context, data_dir: Path) -> None:
 @click.option("--yes", is_flag=True, help="Do not ask; for scripts.")
 def delete(data_dir: Path, yes: bool) -> None:
     """Stop the cluster and delete it, with all its data. Asks first."""
-    from boreal_cli.backups.fleet import backups_lost_with
-    from boreal_cli.lifecycle import delete as run
+    from boreal.operations.backups import backups_lost_with
+    from boreal.operations.lifecycle import delete as run
     from boreal_cli.summary import Terminal
 
     for warning in backups_lost_with(cluster.load(data_dir)):

@@ -150,7 +150,7 @@ def verify(
 
     from rich.console import Console
 
-    from boreal_cli.pausing import resumed
+    from boreal.operations.pausing import resumed
     from boreal_cli.verify import check_verifiable, verify_offline
     from boreal_cli.verify import verify as run
 

@@ -29,7 +29,7 @@ from boreal_cli.common import cluster_option, not_empty, place_of
 )
 def add_reader(data_dir: Path, tier: int, capacity: str | None) -> None:
     """Add an instance; return when it can be read from."""
-    from boreal_cli.instances import add_reader as run
+    from boreal.operations.instances import add_reader as run
     from boreal_cli.summary import Terminal
 
     wanted = None if capacity is None else parse_instance_capacity(capacity)
@@ -43,7 +43,7 @@ def remove_reader(data_dir: Path, name: str) -> None:
     """Stop an instance that is not the writer, for good."""
     import asyncio
 
-    from boreal_cli.instances import remove_reader as run
+    from boreal.operations.instances import remove_reader as run
     from boreal_cli.summary import Terminal
 
     asyncio.run(run(place_of(data_dir), name, Terminal()))
@@ -65,7 +65,7 @@ def failover(data_dir: Path, target: str) -> None:
     """
     import asyncio
 
-    from boreal_cli.instances import fail_over
+    from boreal.operations.instances import fail_over
 
     done = asyncio.run(fail_over(place_of(data_dir), target))
     click.echo(

@@ -19,7 +19,7 @@ def rotate_key(data_dir: Path, file: Path) -> None:
     snapshots and backups open with that key alone. The storage nodes of a running fleet restart one
     by one. If it is interrupted, run it again. For containers, see docs/durability.md.
     """
-    from boreal_cli.key_rotation import rotate
+    from boreal.operations.key_rotation import rotate
     from boreal_cli.summary import Terminal
 
     click.echo(rotate(data_dir, file, Terminal()))

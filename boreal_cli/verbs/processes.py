@@ -89,13 +89,13 @@ def kill(data_dir: Path, name: str | None, everything: bool) -> None:
     if name is None:
         if not config.is_first:
             raise BadUsage("--all kills the whole fleet; leave out --cluster")
-        from boreal_cli.lifecycle import kill_all
+        from boreal.operations.lifecycle import kill_all
 
         where = cluster.where_option(data_dir)
         click.echo(f"killed {kill_all(data_dir)} processes. `boreal up{where}` starts them again")
         return
     if name.startswith(_ZONE):
-        from boreal_cli.lifecycle import kill_zone
+        from boreal.operations.lifecycle import kill_zone
 
         killed = ", ".join(kill_zone(config, name.removeprefix(_ZONE))) or "nothing"
         where = cluster.where_option(config.fleet.directory)
@@ -165,8 +165,8 @@ def restart(data_dir: Path, name: str, cold: bool) -> None:
     took over meanwhile; clients notice less if `boreal failover` moved its role before.
     """
     from boreal.local.command_lines import is_instance
-    from boreal_cli.lifecycle import restart as run
-    from boreal_cli.pausing import resume as resume_cluster
+    from boreal.operations.lifecycle import restart as run
+    from boreal.operations.pausing import resume as resume_cluster
     from boreal_cli.summary import Terminal
 
     config = cluster.load(data_dir)

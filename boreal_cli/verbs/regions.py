@@ -58,7 +58,8 @@ def status(data_dir: Path, name: str | None, as_json: bool) -> None:
     import asyncio
     import json
 
-    from boreal_cli.regions import links, status_view
+    from boreal.operations.regions import links
+    from boreal_cli.regions import status_view
     from boreal_cli.regions.status import gather
     from boreal_cli.table import room, show
 
@@ -77,7 +78,7 @@ def switchover(data_dir: Path, name: str | None, to: str | None) -> None:
     """Make a secondary the primary, losing nothing. Both regions must answer."""
     import asyncio
 
-    from boreal_cli.interrupt import on_interrupt
+    from boreal.operations.interrupt import on_interrupt
     from boreal_cli.regions import role_changes
 
     place, state, target = asyncio.run(role_changes.plan(place_of(data_dir), name, to))
@@ -98,7 +99,7 @@ def failover(data_dir: Path, name: str | None, to: str | None, allow_data_loss: 
     """
     import asyncio
 
-    from boreal_cli.interrupt import on_interrupt
+    from boreal.operations.interrupt import on_interrupt
     from boreal_cli.regions import role_changes
 
     place, state, target = asyncio.run(role_changes.plan(place_of(data_dir), name, to, to or ""))
@@ -129,9 +130,10 @@ def link(data_dir: Path, others: tuple[Path, ...], round_trip_ms: int | None) ->
     """
     import asyncio
 
-    from boreal_cli.aws import serve_if_used
-    from boreal_cli.printable import printable
-    from boreal_cli.regions import invitations, links
+    from boreal.operations.aws import serve_if_used
+    from boreal.operations.printable import printable
+    from boreal.operations.regions import links
+    from boreal_cli.regions import invitations
     from boreal_cli.summary import Terminal
 
     place = place_of(data_dir)
@@ -189,7 +191,7 @@ def unlink(data_dir: Path, region: str) -> None:
     """Stop trusting a region that shares no global cluster with this one."""
     import asyncio
 
-    from boreal_cli.regions import links
+    from boreal.operations.regions import links
     from boreal_cli.summary import Terminal
 
     asyncio.run(links.unlink(place_of(data_dir), region, Terminal()))
@@ -267,7 +269,8 @@ def detach(data_dir: Path, name: str | None, region: str | None, yes: bool) -> N
     """
     import asyncio
 
-    from boreal_cli.regions import links, members
+    from boreal.operations.regions import links
+    from boreal_cli.regions import members
     from boreal_cli.summary import Terminal
 
     place = place_of(data_dir)
@@ -287,7 +290,8 @@ def delete(data_dir: Path, name: str | None) -> None:
     """Delete a global cluster that has no secondaries. Its primary stays, with its data."""
     import asyncio
 
-    from boreal_cli.regions import links, members
+    from boreal.operations.regions import links
+    from boreal_cli.regions import members
 
     place = place_of(data_dir)
     links.check_running(place)
@@ -305,6 +309,6 @@ def certificates(data_dir: Path) -> None:
     """
     import asyncio
 
-    from boreal_cli.regions import links
+    from boreal.operations.regions import links
 
     click.echo(asyncio.run(links.authorities(links.running(place_of(data_dir)))), nl=False)

@@ -82,9 +82,9 @@ def serve(
     Each option is also a variable: --aws-port is $BOREAL_AWS_PORT. The secrets are random, unless
     $BOREAL_MASTER_PASSWORD, or $BOREAL_ACCESS_KEY_ID and $BOREAL_SECRET_ACCESS_KEY, are set.
     """
+    from boreal.operations.given_secrets import access_key, master_password
+    from boreal.operations.prepare import UpOptions
     from boreal_cli.foreground import ServicePorts, run
-    from boreal_cli.given_secrets import access_key, master_password
-    from boreal_cli.prepare import UpOptions
 
     options = UpOptions(
         data_dir=data_dir,

@@ -25,7 +25,8 @@ def settings(
     """
     import asyncio
 
-    from boreal_cli.settings import change_typed, to_json, to_lines
+    from boreal.operations.settings import change_typed
+    from boreal_cli.settings import to_json, to_lines
 
     found = asyncio.run(change_typed(place_of(data_dir), changes, reset))
     if as_json:

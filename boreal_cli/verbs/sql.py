@@ -15,10 +15,10 @@ from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.process_record import ProcessState, look
 from boreal.names import DATABASES, ENGINE_TITLES, HOST, MASTER_USER
+from boreal.operations import current
 from boreal.syscalls import memfd_create
 from boreal_cli.common import cluster_option, remote_place
 from boreal_cli.login import Login
-from boreal_cli.regions import current
 
 if TYPE_CHECKING:
     from boreal.client.control import RemoteCluster
@@ -100,7 +100,7 @@ def _local_address(
         instance = config.instance(process_name(config, instance)).name
         # Only a connection to an endpoint resumes a paused cluster.
         if not config.is_first or look(config.data_dir, instance).state is ProcessState.STOPPED:
-            from boreal_cli.pausing import resume
+            from boreal.operations.pausing import resume
 
             resume(config)
             config = cluster.load(config.data_dir)

@@ -13,8 +13,8 @@ import click
 from boreal.client.durations import Timeout
 from boreal.errors import BadUsage
 from boreal.names import ZONE_NAMES
+from boreal.operations.interrupt import on_interrupt
 from boreal_cli.common import ListByDefault, data_dir_option, not_empty, place_of
-from boreal_cli.interrupt import on_interrupt
 
 if TYPE_CHECKING:
     from boreal.client.control import Place

@@ -15,10 +15,10 @@ from boreal.client.warehouse import DEFAULT_WORKGROUP, quoted
 from boreal.errors import BadUsage, Failed, NotNow
 from boreal.iceberg_url import FORMS, check_iceberg_url, is_iceberg_url
 from boreal.load_aware_timeout import LoadAwareTimeout
+from boreal.operations.interrupt import on_interrupt
+from boreal.operations.printable import printable
 from boreal_cli.backups.progress import progress_bar
 from boreal_cli.common import agrees
-from boreal_cli.interrupt import on_interrupt
-from boreal_cli.printable import printable
 from boreal_cli.summary import Terminal
 from boreal_cli.table import show
 from boreal_cli.zero_etl import view

@@ -11,7 +11,7 @@ from boreal.local import cluster
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.warehouse import check_control_plane
 from boreal.names import WAREHOUSE
-from boreal_cli.lifecycle import restart
+from boreal.operations.lifecycle import restart
 from boreal_cli.summary import Terminal
 from boreal_cli.table import Column, room, show, table
 from warehouse.query.limits import OPTIONS, Limits

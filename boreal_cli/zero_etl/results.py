@@ -12,7 +12,7 @@ from typing import Final
 from rich.cells import cell_len
 
 from boreal.client.warehouse import Column, Row, Value
-from boreal_cli.printable import on_one_line
+from boreal.operations.printable import on_one_line
 
 Layout = Callable[[Sequence[Column], Iterable[Row]], Iterator[str]]
 """Yields the output's lines, without their ends."""

@@ -13,8 +13,8 @@ from boreal.client.warehouse import Warehouse
 from boreal.errors import BadUsage, BorealError
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.warehouse import check_control_plane
-from boreal_cli.aws import environment
-from boreal_cli.printable import printable
+from boreal.operations.aws import environment
+from boreal.operations.printable import printable
 
 
 class Session:

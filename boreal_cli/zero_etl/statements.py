@@ -12,8 +12,8 @@ import click
 
 from boreal.client.warehouse import DEFAULT_WORKGROUP, Finished, StatementFailed, Workgroup
 from boreal.errors import BadUsage, BorealError
-from boreal_cli.interrupt import interrupt_on_termination, on_interrupt
-from boreal_cli.printable import printable
+from boreal.operations.interrupt import interrupt_on_termination, on_interrupt
+from boreal.operations.printable import printable
 from boreal_cli.zero_etl.results import Layout, as_table
 from boreal_cli.zero_etl.session import Session
 

@@ -7,7 +7,7 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from boreal.client.integrations import FAILED, SYNCED, Database, Integration, Table
-from boreal_cli.printable import on_one_line
+from boreal.operations.printable import on_one_line
 from boreal_cli.table import Cell, Column, Line, line, table
 
 _COLUMNS: Final = (

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 from boreal.errors import BorealError, Refused, UnknownOutcome, Unreachable
+from boreal.operations.reporter import Silent
 from boreal.rpc.generated.fleet_pb2 import ListNodesResponse, MembershipChange, NodeSummary
-from boreal_cli.reporter import Silent
 from boreal_cli.storage import changes
 from lab.deployments.local import LocalDeployment
 from lab.faults.schedule import ScheduledFault

@@ -19,11 +19,11 @@ from boreal.errors import BorealError, UnknownOutcome, Unreachable
 from boreal.local import cluster
 from boreal.local.command_lines import control_plane_runs
 from boreal.names import FIRST, HOST
+from boreal.operations import clusters, current
+from boreal.operations.lifecycle import kill_all
+from boreal.operations.regions import links
+from boreal.operations.reporter import Silent
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, MemberState
-from boreal_cli import clusters
-from boreal_cli.lifecycle import kill_all
-from boreal_cli.regions import current, links
-from boreal_cli.reporter import Silent
 from tests.e2e.local import LocalCluster, fleet_directory
 from tests.e2e.mysql.cluster import MysqlCluster
 from tests.support.command import run_boreal

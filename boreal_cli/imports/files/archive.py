@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import IO, cast
 
 from boreal.errors import BadUsage, CorruptData
+from boreal.operations.printable import printable
 from boreal_cli.imports.files.compression import (
     CHUNK_BYTES,
     as_file,
@@ -19,7 +20,6 @@ from boreal_cli.imports.files.compression import (
     decompressed,
 )
 from boreal_cli.imports.source import progress
-from boreal_cli.printable import printable
 
 _READERS = (((1, 15), 16), ((1, 16), 18))
 """The newest archive version that a pg_restore reads (K_VERS_MAX, pg_backup_archiver.h)."""

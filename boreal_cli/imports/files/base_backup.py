@@ -18,6 +18,7 @@ from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.installation import MAJOR_VERSION
 from boreal.errors import BadUsage, CorruptData, ProcessFailed, Unreachable
 from boreal.local.cluster import ClusterConfig
+from boreal.operations.printable import printable
 from boreal_cli.imports.files import recovery, unpack
 from boreal_cli.imports.files.scratch import Scratch
 from boreal_cli.imports.postgres.checks import relations
@@ -25,7 +26,6 @@ from boreal_cli.imports.postgres.oneshot import OLDEST_VERSION, OneShot
 from boreal_cli.imports.postgres.programs import home_of
 from boreal_cli.imports.postgres.server import Server, column, literal, run
 from boreal_cli.imports.source import Finding, Job, left_behind, note, progress
-from boreal_cli.printable import printable
 
 _MANIFEST = "backup_manifest"
 _WAL_TAR = re.compile(r"pg_wal\.(tar(\.\w+)?|tgz)")

@@ -9,6 +9,7 @@ from dataclasses import replace
 from psycopg.pq import TransactionStatus
 
 from boreal.errors import EngineError
+from boreal.operations.reporter import Reporter
 from boreal_cli.imports.files.compression import CHUNK_BYTES
 from boreal_cli.imports.files.dump_plan import Step
 from boreal_cli.imports.files.syntax import shown
@@ -16,7 +17,6 @@ from boreal_cli.imports.postgres.contents import refresh_views
 from boreal_cli.imports.postgres.schema import Restore
 from boreal_cli.imports.postgres.search_path import is_path_empty, searching
 from boreal_cli.imports.postgres.server import Session, explained, run, run_secret
-from boreal_cli.reporter import Reporter
 
 _SETTINGS = (
     "set createrole_self_grant = 'set, inherit'; set maintenance_work_mem = '256MB';"

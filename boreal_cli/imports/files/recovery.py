@@ -15,9 +15,9 @@ from pathlib import Path
 
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BadUsage, BorealError, CorruptData, ProcessFailed
+from boreal.operations.printable import printable
 from boreal_cli.imports.files.scratch import Scratch
 from boreal_cli.imports.source import progress
-from boreal_cli.printable import printable
 
 LOG = "postgres.log"
 PORT = 5432

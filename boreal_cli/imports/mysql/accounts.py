@@ -8,13 +8,13 @@ from dataclasses import dataclass, field
 
 from boreal.engines.mysql.privileges import INTERNAL_ACCOUNTS, MASTER_ROLE
 from boreal.names import MASTER_USER
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
 from boreal_cli.imports.mysql import grants
 from boreal_cli.imports.mysql.dump import identifier
 from boreal_cli.imports.mysql.inventory import databases
 from boreal_cli.imports.mysql.session import Session, SqlFailed
 from boreal_cli.imports.source import Finding, left_behind, note
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
 
 _PLUGINS = frozenset(
     {"caching_sha2_password", "mysql_native_password", "sha256_password", "AWSAuthenticationPlugin"}

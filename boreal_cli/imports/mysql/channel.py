@@ -10,13 +10,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from boreal.errors import Failed, NotNow
+from boreal.operations.printable import printable
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportChannel, ImportSource
 from boreal_cli.imports.mysql import inventory
 from boreal_cli.imports.mysql.address import Address
 from boreal_cli.imports.mysql.agent import Agent
 from boreal_cli.imports.mysql.inventory import Position
 from boreal_cli.imports.mysql.session import Session
-from boreal_cli.printable import printable
 
 _CONNECT_S = 20.0
 _POLL_S = 0.05

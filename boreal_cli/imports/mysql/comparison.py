@@ -16,6 +16,7 @@ from typing import Any
 from boreal.comparison.server import Checksums, Pair, Table
 from boreal.comparison.table import Verdict
 from boreal.engines.mysql.compared_server import MysqlServer
+from boreal.operations.printable import printable
 from boreal_cli.imports.comparison import BASELINE, compare, report_still_equal
 from boreal_cli.imports.mysql import inventory, rows
 from boreal_cli.imports.mysql.baseline import Baseline
@@ -24,7 +25,6 @@ from boreal_cli.imports.mysql.inventory import USERS_SCHEMAS, Name
 from boreal_cli.imports.mysql.schema import Schema
 from boreal_cli.imports.mysql.session import Session, target_session
 from boreal_cli.imports.source import Job, note
-from boreal_cli.printable import printable
 
 _SLOW_BYTES = 100_000_000
 """Comparing this much makes the stall longer by seconds."""

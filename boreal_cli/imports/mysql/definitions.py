@@ -11,14 +11,14 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from boreal.errors import Failed
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
 from boreal_cli.imports.mysql import full_text, inventory, literals
 from boreal_cli.imports.mysql.dump import identifier
 from boreal_cli.imports.mysql.inventory import USERS_SCHEMAS, Name
 from boreal_cli.imports.mysql.labels import read_labels
 from boreal_cli.imports.mysql.session import Row, Session
 from boreal_cli.imports.source import note
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
 
 # ruff: noqa: S608 - the queries are composed of constants, quoted names and the server's own text
 

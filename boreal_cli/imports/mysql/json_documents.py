@@ -15,8 +15,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from boreal.errors import Failed
+from boreal.operations.printable import printable
 from boreal_cli.imports.mysql.dump import identifier
-from boreal_cli.printable import printable
 
 # ruff: noqa: S608 - the queries are composed of constants, quoted names and encoded values
 

@@ -10,6 +10,7 @@ from boreal.client.control import Place
 from boreal.engines import MYSQL
 from boreal.engines.mysql.installation import obtain
 from boreal.local.cluster import ClusterConfig
+from boreal.operations.printable import printable
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportChannel
 from boreal.waiting import wait_until
 from boreal_cli.imports.mysql import address, comparison, cutover, inventory
@@ -23,7 +24,6 @@ from boreal_cli.imports.mysql.session import Session, SqlFailed, target_session
 from boreal_cli.imports.mysql.snapshot import Snapshot
 from boreal_cli.imports.mysql.time_zone import adopt_time_zones
 from boreal_cli.imports.source import CopyInterrupted, Finding, Job, Status
-from boreal_cli.printable import printable
 
 _RESTART_S = 30.0
 

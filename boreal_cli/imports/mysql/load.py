@@ -7,12 +7,12 @@ from collections.abc import Iterable
 from pymysql.constants import CLIENT, ER
 
 from boreal.errors import BadUsage
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
 from boreal_cli.imports.mysql.dump import Dump, Labels
 from boreal_cli.imports.mysql.script import Script
 from boreal_cli.imports.mysql.session import Session, SqlFailed, target_session
 from boreal_cli.imports.source import Target
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
 
 DEFAULT_DATABASE = "boreal"
 _INCORRECT_STRING = "Incorrect string value"

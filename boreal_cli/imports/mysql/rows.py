@@ -14,11 +14,11 @@ from itertools import repeat
 from boreal.engines.mysql import table_checksum
 from boreal.engines.mysql.tokens import TableName
 from boreal.errors import Failed
+from boreal.operations.printable import printable
 from boreal_cli.imports.mysql import inventory, json_documents, literals
 from boreal_cli.imports.mysql.dump import identifier
 from boreal_cli.imports.mysql.inventory import Name
 from boreal_cli.imports.mysql.session import Row, Session, SqlFailed
-from boreal_cli.printable import printable
 
 EXPRESSION_SETTINGS = (
     "div_precision_increment",

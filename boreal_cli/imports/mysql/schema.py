@@ -10,13 +10,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from boreal.errors import ProcessFailed
+from boreal.operations.printable import printable
 from boreal_cli.imports.mysql.address import Address
 from boreal_cli.imports.mysql.dump import Labels
 from boreal_cli.imports.mysql.inventory import Name
 from boreal_cli.imports.mysql.labels import read_labels
 from boreal_cli.imports.mysql.load import load_dump
 from boreal_cli.imports.source import Job
-from boreal_cli.printable import printable
 
 _CHUNK_BYTES = 2**16
 _MESSAGE_BYTES = 2000

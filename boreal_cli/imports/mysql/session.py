@@ -12,9 +12,9 @@ from pymysql.constants import SERVER_STATUS
 from pymysql.cursors import DictCursor, SSCursor
 
 from boreal.errors import Failed
+from boreal.operations.printable import printable
 from boreal_cli.imports.mysql.script import MAX_STATEMENT_BYTES
 from boreal_cli.imports.source import Target
-from boreal_cli.printable import printable
 
 Row = tuple[Any, ...]
 

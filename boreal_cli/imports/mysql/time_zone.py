@@ -16,10 +16,10 @@ from boreal.client.catalog import is_serving
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.engines.mysql import system_time_zone
 from boreal.errors import BadUsage
+from boreal.operations.printable import printable
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal_cli.imports.mysql.session import Session
 from boreal_cli.imports.source import Finding, Job, left_behind, note
-from boreal_cli.printable import printable
 
 _HOUR_S, _WEEK_S, _YEAR_S = 3600, 7 * 24 * 3600, 365 * 24 * 3600
 _OFFSETS = """SELECT s, timestampdiff(SECOND, from_unixtime(s),

@@ -9,6 +9,8 @@ from functools import partial
 
 from boreal.engines.postgres.search_path import DATABASE_SETTING
 from boreal.errors import EngineError
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
 from boreal_cli.imports.postgres import schema, tables
 from boreal_cli.imports.postgres.capabilities import Capabilities
 from boreal_cli.imports.postgres.checks import check_extension_tables, relations
@@ -17,8 +19,6 @@ from boreal_cli.imports.postgres.databases import configure_database, create_dat
 from boreal_cli.imports.postgres.search_path import DEFAULT_PATH, database_path, searching
 from boreal_cli.imports.postgres.server import Server, Session, column, explained, run, value
 from boreal_cli.imports.source import Job, progress
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
 
 LARGE_OBJECTS = "select count(*) from pg_largeobject_metadata"
 BEGIN_SNAPSHOT = "begin isolation level repeatable read read only"

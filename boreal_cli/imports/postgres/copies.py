@@ -8,11 +8,11 @@ from contextlib import contextmanager
 
 from boreal.engines.postgres.table_checksum import PLATFORM, checksum_query
 from boreal.errors import Failed
+from boreal.operations.printable import printable
 from boreal_cli.imports.postgres import tables
 from boreal_cli.imports.postgres.search_path import database_path, searching
 from boreal_cli.imports.postgres.server import Session, column, explained, literal, run
 from boreal_cli.imports.postgres.tables import Table
-from boreal_cli.printable import printable
 
 _ONE_BYTE_COLUMNS = """select quote_ident(attname) from pg_attribute
 where attrelid = {}::regclass and atttypid = '"char"'::regtype"""

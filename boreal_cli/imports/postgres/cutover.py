@@ -20,6 +20,7 @@ from psycopg import errors
 
 from boreal.engines.postgres.relations import USER_SCHEMA
 from boreal.errors import NotNow
+from boreal.operations.reporter import Reporter
 from boreal_cli.imports.comparison import report_still_equal
 from boreal_cli.imports.postgres import tables
 from boreal_cli.imports.postgres.checks import THIS_DATABASE, relations
@@ -28,7 +29,6 @@ from boreal_cli.imports.postgres.copies import Copies
 from boreal_cli.imports.postgres.replication import Replication, flushed_lsn
 from boreal_cli.imports.postgres.server import Session, column, run
 from boreal_cli.imports.postgres.verification import Verification
-from boreal_cli.reporter import Reporter
 
 # ruff: noqa: S608 - the queries are composed of constants
 

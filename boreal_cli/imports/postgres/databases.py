@@ -7,11 +7,11 @@ from dataclasses import dataclass, replace
 
 from boreal.errors import EngineError
 from boreal.names import DATABASE
+from boreal.operations.reporter import Reporter
 from boreal_cli.imports.postgres.capabilities import Capabilities
 from boreal_cli.imports.postgres.roles import ADMIN, INTEGRATION, is_built_in
 from boreal_cli.imports.postgres.server import Session, explained, identifier, literal, run
 from boreal_cli.imports.source import Finding, left_behind
-from boreal_cli.reporter import Reporter
 
 _DATABASE = """
 select datname, pg_get_userbyid(datdba), datconnlimit, shobj_description(oid, 'pg_database'),

@@ -22,13 +22,13 @@ from psycopg.pq import TransactionStatus
 from boreal.engines import majors
 from boreal.engines.postgres.relations import USER_SCHEMA
 from boreal.errors import EngineError, ProcessFailed
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
 from boreal_cli.imports.files.script import Statement, items
 from boreal_cli.imports.postgres.programs import client_for
 from boreal_cli.imports.postgres.roles import ADMIN
 from boreal_cli.imports.postgres.search_path import searching
 from boreal_cli.imports.postgres.server import Server, Session, column, explained, needs_search_path
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
 
 _OPTIONS = (
     *("--no-password", "--encoding=UTF8", "--lock-wait-timeout=30s", "--no-tablespaces"),

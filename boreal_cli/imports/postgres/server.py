@@ -17,8 +17,8 @@ from boreal.engines.postgres import table_checksum
 from boreal.engines.postgres.compared_server import UNDEFINED_NAME, PostgresServer, connector
 from boreal.errors import BadUsage, BorealError, EngineError, Unreachable
 from boreal.names import DATABASE
+from boreal.operations.printable import printable
 from boreal_cli.imports.source import Target
-from boreal_cli.printable import printable
 
 Session = psycopg.Connection[tuple[Any, ...]]
 

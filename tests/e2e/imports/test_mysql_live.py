@@ -16,13 +16,13 @@ import pymysql
 import pytest
 
 from boreal.errors import NotNow
+from boreal.operations.reporter import Silent
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest
 from boreal_cli.imports.destination import Destination
 from boreal_cli.imports.mysql.address import parse
 from boreal_cli.imports.mysql.agent import Agent
 from boreal_cli.imports.mysql.live import LiveMysql
 from boreal_cli.imports.mysql.snapshot import Snapshot
-from boreal_cli.reporter import Silent
 from tests.e2e.backups.helpers import await_restorable
 from tests.e2e.imports.json_output import checked_json
 from tests.e2e.imports.mysql_source import (

@@ -9,10 +9,10 @@ import subprocess
 
 import pytest
 
+from boreal.operations.reporter import Silent
 from boreal_cli.imports.mysql.load import load_dump
 from boreal_cli.imports.mysql.session import SqlFailed
 from boreal_cli.imports.source import Target
-from boreal_cli.reporter import Silent
 from tests.e2e.imports import mysql_source
 from tests.e2e.imports.postgres_files import client
 from tests.e2e.imports.postgres_source import contents, imported

@@ -13,7 +13,7 @@ import psycopg
 
 from boreal.client.aws import AwsClient
 from boreal.local.process_record import ended
-from boreal_cli.aws import environment
+from boreal.operations.aws import environment
 from boreal_console import proxies
 from tests.support.aws_account import Account
 from tests.support.proxies import running_proxy

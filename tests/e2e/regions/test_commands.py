@@ -11,7 +11,7 @@ import pytest
 
 from boreal.engines import MYSQL
 from boreal.local.regions import linked_fleets
-from boreal_cli import lifecycle
+from boreal.operations import lifecycle
 from tests.released.json_fields import check_fields
 from tests.support.command import BOREAL
 from tests.support.ports import free_ports

@@ -27,11 +27,11 @@ from boreal.local.command_lines import command_line, listed, ports_of
 from boreal.local.processes import LocalProcesses
 from boreal.names import HOST
 from boreal.observability import log_files
+from boreal.operations.lifecycle import bring_up, take_down
+from boreal.operations.prepare import UpOptions, prepare_config
+from boreal.operations.reporter import Silent
 from boreal.waiting import wait_until
-from boreal_cli.lifecycle import bring_up, take_down
 from boreal_cli.main import main
-from boreal_cli.prepare import UpOptions, prepare_config
-from boreal_cli.reporter import Silent
 from tests.support.cli.kit import boreal
 from tests.support.waiting import TIMEOUT_S
 

@@ -10,8 +10,8 @@ import pytest
 
 from boreal.local import allocation, cluster
 from boreal.local.processes import LocalProcesses
-from boreal_cli.prepare import UpOptions, prepare_config
-from boreal_cli.reporter import Silent
+from boreal.operations.prepare import UpOptions, prepare_config
+from boreal.operations.reporter import Silent
 from tests.support.cli.kit import boreal
 from tests.support.mysql_server import mysql_binaries
 

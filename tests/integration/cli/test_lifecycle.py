@@ -23,8 +23,8 @@ from boreal.local.data_dir import delete_files
 from boreal.local.fleet import MASTER_KEY
 from boreal.local.process_tree import exists
 from boreal.local.processes import LocalProcesses
+from boreal.operations.lifecycle import delete, take_down
 from boreal.waiting import wait_until
-from boreal_cli.lifecycle import delete, take_down
 from tests.support.cli.kit import boreal
 from tests.support.waiting import TIMEOUT_S, until
 

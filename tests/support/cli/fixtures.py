@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from boreal.local import allocation, cluster, ports
-from boreal_cli.lifecycle import take_down
+from boreal.operations.lifecycle import take_down
 
 
 @pytest.fixture

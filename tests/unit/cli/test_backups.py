@@ -12,11 +12,11 @@ import pytest
 from boreal.client.recovery_target import RecoveryTarget, parse
 from boreal.errors import BadUsage
 from boreal.local import aws, environment
+from boreal.operations.reporter import Silent
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, RestoreWindow
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
 from boreal_cli.backups import choice, restore, view
 from boreal_cli.backups.windows import covers, ends
-from boreal_cli.reporter import Silent
 
 _T0_US = 1_766_232_000_000_000
 

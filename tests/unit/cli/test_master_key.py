@@ -16,8 +16,8 @@ from boreal.encryption import Keys
 from boreal.errors import BadUsage, DamagedObject, VolumeLocked, WrongMasterKey
 from boreal.local import allocation, cluster, master_key
 from boreal.local.fleet import KEY_FINGERPRINT
-from boreal_cli.key_rotation import commit, rotate
-from boreal_cli.reporter import Silent
+from boreal.operations.key_rotation import commit, rotate
+from boreal.operations.reporter import Silent
 from storage_node import key_file
 from storage_node.rewrap import rewrap_all
 

@@ -6,8 +6,8 @@ Method: the pure choice, for each runtime. (The command on Kubernetes: tests/kub
 import pytest
 
 from boreal.errors import BadUsage
+from boreal.operations.pausing import choose_pause_after_s
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
-from boreal_cli.pausing import choose_pause_after_s
 
 
 @pytest.mark.parametrize("runtime", ["local", "docker", "kubernetes"])

@@ -11,8 +11,8 @@ from boreal.capacity import CapacityRange
 from boreal.errors import BadUsage
 from boreal.local import allocation, cluster, pending_change
 from boreal.local.pending_change import PendingChange
+from boreal.operations.prepare import UpOptions, change_asked_for
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, FleetSpec, Quotas
-from boreal_cli.prepare import UpOptions, change_asked_for
 from control_plane.catalog.fleet_spec import complete_fleet
 
 RANGE = CapacityRange.parse("0.5:4")

@@ -9,8 +9,8 @@ from boreal.errors import BadUsage
 from boreal.local import allocation
 from boreal.local.data_dir import delete_files
 from boreal.local.processes import LocalProcesses, ProcessState
-from boreal_cli.lifecycle import bring_up
-from boreal_cli.prepare import UpOptions
+from boreal.operations.lifecycle import bring_up
+from boreal.operations.prepare import UpOptions
 from tests.support.cli.fixtures import directory
 
 __all__ = ["directory"]

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from boreal.errors import NotNow
+from boreal.operations.reporter import Reporter
 from boreal.types import Lsn, parse_lsn, record_end_before
 from boreal_cli.imports.postgres.server import Session, column, run, value
-from boreal_cli.reporter import Reporter
 
 _T = TypeVar("_T")
 

@@ -20,6 +20,7 @@ from boreal.engines.majors import Major
 from boreal.errors import BadUsage, BorealError, Failed, NotNow, Unreachable
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.names import DATABASE, IMPORT_INTERRUPTED, MASTER_USER
+from boreal.operations.printable import printable
 from boreal.rpc.generated.replicator_pb2 import SourceAccess
 from boreal.types import parse_lsn
 from boreal.waiting import wait_until
@@ -49,7 +50,6 @@ from boreal_cli.imports.source import (
     progress,
     refused,
 )
-from boreal_cli.printable import printable
 
 _POLL_S = 0.1
 _STALLED_S = 600.0

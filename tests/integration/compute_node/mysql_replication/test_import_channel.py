@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from boreal.errors import Failed
+from boreal.operations.reporter import Silent
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportSource
 from boreal_cli.imports.mysql import cutover, inventory
@@ -21,7 +22,6 @@ from boreal_cli.imports.mysql.baseline import Baseline
 from boreal_cli.imports.mysql.channel import Channel
 from boreal_cli.imports.mysql.session import target_session
 from boreal_cli.imports.source import Target
-from boreal_cli.reporter import Silent
 from tests.integration.compute_node.mysql_replication.servers import (
     as_admin,
     new_channel,

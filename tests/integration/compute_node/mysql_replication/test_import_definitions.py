@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from boreal.errors import BadUsage, Failed
+from boreal.operations.reporter import Silent
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest
 from boreal_cli.imports.mysql import cutover, inventory, labels, rows
 from boreal_cli.imports.mysql.address import parse
@@ -17,7 +18,6 @@ from boreal_cli.imports.mysql.load import load_dump
 from boreal_cli.imports.mysql.schema import Schema
 from boreal_cli.imports.mysql.session import target_session
 from boreal_cli.imports.source import Target
-from boreal_cli.reporter import Silent
 from tests.integration.compute_node.mysql_replication.servers import as_admin
 from tests.integration.compute_node.mysql_replication.test_import_channel import following
 from tests.support.prepared_mysql import PASSWORD

@@ -5,9 +5,16 @@ from __future__ import annotations
 import asyncio
 import time
 
+from boreal.capacity import InstanceCapacity
 from boreal.client.capacity import add_instance
 from boreal.client.catalog import is_serving
-from boreal.client.control import Place, connect, of_control_plane
+from boreal.client.control import (
+    Place,
+    connect,
+    entry_if_known,
+    missing_extensions,
+    of_control_plane,
+)
 from boreal.errors import BadUsage
 from boreal.identifiers import find_instance, get_instance, identifier_of
 from boreal.local import allocation, cluster
@@ -15,16 +22,14 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs, lacking
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
+from boreal.operations.capacity import apply_to_instance
+from boreal.operations.interrupt import on_interrupt
+from boreal.operations.pausing import resumed
+from boreal.operations.regions.membership import is_secondary, refresh
+from boreal.operations.reporter import Reporter, Silent
+from boreal.operations.starting import Start
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
-from boreal_cli.capacity import apply_to_instance
-from boreal_cli.capacity_options import InstanceCapacity
-from boreal_cli.interrupt import on_interrupt
-from boreal_cli.pausing import resumed
-from boreal_cli.regions.membership import is_secondary, refresh
-from boreal_cli.reporter import Reporter, Silent
-from boreal_cli.starting import Start
-from boreal_cli.status import entry_if_known, missing_extensions
 
 
 def add_reader(

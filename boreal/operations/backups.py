@@ -17,10 +17,10 @@ from boreal.local.fleet import MASTER_KEY
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.local.replicator import has_local_archive
 from boreal.names import CONTROL, HOST, REPLICATOR
+from boreal.operations.prepare import UpOptions
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
 from boreal.rpc import health
-from boreal_cli.prepare import UpOptions
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
 
 _CHECK_S: Final = 8.0
 _READY_S: Final = 5.0

@@ -12,12 +12,11 @@ from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.regions import linked_fleets, recorded_fleet
 from boreal.names import ENGINE_TITLES, FIRST
-from boreal.regions import DEFAULT_REGION, MAX_SECONDARIES, region_number
+from boreal.operations.prepare import UpOptions, former
+from boreal.operations.regions import links
+from boreal.operations.reporter import Reporter
+from boreal.regions import DEFAULT_REGION, MAX_SECONDARIES, default_name, region_number
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
-from boreal_cli.prepare import UpOptions, former
-from boreal_cli.regions import links
-from boreal_cli.regions.options import default_name
-from boreal_cli.reporter import Reporter
 
 
 def prepare(options: UpOptions, reporter: Reporter) -> UpOptions:

@@ -38,18 +38,19 @@ from boreal.names import (
     is_proxy,
     is_storage_node,
 )
+from boreal.operations import current
+from boreal.operations.aws import serve, serve_if_used
+from boreal.operations.backups import await_replicator_tasks, check_archive, renew_replicator
+from boreal.operations.capacity import set_capacity
+from boreal.operations.interrupt import on_interrupt
+from boreal.operations.key_rotation import restart_with_key
+from boreal.operations.prepare import UpOptions, prepare_config
+from boreal.operations.regions import joining, leaving
+from boreal.operations.regions.membership import is_secondary
+from boreal.operations.reporter import Reporter, Silent
+from boreal.operations.settings import change, validate_settings
+from boreal.operations.starting import Start
 from boreal.rpc.generated.catalog_pb2 import InstanceSpec
-from boreal_cli.aws import serve, serve_if_used
-from boreal_cli.backups.fleet import await_replicator_tasks, check_archive, renew_replicator
-from boreal_cli.capacity import set_capacity
-from boreal_cli.interrupt import on_interrupt
-from boreal_cli.key_rotation import restart_with_key
-from boreal_cli.prepare import UpOptions, prepare_config
-from boreal_cli.regions import current, joining, members
-from boreal_cli.regions.membership import is_secondary
-from boreal_cli.reporter import Reporter, Silent
-from boreal_cli.settings import change, validate_settings
-from boreal_cli.starting import Start
 
 _FIRST_TO_STOP = (CONTROL, ENDPOINTS, AWS)
 """They start other processes, or cause them to be started."""
@@ -138,7 +139,7 @@ def delete(data_dir: Path, reporter: Reporter | None = None) -> list[str]:
     with processes.one_command_at_a_time():
         _stop_all(data_dir, processes, reporter)
         if config.fleet.links and config.is_first:
-            asyncio.run(members.leave(config, reporter))
+            asyncio.run(leaving.leave(config, reporter))
         return delete_files(data_dir)
 
 

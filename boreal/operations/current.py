@@ -26,7 +26,7 @@ def load(data_dir: Path) -> ClusterConfig:
 
     from boreal.client.control import connect
     from boreal.local.command_lines import control_plane_runs
-    from boreal_cli.regions.membership import refresh
+    from boreal.operations.regions.membership import refresh
 
     async def ask() -> ClusterConfig:
         async with connect(config) as control:

@@ -41,11 +41,11 @@ from boreal.names import (
     ZONES,
     check_engine,
 )
+from boreal.operations.given_secrets import PASSWORD_VARIABLE
+from boreal.operations.reporter import Reporter
+from boreal.operations.tested_versions import check_installation, default_postgres
 from boreal.regions import DEFAULT_REGION
 from boreal.waiting import wait_until
-from boreal_cli.given_secrets import PASSWORD_VARIABLE
-from boreal_cli.reporter import Reporter
-from boreal_cli.upgrades.tested_versions import check_installation, default_postgres
 
 _PORT_FREE_BOUND_S = 3.0
 _LIBRARIES = (
@@ -134,7 +134,7 @@ class UpOptions:
     secondary_of: Path | None = None
     """The fleet whose first cluster a new fleet's first cluster is to be a secondary of."""
     global_cluster: str = ""
-    """The global cluster of that one; boreal_cli/regions/joining.py fills it in."""
+    """The global cluster of that one; regions/joining.py fills it in."""
     round_trip_ms: int | None = None
     """The simulated distance to that fleet, and to the other members."""
     exposure: Exposure | None = None

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
+
+ShowProgress = Callable[[str, int, int], None]
+"""Takes the name of a step, the bytes done and the total."""
 
 
 class Reporter(Protocol):
@@ -14,6 +19,9 @@ class Reporter(Protocol):
     def notice(self, text: str) -> None:
         """Something the user should know."""
 
+    def progress(self) -> AbstractContextManager[ShowProgress]:
+        """Show the progress of a copy while the context lasts."""
+
 
 class Silent:
     """A reporter for programs."""
@@ -23,3 +31,7 @@ class Silent:
 
     def notice(self, text: str) -> None:
         """Say nothing."""
+
+    def progress(self) -> AbstractContextManager[ShowProgress]:
+        """Show nothing."""
+        return nullcontext(lambda _step, _done, _total: None)

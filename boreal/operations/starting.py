@@ -27,13 +27,13 @@ from boreal.names import (
     WAREHOUSE,
     is_storage_node,
 )
+from boreal.operations.printable import printable
+from boreal.operations.probes import serves
+from boreal.operations.regions import following, joining, membership
+from boreal.operations.reporter import Reporter
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
-from boreal_cli.printable import printable
-from boreal_cli.probes import serves
-from boreal_cli.regions import following, joining, membership
-from boreal_cli.reporter import Reporter
 
 _T = TypeVar("_T")
 

@@ -16,9 +16,9 @@ from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import command_line, control_plane_runs
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.names import REPLICATOR
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
 from boreal.rpc.generated.regions_pb2 import Link
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
 
 NEW_LINK_S: Final = 3.0
 """How long after both regions have added a link it usually works."""

@@ -10,10 +10,10 @@ from typing import Final
 from boreal.client.control import ControlClient, if_reachable
 from boreal.errors import ProcessFailed
 from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
 from boreal.rpc.generated.catalog_pb2 import ClusterState
 from boreal.rpc.generated.regions_pb2 import MemberState
-from boreal_cli.printable import printable
-from boreal_cli.reporter import Reporter
 
 _POLL_S: Final = 0.1
 _STALLED_S: Final = 90.0
@@ -46,11 +46,9 @@ async def await_following(control: ControlClient, reporter: Reporter) -> bool:
 
     False: it has to be compared with a primary region that does not answer.
     """
-    from boreal_cli.backups.progress import progress_bar  # loads rich
-
     began = changed = time.monotonic()
     timeout, progress, told = LoadAwareTimeout(_STALLED_S), None, ""
-    with progress_bar(in_bytes=True) as show:
+    with reporter.progress() as show:
         while not _follows(seen := await _look(control)):
             restore = seen.state.restore
             if restore.step:

@@ -9,7 +9,7 @@ from boreal.engines.mysql import installation as mysql
 from boreal.engines.postgres import installation as postgres
 from boreal.engines.versions import check_major, check_tested, is_version, untested
 from boreal.errors import BadUsage
-from boreal_cli.reporter import Reporter
+from boreal.operations.reporter import Reporter
 
 
 def default_postgres() -> str:

@@ -22,11 +22,11 @@ from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import command_line, control_plane_runs, key_option, listed
 from boreal.local.fleet import FleetConfig
 from boreal.local.processes import LocalProcesses
-from boreal.local.replicator import has_local_archive
+from boreal.local.replicator import has_local_archive, url_of
 from boreal.names import CONTROL, REPLICATOR
-from boreal_cli.interrupt import on_interrupt
-from boreal_cli.reporter import Reporter
-from boreal_cli.starting import Start
+from boreal.operations.interrupt import on_interrupt
+from boreal.operations.reporter import Reporter
+from boreal.operations.starting import Start
 
 
 def rotate(data_dir: Path, new_file: Path, reporter: Reporter) -> str:
@@ -86,7 +86,6 @@ async def _store_in_archive(config: ClusterConfig, history: dict[str, bytes]) ->
     # `boreal up` needs this module, and not these.
     from boreal.archive.objects import Archive
     from boreal.archive.store import Store
-    from boreal_cli.backups.archives import url_of
 
     # As the replicator does, refuse a directory whose disk is not mounted.
     state_dir = config.fleet.local_archive.parent if config.fleet.archive_url else None

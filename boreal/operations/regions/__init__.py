@@ -1,0 +1,1 @@
+"""Links between regions, and the start of a secondary."""
