@@ -92,6 +92,7 @@ def delete(data_dir: Path, name: str, url: str | None, yes: bool, force: bool) -
     import asyncio
 
     from boreal.local.cluster import ClusterConfig
+    from boreal.local.replicator import url_of
     from boreal.operations.printable import printable
     from boreal_cli.backups import archives, manage
     from boreal_cli.backups.windows import windows_text
@@ -99,7 +100,7 @@ def delete(data_dir: Path, name: str, url: str | None, yes: bool, force: bool) -
     place = place_if_any(data_dir) if url else place_of(data_dir)
     if force and not url:
         raise BadUsage("--force needs --archive URL")
-    if not force and isinstance(place, ClusterConfig) and url == archives.url_of(place):
+    if not force and isinstance(place, ClusterConfig) and url == url_of(place):
         url = None  # the fleet knows which backups it still writes
     backup = asyncio.run(manage.find(place, url or "", name))
     what = printable(f"the backup of {backup.spec.name} (id {backup.spec.uid})")
