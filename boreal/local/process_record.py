@@ -135,6 +135,15 @@ def kernel_state(pid: int) -> str:
     return (_stat(pid) or ["X"])[0]
 
 
+def parent_of(pid: int) -> int | None:
+    """The pid of its parent; None if there is no such process, or it is hidden from this user."""
+    try:
+        fields = _stat(pid)
+    except PermissionError:
+        return None
+    return int(fields[1]) if fields else None
+
+
 def ended(pid: int) -> bool:
     """Whether there is no such process, or only a zombie."""
     return kernel_state(pid) in _ENDED

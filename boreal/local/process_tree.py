@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import signal
+from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -11,10 +13,12 @@ from pathlib import Path
 import psutil
 
 from boreal.errors import ProcessFailed
-from boreal.local.process_record import ended, kernel_state
+from boreal.local.process_record import ended, kernel_state, parent_of
 from boreal.waiting import wait_until
 
 _SIGNAL_TIMEOUT_S = 5.0
+_SEGMENTS = Path("/proc/sysvipc/shm")
+_IPC_RMID = 0
 _MAX_FREEZE_ROUNDS = 50
 _CANNOT_FORK = frozenset("ZXTtD")
 
@@ -24,12 +28,17 @@ def exists(process: psutil.Process) -> bool:
     return process.is_running() and not ended(process.pid)
 
 
-def tree(root: psutil.Process) -> list[psutil.Process]:
-    """The process and its descendants, parents first."""
-    try:
-        return [root, *root.children(recursive=True)]
-    except psutil.NoSuchProcess:
-        return [root]
+def tree(*roots: psutil.Process) -> list[psutil.Process]:
+    """The processes and their descendants, parents first."""
+    children = defaultdict(list)
+    for pid in psutil.pids() if roots else ():
+        children[parent_of(pid)].append(pid)
+    found = list(roots)
+    for process in found:  # it grows meanwhile
+        for pid in children.pop(process.pid, ()) if process.is_running() else ():
+            with suppress(psutil.NoSuchProcess):
+                found.append(psutil.Process(pid))
+    return found
 
 
 def worked_s(root: psutil.Process) -> float:
@@ -49,22 +58,22 @@ def send(process: psutil.Process, number: signal.Signals) -> None:
         return
 
 
-def freeze(root: psutil.Process) -> list[psutil.Process]:
-    """Stop a whole tree and return it, parents first.
+def freeze(*roots: psutil.Process) -> list[psutil.Process]:
+    """Stop whole trees and return their processes, parents first.
 
     A tree that runs can grow between looking and signalling; one in which every process is stopped
     cannot. So: stop what is there, look again, until nothing new is found.
     """
     frozen: list[psutil.Process] = []
     for _ in range(_MAX_FREEZE_ROUNDS):
-        fresh = [process for process in tree(root) if process not in frozen]
+        fresh = [process for process in tree(*roots) if process not in frozen]
         if not fresh:
             return frozen
         for process in fresh:
             send(process, signal.SIGSTOP)
         frozen += fresh
         _await_stop(fresh)
-    raise ProcessFailed(f"process {root.pid} starts children faster than they can be stopped")
+    raise ProcessFailed(f"process {roots[0].pid} starts children faster than they can be stopped")
 
 
 def _await_stop(processes: Sequence[psutil.Process]) -> None:
@@ -86,6 +95,21 @@ def kill_all(processes: Sequence[psutil.Process]) -> None:
         otherwise=lambda: ProcessFailed("a killed process does not go away; is its disk hanging?"),
         poll_s=0.005,
     )
+
+
+def remove_shared_memory(killed: Sequence[psutil.Process]) -> None:
+    """Remove the System V segments that these processes made and nobody uses.
+
+    A killed PostgreSQL leaves one, and a machine has only 4,096.
+    """
+    if not _SEGMENTS.exists():
+        return
+    pids = {process.pid for process in killed}
+    heading, *rows = map(str.split, _SEGMENTS.read_text().splitlines())
+    for row in rows:
+        segment = dict(zip(heading, row, strict=True))
+        if int(segment["cpid"]) in pids and segment["nattch"] == "0":
+            ctypes.CDLL(None).shmctl(int(segment["shmid"]), _IPC_RMID, None)
 
 
 def was_detached_in(process: psutil.Process, directory: Path) -> bool:

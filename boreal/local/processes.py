@@ -49,6 +49,9 @@ _LOCK_TIMEOUT_S = STOP_TIMEOUT_S + 5.0
 _START_TIMEOUT_S = 30.0
 _DETACH = Path(__file__).with_name("detach.py")
 
+_Trees = dict[str, list[psutil.Process]]
+"""Each process with its descendants, by name; empty for one that does not run."""
+
 
 class LocalProcesses:
     """The processes of the cluster in `directory`.
@@ -123,7 +126,8 @@ class LocalProcesses:
         """
         with self._changing(name) as lock:
             store = self.next_store(name)
-            self._terminate([name], STOP_TIMEOUT_S)
+            with self._unwanted([name]) as trees:
+                _end([trees[name]], STOP_TIMEOUT_S)
             return self._launch(name, command, lock, store)
 
     def stop(
@@ -135,14 +139,33 @@ class LocalProcesses:
         Stopping what does not run is no error. With `suspend` an instance stays stopped whatever
         the catalog says, until it is started or released.
         """
-        with ExitStack() as locks:
-            for name in sorted(names):
-                locks.enter_context(self._changing(name))
-            for name in names:
-                if suspend and name in INSTANCE_NAMES and self._record(name):
-                    with suppress(OSError):  # a full disk must not keep anything running
-                        self._marker(name).touch()
-            return self._terminate(names, timeout_s)
+        return self.stop_together({self: names}, timeout_s=timeout_s, suspend=suspend)[self]
+
+    @staticmethod
+    def stop_together(
+        chosen: Mapping[LocalProcesses, Sequence[str]],
+        *,
+        timeout_s: float = STOP_TIMEOUT_S,
+        suspend: bool = True,
+    ) -> dict[LocalProcesses, list[str]]:
+        """`stop` for the processes of several clusters at once."""
+        with ExitStack() as stack:
+            trees = {
+                cluster: stack.enter_context(cluster._stopping(names, suspend=suspend))  # noqa: SLF001
+                for cluster, names in chosen.items()
+            }
+            killed = _end([tree for each in trees.values() for tree in each.values()], timeout_s)
+        return {
+            cluster: [name for name, tree in each.items() if tree in killed]
+            for cluster, each in trees.items()
+        }
+
+    def discard(self, *names: str) -> None:
+        """Stop processes whose data is about to be deleted: with SIGKILL, and for good."""
+        with self._stopping(names, suspend=False) as trees:
+            living = process_tree.freeze(*(tree[0] for tree in trees.values() if tree))
+            process_tree.kill_all(living)
+            process_tree.remove_shared_memory(living)
 
     def kill(self, name: str) -> int:
         """Kill -9 the process, then its children: nothing of it survives. Returns its pid."""
@@ -310,8 +333,22 @@ class LocalProcesses:
     def _save(self, name: str, record: Record) -> None:
         write_atomic(process_record.record_path(self._directory, name), record.to_json())
 
-    def _terminate(self, names: Iterable[str], timeout_s: float) -> list[str]:
-        trees: dict[str, list[psutil.Process]] = {}
+    @contextmanager
+    def _stopping(self, names: Sequence[str], *, suspend: bool) -> Iterator[_Trees]:
+        """`_unwanted`, under the locks of these processes."""
+        with ExitStack() as stack:
+            for name in sorted(names):
+                stack.enter_context(self._changing(name))
+            for name in names:
+                if suspend and name in INSTANCE_NAMES and self._record(name):
+                    with suppress(OSError):  # a full disk must not keep anything running
+                        self._marker(name).touch()
+            yield stack.enter_context(self._unwanted(names))
+
+    @contextmanager
+    def _unwanted(self, names: Iterable[str]) -> Iterator[_Trees]:
+        """Record that these processes stop. The caller ends them, and then their records go."""
+        trees: _Trees = {}
         for name in names:
             record = self._record(name)
             if record is None:
@@ -322,10 +359,9 @@ class LocalProcesses:
             process = _find(record)
             # List the children first: they cannot be found once their parent is gone.
             trees[name] = process_tree.tree(process) if process else []
-        killed = _end(list(trees.values()), timeout_s)
+        yield trees
         for name in trees:
             (self._run / f"{name}.json").unlink(missing_ok=True)
-        return [name for name, tree in trees.items() if tree and tree in killed]
 
 
 def _end(trees: Sequence[list[psutil.Process]], timeout_s: float) -> list[list[psutil.Process]]:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from boreal.client.control import connect, if_reachable, of_control_plane
@@ -143,6 +143,14 @@ def delete(data_dir: Path, reporter: Reporter | None = None) -> list[str]:
         return delete_files(data_dir)
 
 
+def discard(fleet: Path) -> None:
+    """Kill every process of a fleet whose directory is about to be deleted."""
+    processes = LocalProcesses(fleet)
+    processes.discard(*_FIRST_TO_STOP)
+    for its in (*map(LocalProcesses, cluster.others(fleet)), processes):
+        its.discard(*its.names())
+
+
 def kill_all(fleet: Path) -> int:
     """Kill -9 every process of a fleet, as the loss of its region would; return how many."""
     killed = 0
@@ -186,35 +194,44 @@ def _stop_all(data_dir: Path, processes: LocalProcesses, reporter: Reporter) -> 
         # The control plane first, or its reconciler could start an instance that is not listed.
         leading = [name for name in _FIRST_TO_STOP if name in processes.names()]
         _stop_in_order(processes, leading, reporter)
-        for clone in cluster.others(data_dir):
-            its = LocalProcesses(clone, reporter.notice)
-            with its.one_command_at_a_time(patient=True):
-                _stop_in_order(its, its.names(), reporter, of=f" of {clone.name}")
-        _stop_in_order(processes, processes.names(), reporter)
+        clones = {
+            LocalProcesses(clone, reporter.notice): f" of {clone.name}"
+            for clone in cluster.others(data_dir)
+        }
+        with ExitStack() as locks:
+            for its in clones:
+                locks.enter_context(its.one_command_at_a_time(patient=True))
+            _stop_in_order(processes, processes.names(), reporter, clones)
         _end_strays(processes, reporter)
 
 
 def _stop_in_order(
-    processes: LocalProcesses, present: Sequence[str], reporter: Reporter, of: str = ""
+    processes: LocalProcesses,
+    present: Sequence[str],
+    reporter: Reporter,
+    clones: Mapping[LocalProcesses, str] | None = None,
 ) -> None:
     """Stop the control plane first, or it would fail over when the writer stops.
 
     The warehouse stops before its sources, whose shutdown would wait for its replication sessions.
     The storage nodes stop last, because the writer stores a last bundle and the replicator
-    uploads the last WAL.
+    uploads the last WAL. The processes of `clones` stop together with the instances; each clone
+    has the words that name it in a message.
     """
+    clones = clones or {}
     instances = sorted(filter(is_instance, present), key=by_number)
     nodes = sorted(filter(is_storage_node, present), key=by_number)
     clients = (*filter(is_proxy, present), WAREHOUSE)
     for group in (_FIRST_TO_STOP, clients, instances, (REPLICATOR,), nodes):
-        names = [name for name in group if name in present]
-        if not names:
-            continue
+        chosen = {its: sorted(its.names(), key=by_number) for its in clones if group is instances}
+        chosen[processes] = [name for name in group if name in present]
         began = time.monotonic()
-        killed = processes.stop(*names)
-        reporter.phase(f"stopped {listed(names)}{of}", time.monotonic() - began)
-        if killed:
-            reporter.notice(f"{listed(killed)} did not stop in time and had to be killed")
+        for its, killed in LocalProcesses.stop_together(chosen).items():
+            if chosen[its]:
+                text = f"stopped {listed(chosen[its])}{clones.get(its, '')}"
+                reporter.phase(text, time.monotonic() - began)
+            if killed:
+                reporter.notice(f"{listed(killed)} did not stop in time and had to be killed")
 
 
 def _end_strays(processes: LocalProcesses, reporter: Reporter) -> bool:

@@ -232,7 +232,10 @@ class Reconciler:
 
     async def _delete(self, spec: ClusterSpec) -> None:
         """Drop the entry, unless an instance may still commit or a branch of it is being made."""
-        if observed(self._entry).started or self._service.maybe_alive():
+        # The heartbeats of instances that the runtime has seen end need not time out.
+        discards = self._runtime.discards(spec)
+        ended = {each.name for each in spec.instances if discards and not each.external}
+        if observed(self._entry).started or set(self._service.maybe_alive()) - ended:
             return
         if spec.HasField("final_snapshot") and self._service.state.current.volume:
             self._take_final_snapshot(spec.final_snapshot)

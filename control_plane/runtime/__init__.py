@@ -72,14 +72,18 @@ class Runtime:
     async def apply(self, spec: ClusterSpec, run: Collection[str] | None) -> Placement:  # noqa: ARG002
         """Provide the cluster's endpoints, and have exactly the instances in `run` started.
 
-        The writer comes first in `run`. An instance that is not in `run` is stopped cleanly, and
-        removed with all its files if it is `deleting`.
+        The writer comes first in `run`. An instance that is not in `run` is stopped, cleanly
+        unless `discards`, and removed with all its files if it is `deleting`.
         One whose `restarts` has changed is restarted. With `run` None nothing is
         started or stopped. The call may return before a start or a stop is complete: the result
         tells what exists now. It is repeated every few seconds, so it must be cheap when there is
         nothing to do.
         """
         return Placement()
+
+    def discards(self, spec: ClusterSpec) -> bool:  # noqa: ARG002
+        """Whether `apply` kills the instances of this cluster, and returns once they have ended."""
+        return False
 
     async def follow_capacity(self, spec: ClusterSpec, acus: Mapping[str, float]) -> None:
         """Reserve what serverless instances use now, if this runtime reserves anything.

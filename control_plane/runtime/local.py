@@ -145,6 +145,11 @@ class LocalRuntime(Runtime):
             prometheus.write_targets(config, started)
         return placement
 
+    def discards(self, spec: ClusterSpec) -> bool:
+        """For a cluster that is being deleted, unless a snapshot or a backup outlives it."""
+        is_kept = spec.HasField("final_snapshot") or spec.backup_retention_days > 0
+        return spec.deleting and not is_kept
+
     async def remove(self, spec: ClusterSpec) -> None:
         """Delete its directory; return once another cluster can have its port."""
         await self._in_thread(lambda: self._remove(spec))
@@ -198,7 +203,7 @@ class LocalRuntime(Runtime):
             return None, ""
         config = _with_major(config or self._create(spec), spec.major)
         if run is not None:
-            config = _stop(spec, config, run)
+            config = _stop(spec, config, run, discard=self.discards(spec))
         for instance in () if spec.deleting else spec.instances:
             if instance.external or instance.deleting:
                 continue
@@ -304,7 +309,9 @@ def _with_build(config: ClusterConfig, name: str, build: str) -> ClusterConfig:
     return config
 
 
-def _stop(spec: ClusterSpec, config: ClusterConfig, run: Collection[str]) -> ClusterConfig:
+def _stop(
+    spec: ClusterSpec, config: ClusterConfig, run: Collection[str], *, discard: bool
+) -> ClusterConfig:
     """Stop the instances that must not run, and delete the files of removed ones.
 
     A wanted instance that is not in `run` is left alone: `boreal restart` may just have started it.
@@ -318,7 +325,10 @@ def _stop(spec: ClusterSpec, config: ClusterConfig, run: Collection[str]) -> Clu
         and each.name not in run
         and (all_stop or each.deleting)
     ]
-    if recorded := set(processes.names()) & {each.name for each in leaving}:
+    recorded = set(processes.names()) & {each.name for each in leaving}
+    if discard:
+        processes.discard(*recorded)
+    else:
         processes.stop(*recorded, suspend=False)
     processes.release(*(each.name for each in leaving))
     for each in leaving:

@@ -115,6 +115,33 @@ def test_stop_kills_what_does_not_listen(processes: LocalProcesses) -> None:
     assert processes.status("a").state is ProcessState.STOPPED
 
 
+def test_several_clusters_stop_together(processes: LocalProcesses, tmp_path: Path) -> None:
+    (tmp_path / "clone").mkdir()
+    clone = LocalProcesses(tmp_path / "clone")
+    for cluster, command in ((processes, SLEEPER), (clone, STUBBORN)):
+        cluster.start("a", command)
+        await_ready(cluster, "a")
+    killed = LocalProcesses.stop_together({processes: ["a"], clone: ["a"]}, timeout_s=1)
+    assert killed == {processes: [], clone: ["a"]}
+    assert processes.names() == clone.names() == []
+
+
+def test_discard_leaves_no_process_record_or_shared_memory(processes: LocalProcesses) -> None:
+    def segments() -> set[int]:
+        rows = Path("/proc/sysvipc/shm").read_text().splitlines()[1:]
+        return {int(row.split()[4]) for row in rows}
+
+    with_segment = f"import ctypes; ctypes.CDLL(None).shmget(0, 56, 0o600)\n{STUBBORN[-1]}"
+    creator = processes.start("a", (*PYTHON, with_segment))
+    family = await_family(processes.start("b", FAMILY))
+    await_ready(processes, "a")
+    assert creator in segments()
+    processes.discard("a", "b", "never-started")
+    assert not any(map(exists, family))
+    assert creator not in segments()
+    assert processes.names() == []
+
+
 def test_kill_leaves_nothing_of_the_tree(processes: LocalProcesses) -> None:
     family = await_family(processes.start("a", FAMILY))
     processes.kill("a")
