@@ -6,10 +6,14 @@ import asyncio
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import aclosing, suppress
 from typing import TypeVar
 
 from boreal.client.control import ControlClient, connect, if_reachable
 from boreal.client.upgrades import UNDER_WAY
+from boreal.engines import POSTGRES
+from boreal.engines.postgres.binaries import find_binaries
 from boreal.errors import BadUsage, ProcessFailed, UnknownCall, UnknownOutcome, Unreachable
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local import fork_server, storage, warehouse
@@ -28,7 +32,7 @@ from boreal.names import (
     is_storage_node,
 )
 from boreal.operations.printable import printable
-from boreal.operations.probes import serves
+from boreal.operations.probes import load_driver, serves
 from boreal.operations.regions import following, joining, membership
 from boreal.operations.reporter import Reporter
 from boreal.quorum import SIX_WAY
@@ -80,6 +84,7 @@ class Start:
         """What did not run before. A name is here before its process is there."""
         self._processes = processes
         self._reporter = reporter
+        self._changed = asyncio.Event()
         self._pids: defaultdict[str, set[int]] = defaultdict(set)
         self._incarnations: defaultdict[str, set[str]] = defaultdict(set)
 
@@ -97,28 +102,52 @@ class Start:
         if self._config.fleet.links:
             # Through it, the control plane asks whether it is still the primary.
             own.sort(key=lambda name: name != REPLICATOR)
-        for name in own:
-            if is_storage_node(name):  # the control plane may have removed it meanwhile
-                storage.start(self._config.fleet.directory, name)
-            else:
-                self._processes.start(name, command_line(self._config, name))
-            if name == CONTROL and len(own) > 1:
-                fork_server.await_ready(self._config.fleet.directory)
+        with ThreadPoolExecutor(1) as background:
+            if self._is_new_postgres_fleet():
+                # The first instance would do this, after the control plane's imports. It does it
+                # again after a failure, and reports that.
+                engine_dir, installation = self._config.fleet.engine_dir, self._config.installation
+                background.submit(find_binaries, engine_dir, installation)
+            self._launch(own)
         if own or not missing:
             text = f"started {listed(own)}" if own else "everything runs already"
             self._reporter.phase(text, time.monotonic() - began)
         asyncio.run(self._await_all())
         return self._config
 
+    def _is_new_postgres_fleet(self) -> bool:
+        has_run = (self._config.fleet.directory / CONTROL).exists()
+        return self._config.engine == POSTGRES and not has_run
+
+    def _launch(self, names: Sequence[str]) -> None:
+        for name in names:
+            if is_storage_node(name):  # the control plane may have removed it meanwhile
+                storage.start(self._config.fleet.directory, name)
+            else:
+                self._processes.start(name, command_line(self._config, name))
+            if name == CONTROL and len(names) > 1:
+                fork_server.await_ready(self._config.fleet.directory)
+
     async def _await_all(self) -> None:
         async with connect(self._config) as remote:
             await self._phase(self._control_answers(remote), "the control plane answers")
+            watching = asyncio.create_task(self._watch(remote))
             try:
                 await self._await_cluster(remote)
             except (Unreachable, UnknownOutcome):
                 # A control plane that needs recovery ends its calls, and then names the cause.
                 await self._control_answers(remote)
                 raise
+            finally:
+                watching.cancel()
+                await asyncio.gather(watching, return_exceptions=True)
+
+    async def _watch(self, remote: ControlClient) -> None:
+        """Wake the waits at each change of the catalog entry. If this fails, they still poll."""
+        async with aclosing(remote.catalog.watch(self._config.name or FIRST)) as listings:
+            async for _ in listings:
+                changed, self._changed = self._changed, asyncio.Event()
+                changed.set()
 
     async def _await_cluster(self, remote: ControlClient) -> None:
         if not (self._config.fleet.links or self._config.secondary):
@@ -135,6 +164,7 @@ class Start:
 
     async def _await_writer(self, remote: ControlClient) -> None:
         leader = await self._power_on(remote)
+        load_driver(self._config.engine)  # while the instance starts
         if self._config.is_first:
             await self._await_volume(remote, leader)
         writer = await self._phase(
@@ -386,7 +416,7 @@ class Start:
         Messages say that the `culprit`, by default the first process involved, does `what`.
         """
         timeout = LoadAwareTimeout(bound_s, lambda: self._processes.worked_s(involved))
-        notice_s = _FIRST_NOTICE_S
+        notice_s, changed = _FIRST_NOTICE_S, self._changed
         while (value := await condition()) is None:
             name = culprit() if culprit else involved[0]
             if timeout.is_over():
@@ -397,7 +427,10 @@ class Start:
                 )
                 notice_s *= 3
             # Polling backs off, because the awaited processes need the CPU.
-            await asyncio.sleep(min(max(_POLL_S, timeout.elapsed_s / 10), _LONGEST_POLL_S))
+            pause_s = min(max(_POLL_S, timeout.elapsed_s / 10), _LONGEST_POLL_S)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(changed.wait(), pause_s)
+            changed = self._changed
         return value
 
     def _check_alive(self, name: str) -> None:
