@@ -10,7 +10,7 @@ from tests.support.waiting import TIMEOUT_S
 PROGRAM = """
 import sys
 sys.modules["pytest"] = None  # as if it were not installed
-import psutil, psycopg
+import boto3, psutil, psycopg
 from boreal.testing import Cluster
 
 def query(dsn, statement):
@@ -27,6 +27,11 @@ with Cluster(readers=1, settings={"work_mem": "7MB"}) as cluster:
     cluster.restart("sn-1")
     with cluster.clone() as dsn:
         assert query(dsn, "select n from t") == 42
+    answer = boto3.client("rds-data", **cluster.aws.client_options).execute_statement(
+        resourceArn=cluster.aws.cluster_arn, secretArn=cluster.aws.secret_arn, sql="table t"
+    )
+    assert answer["records"] == [[{"longValue": 42}]]
+    assert query(cluster.dsn, "table t") == 42
 assert not directory.exists()
 assert not [p for p in psutil.process_iter(["cmdline"]) if str(directory) in str(p.info["cmdline"])]
 """

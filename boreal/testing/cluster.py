@@ -1,51 +1,28 @@
-"""Databases for your own tests. This module is public API.
-
-`Cluster` starts a throwaway cluster, and deletes it afterwards:
-
-    with Cluster(readers=1) as cluster:
-        psycopg.connect(cluster.dsn)
-        cluster.fail_over()
-
-Two of them can be the regions of a global cluster:
-
-    with Cluster() as west, Cluster(region="us-east-2", secondary_of=west, readers=1) as east:
-        psycopg.connect(east.global_dsn)
-        east.switch_over_here()
-
-`cloned` gives a copy of a cluster that is running already, in about a second whatever its size.
-With `pytest_plugins = ["boreal.testing"]` in `conftest.py`, the fixture `boreal_dsn` is such a
-clone for one test, and `boreal_session_dsn` one for all tests of a process. `--boreal-data-dir` and
-`--boreal-from` say what is cloned.
-"""
+"""Throwaway clusters, and throwaway clones of a running one."""
 
 from __future__ import annotations
 
 import asyncio
-import importlib.util
 import os
-import secrets
-import shutil
-import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from boreal.capacity import CapacityRange
 from boreal.client.control import connect
-from boreal.client.recovery_target import RecoveryTarget
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.command_lines import check_name
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
 from boreal.names import DEFAULT_TIER
-from boreal.operations import clusters, current, instances, lifecycle
+from boreal.operations import current, instances, lifecycle
 from boreal.operations.prepare import UpOptions
 from boreal.operations.regions import links
 from boreal.operations.reporter import Silent
-
-__all__ = ["Cluster", "cloned"]
+from boreal.testing.aws import AwsApi, start_api
+from boreal.testing.workspace import Workspace
 
 
 class Cluster:
@@ -79,17 +56,17 @@ class Cluster:
         self._engine, self._engine_version = engine, engine_version
         self._readers = readers
         self._settings = dict(settings or {})
-        self._data_dir: Path | None = None
+        self._workspace: Workspace | None = None
+        self._aws: AwsApi | None = None
 
     def __enter__(self) -> Self:
-        if self._data_dir is not None:
+        if self._workspace is not None:
             raise BadUsage("this cluster is running already")
-        self._data_dir = Path(tempfile.mkdtemp(prefix="boreal-"))
+        self._workspace = Workspace.create()
         try:
-            self._data_dir.chmod(0o755)  # under root, the server has an account of its own
             port, reader_port = free_ports(2)
             options = UpOptions(
-                data_dir=self._data_dir,
+                data_dir=self.data_dir,
                 engine=self._engine,
                 engine_version=self._engine_version,
                 postgres_port=port,
@@ -107,16 +84,16 @@ class Cluster:
         return self
 
     def __exit__(self, *exception: object) -> None:
-        lifecycle.take_down(self.data_dir)
-        shutil.rmtree(self.data_dir)
-        self._data_dir = None
+        workspace, self._workspace, self._aws = self._workspace, None, None
+        if workspace is not None:
+            workspace.close()
 
     @property
     def data_dir(self) -> Path:
         """For `boreal --data-dir`; the logs are in its `logs` directory."""
-        if self._data_dir is None:
+        if self._workspace is None:
             raise BadUsage("the cluster is not running; use it as `with Cluster() as cluster:`")
-        return self._data_dir
+        return self._workspace.fleet
 
     @property
     def dsn(self) -> str:
@@ -132,6 +109,13 @@ class Cluster:
     def global_dsn(self) -> str:
         """The connection string of a member's global endpoint. It follows the primary region."""
         return self._config().global_dsn
+
+    @property
+    def aws(self) -> AwsApi:
+        """The endpoint, keys and ARNs for boto3. The first use starts the AWS API."""
+        if self._aws is None:
+            self._aws = start_api(self._config())
+        return self._aws
 
     def link(self, *others: Cluster, round_trip_ms: int | None = None) -> None:
         """Link this region and the others, all pairs, or change their simulated distance."""
@@ -157,6 +141,7 @@ class Cluster:
 
     def start_region(self) -> None:
         """Start what does not run, and return once the cluster serves in its present role."""
+        self._aws = None  # its port may change
         lifecycle.bring_up(UpOptions(data_dir=self.data_dir))
 
     def writer(self) -> str:
@@ -198,35 +183,13 @@ def cloned(data_dir: Path | None = None, source: str = "") -> Iterator[str]:
 
     `data_dir` is as for the `boreal` command, and that cluster must be up. BadUsage.
     """
+    with Workspace.create() as workspace:
+        yield workspace.clone(
+            data_dir or named_data_dir() or cluster.default_data_dir(), source
+        ).dsn
+
+
+def named_data_dir() -> Path | None:
+    """The directory that the environment names for the `boreal` command."""
     named = os.environ.get("BOREAL_DATA_DIR")
-    first = cluster.load(data_dir or (Path(named) if named else cluster.default_data_dir()))
-    spec = clusters.new_spec(f"test-{secrets.token_hex(6)}", source, RecoveryTarget())
-    try:
-        yield clusters.create(first, spec, None, 0, Silent())
-    finally:
-        if cluster.directory_of(first.fleet.directory, spec.name).exists():
-            asyncio.run(clusters.drop(first, spec.name, Silent()))
-
-
-if TYPE_CHECKING or importlib.util.find_spec("pytest"):
-    import pytest
-
-    def pytest_addoption(parser: pytest.Parser) -> None:
-        """Add the options that say what is cloned."""
-        group = parser.getgroup("boreal")
-        group.addoption("--boreal-data-dir", type=Path, help="The cluster's --data-dir.")
-        group.addoption("--boreal-from", default="", help="Its clone or snapshot.  [default: main]")
-
-    def _cloned(config: pytest.Config) -> Iterator[str]:
-        with cloned(config.getoption("boreal_data_dir"), config.getoption("boreal_from")) as dsn:
-            yield dsn
-
-    @pytest.fixture
-    def boreal_dsn(pytestconfig: pytest.Config) -> Iterator[str]:
-        """A database for this test."""
-        yield from _cloned(pytestconfig)
-
-    @pytest.fixture(scope="session")
-    def boreal_session_dsn(pytestconfig: pytest.Config) -> Iterator[str]:
-        """A database for all tests of this process."""
-        yield from _cloned(pytestconfig)
+    return Path(named) if named else None

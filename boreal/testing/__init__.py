@@ -1,0 +1,39 @@
+"""Databases for your own tests. What this module exports is public API (docs/python.md).
+
+`Cluster` starts a throwaway cluster, and deletes it afterwards:
+
+    with Cluster(readers=1) as cluster:
+        psycopg.connect(cluster.dsn)
+        cluster.fail_over()
+
+Two of them can be the regions of a global cluster:
+
+    with Cluster() as west, Cluster(region="us-east-2", secondary_of=west, readers=1) as east:
+        psycopg.connect(east.global_dsn)
+        east.switch_over_here()
+
+`cloned` gives a copy of a cluster that is running already, in the same time whatever its size.
+
+With `pytest_plugins = ["boreal.testing"]` in `conftest.py`, the fixture `boreal_database` is a
+database for one test, copied from the template that `boreal_prepare` fills. `boreal_dsn` is a clone
+of a whole cluster for one test, and `boreal_session_dsn` one for all tests of a process.
+"""
+
+import importlib.util
+from typing import TYPE_CHECKING
+
+from boreal.testing.aws import AwsApi
+from boreal.testing.cluster import Cluster, cloned
+
+__all__ = ["AwsApi", "Cluster", "cloned"]
+
+if TYPE_CHECKING or importlib.util.find_spec("pytest"):
+    from boreal.testing.plugin import (  # noqa: F401 - pytest finds them here
+        boreal_database,
+        boreal_dsn,
+        boreal_prepare,
+        boreal_session_dsn,
+        pytest_addoption,
+        pytest_configure_node,
+        pytest_fixture_setup,
+    )

@@ -1,0 +1,105 @@
+"""The pytest plugin: its options and fixtures."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Generator, Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from boreal.errors import BadUsage
+from boreal.names import ENGINE_TITLES
+from boreal.testing.cluster import named_data_dir
+from boreal.testing.run import Prepare, Run
+from boreal.testing.workspace import Workspace
+
+_WORKSPACE: Final = pytest.StashKey[Workspace]()
+_RUN: Final = pytest.StashKey[Run]()
+_TEMPLATE_KEYS: Final = pytest.StashKey[dict[int, str]]()
+"""By the id of a value of `boreal_prepare`. They are the same in all workers."""
+_WORKER_INPUT: Final = "boreal_workspace"
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the options that say what is cloned."""
+    group = parser.getgroup("boreal")
+    group.addoption("--boreal-data-dir", type=Path, help="The cluster's --data-dir.")
+    group.addoption("--boreal-from", default="", help="Its clone or snapshot.  [default: main]")
+    group.addoption(
+        "--boreal-engine",
+        choices=list(ENGINE_TITLES),
+        help="The engine that the tests need.  [default: the running cluster's, else postgres]",
+    )
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_configure_node(node: Any) -> None:
+    """Give a worker of pytest-xdist the workspace of its controller, which outlives it."""
+    node.workerinput[_WORKER_INPUT] = str(_workspace(node.config).directory)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(
+    fixturedef: pytest.FixtureDef[object], request: Any
+) -> Generator[None, object, object]:
+    """Give each definition and parameter of `boreal_prepare` a template of its own."""
+    value = yield
+    if fixturedef.argname == "boreal_prepare":
+        function = fixturedef.func
+        place = (fixturedef.baseid, function.__module__, function.__qualname__, request.param_index)
+        keys = request.config.stash.setdefault(_TEMPLATE_KEYS, {})
+        keys[id(value)] = hashlib.sha256(repr(place).encode()).hexdigest()[:16]
+    return value
+
+
+def _workspace(config: pytest.Config) -> Workspace:
+    if _WORKSPACE not in config.stash:
+        shared = getattr(config, "workerinput", {}).get(_WORKER_INPUT, "")
+        is_here = shared and Path(shared).exists()  # a worker may be on another machine
+        config.stash[_WORKSPACE] = Workspace(Path(shared)) if is_here else Workspace.create()
+        config.add_cleanup(config.stash[_WORKSPACE].close)
+    return config.stash[_WORKSPACE]
+
+
+def _run(config: pytest.Config) -> Run:
+    if _RUN not in config.stash:
+        config.stash[_RUN] = Run(
+            _workspace(config),
+            data_dir=config.getoption("boreal_data_dir") or named_data_dir(),
+            source=config.getoption("boreal_from"),
+            engine=config.getoption("boreal_engine"),
+        )
+        config.add_cleanup(config.stash[_RUN].close)
+    return config.stash[_RUN]
+
+
+@pytest.fixture(scope="session")
+def boreal_prepare() -> Prepare:
+    """Override this to return a function that fills the template, given its connection string."""
+    return lambda _dsn: None
+
+
+@pytest.fixture
+def boreal_database(pytestconfig: pytest.Config, boreal_prepare: Prepare) -> Iterator[str]:
+    """The connection string of a copy of the template, for this test."""
+    key = pytestconfig.stash.get(_TEMPLATE_KEYS, {}).get(id(boreal_prepare))
+    if key is None or not callable(boreal_prepare):
+        raise BadUsage("boreal_prepare must be a fixture that returns a function of a DSN")
+    with _run(pytestconfig).database(boreal_prepare, key) as dsn:
+        yield dsn
+
+
+@pytest.fixture
+def boreal_dsn(pytestconfig: pytest.Config) -> Iterator[str]:
+    """The connection string of a clone of the cluster, for this test."""
+    with _run(pytestconfig).clone() as dsn:
+        yield dsn
+
+
+@pytest.fixture(scope="session")
+def boreal_session_dsn(pytestconfig: pytest.Config) -> Iterator[str]:
+    """The connection string of a clone of the cluster, for all tests of this process."""
+    with _run(pytestconfig).clone() as dsn:
+        yield dsn

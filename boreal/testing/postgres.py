@@ -1,0 +1,61 @@
+"""A template on PostgreSQL, which copies databases itself."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import psycopg
+
+from boreal.testing.template import TEMPLATE, with_database
+
+_LOG_SEQUENCES: Final = """
+    SELECT setval(oid, pg_sequence_last_value(oid)) FROM pg_class
+    WHERE CASE WHEN relkind = 'S' AND relpersistence = 'p'
+        THEN has_sequence_privilege(oid, 'UPDATE') AND has_sequence_privilege(oid, 'SELECT, USAGE')
+    END"""
+"""The WAL has a sequence up to 32 values ahead, and a clone would continue from there."""
+
+
+class PostgresTemplate:
+    """See `Template`."""
+
+    def __init__(self, dsn: str) -> None:
+        self._dsn = dsn
+        # The user's timeouts are for their own sessions.
+        options = "-c statement_timeout=0 -c idle_session_timeout=0"
+        self._connection = psycopg.connect(dsn, autocommit=True, options=options)
+
+    def create(self) -> None:
+        """Create the template, empty."""
+        self._execute(f"CREATE DATABASE {TEMPLATE}")
+
+    def finish(self) -> None:
+        """Log the sequences' exact values, and end the sessions, which would block a copy."""
+        with psycopg.connect(with_database(self._dsn, TEMPLATE), autocommit=True) as session:
+            session.execute(_LOG_SEQUENCES)
+        self._execute(f"ALTER DATABASE {TEMPLATE} ALLOW_CONNECTIONS false")
+        self._connection.execute(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity "
+            "WHERE datname = %s AND backend_type = 'client backend'",
+            [TEMPLATE],
+        )
+
+    def copy(self, name: str) -> None:
+        """FILE_COPY writes one WAL record. The default strategy logs every page."""
+        self._execute(f"CREATE DATABASE {name} TEMPLATE {TEMPLATE} STRATEGY file_copy")
+
+    def drop(self, name: str) -> None:
+        """Drop a copy, even if it has sessions."""
+        self._execute(f"DROP DATABASE IF EXISTS {name} WITH (FORCE)")
+
+    def lsn(self) -> int:
+        """The end of the server's WAL, in bytes."""
+        ((lsn,),) = self._connection.execute("SELECT pg_current_wal_lsn() - '0/0'").fetchall()
+        return int(lsn)
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._connection.close()
+
+    def _execute(self, statement: str) -> None:
+        self._connection.execute(statement.encode())

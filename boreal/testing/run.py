@@ -1,0 +1,181 @@
+"""The fleet, clones and databases of one run of pytest.
+
+The first process that needs a template prepares it in a clone, and takes a snapshot. Each process
+makes its tests' databases in a clone of its own, which it replaces by a new clone of the snapshot
+after `_CLONE_WAL_BYTES`. That bounds the disk space whatever history the fleet keeps.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import inspect
+import secrets
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from boreal.engines import MYSQL
+from boreal.errors import BadUsage, Failed
+from boreal.files import write_atomic
+from boreal.local import cluster
+from boreal.local.cluster import ClusterConfig
+from boreal.local.command_lines import control_plane_runs
+from boreal.local.data_dir import has_cluster
+from boreal.local.ports import free_ports
+from boreal.names import ENGINE_TITLES
+from boreal.operations import lifecycle
+from boreal.operations.prepare import UpOptions
+from boreal.testing.template import TEMPLATE, Template, with_database
+from boreal.testing.workspace import Workspace
+
+Prepare = Callable[[str], object]
+"""Fills the template, given its connection string."""
+
+_CLONE_WAL_BYTES: Final = 128 * 1024 * 1024
+"""Each of the six storage nodes holds this much, until the clone is replaced."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Server:
+    """A clone that has the template."""
+
+    clone: ClusterConfig
+    template: Template
+    first_lsn: int
+
+
+class Run:
+    """One process's part of a run. The workers of pytest-xdist share the workspace."""
+
+    def __init__(
+        self, workspace: Workspace, *, data_dir: Path | None, source: str, engine: str | None
+    ) -> None:
+        """The arguments are the plugin's options."""
+        self._workspace = workspace
+        self._data_dir = data_dir
+        self._source = source
+        self._engine = engine
+        self._servers: dict[str, _Server] = {}
+        """By the key of their preparation."""
+
+    def close(self) -> None:
+        """Close its connections. The clones end with the workspace."""
+        for server in self._servers.values():
+            server.template.close()
+
+    @contextmanager
+    def clone(self) -> Iterator[str]:
+        """Yield the connection string of a clone of the source, and drop it afterwards."""
+        clone = self._clone(self._source)
+        try:
+            yield clone.dsn
+        finally:
+            self._workspace.drop(clone)
+
+    @contextmanager
+    def database(self, prepare: Prepare, key: str) -> Iterator[str]:
+        """Yield the connection string of a copy of the template, and drop it afterwards.
+
+        `key` identifies the preparation in every process, and is part of a file name.
+        """
+        name = f"test_{secrets.token_hex(6)}"
+        server = self._servers.get(key) or self._start_server(key, prepare)
+        self._servers[key], is_reusable = server, False
+        try:
+            server.template.copy(name)
+            yield with_database(server.clone.dsn, name)
+            server.template.drop(name)
+            is_reusable = server.template.lsn() - server.first_lsn < _CLONE_WAL_BYTES
+        finally:
+            if not is_reusable:  # also after a failure, which must not fail all later tests
+                self._servers.pop(key).template.close()
+                self._workspace.drop(server.clone)
+
+    def _start_server(self, key: str, prepare: Prepare) -> _Server:
+        snapshot, failure = (
+            self._workspace.directory / f"{key}.{x}" for x in ("snapshot", "error")
+        )
+        clone = None
+        with self._exclusive(key):
+            if failure.exists():
+                raise Failed(f"the template could not be prepared: {failure.read_text()}")
+            if not snapshot.exists():
+                clone = self._clone(self._source)
+                try:
+                    _fill_template(clone, prepare)
+                except Exception as error:
+                    write_atomic(failure, "".join(traceback.format_exception_only(error)))
+                    raise
+                write_atomic(snapshot, self._workspace.snapshot(clone))
+        clone = clone or self._clone(snapshot.read_text())
+        template = _connect(clone)
+        return _Server(clone=clone, template=template, first_lsn=template.lsn())
+
+    def _clone(self, source: str) -> ClusterConfig:
+        clone = self._workspace.clone(self._fleet(), source)
+        if self._engine not in {None, clone.engine}:
+            self._workspace.drop(clone)
+            raise BadUsage(
+                f"--boreal-engine is {self._engine}, but the cluster to clone runs "
+                f"{ENGINE_TITLES[clone.engine]}; name another one with --boreal-from"
+            )
+        return clone
+
+    def _fleet(self) -> Path:
+        """The fleet that was named, else the default one if it runs, else a throwaway one."""
+        default, chosen = cluster.default_data_dir(), self._workspace.directory / "chosen-fleet"
+        if self._data_dir or self._source:
+            return self._data_dir or default
+        with self._exclusive("fleet"):
+            if not chosen.exists():
+                chosen.symlink_to(default if self._suits(default) else self._start_fleet())
+        return chosen.readlink()
+
+    def _suits(self, fleet: Path) -> bool:
+        if not has_cluster(fleet):
+            return False
+        first = cluster.load(fleet)
+        return control_plane_runs(first) and self._engine in {None, first.engine}
+
+    def _start_fleet(self) -> Path:
+        fleet = self._workspace.fleet
+        port, reader_port = (None, None) if has_cluster(fleet) else free_ports(2)
+        lifecycle.bring_up(
+            UpOptions(
+                data_dir=fleet, engine=self._engine, postgres_port=port, reader_port=reader_port
+            )
+        )
+        return fleet
+
+    @contextmanager
+    def _exclusive(self, name: str) -> Iterator[None]:
+        """Wait for the other workers, without a limit: a user's migrations have none."""
+        with (self._workspace.directory / f"{name}.lock").open("w") as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            yield
+
+
+def _fill_template(clone: ClusterConfig, prepare: Prepare) -> None:
+    template = _connect(clone)
+    try:
+        template.create()
+        if inspect.iscoroutine(result := prepare(with_database(clone.dsn, TEMPLATE))):
+            result.close()
+            raise BadUsage("the function of boreal_prepare is async; call it with asyncio.run")
+        template.finish()
+    finally:
+        template.close()
+
+
+def _connect(clone: ClusterConfig) -> Template:
+    """Only the engine's own driver is imported."""
+    if clone.engine == MYSQL:
+        from boreal.testing.mysql import MysqlTemplate
+
+        return MysqlTemplate(clone.dsn)
+    from boreal.testing.postgres import PostgresTemplate
+
+    return PostgresTemplate(clone.dsn)

@@ -1,0 +1,36 @@
+"""What the fixture `boreal_database` needs of an engine."""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+from urllib.parse import urlsplit
+
+TEMPLATE: Final = "boreal_template"
+"""The database that is copied for each test."""
+
+
+class Template(Protocol):
+    """A connection to the server that has the template. Names must need no quoting."""
+
+    def create(self) -> None:
+        """Create the template, empty."""
+
+    def finish(self) -> None:
+        """End the sessions that its preparation left open. BadUsage if it cannot be copied."""
+
+    def copy(self, name: str) -> None:
+        """Create a database with the template's contents."""
+
+    def drop(self, name: str) -> None:
+        """Drop a copy, even if it has sessions."""
+
+    def lsn(self) -> int:
+        """The end of the server's WAL, in bytes."""
+
+    def close(self) -> None:
+        """Close the connection."""
+
+
+def with_database(dsn: str, name: str) -> str:
+    """The connection string of another database of the same server."""
+    return urlsplit(dsn)._replace(path=f"/{name}").geturl()

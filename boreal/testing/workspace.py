@@ -1,0 +1,141 @@
+"""A temporary directory that records what tests have made, so that all of it gets deleted.
+
+    users      a FIFO, which every process that uses the workspace holds open for writing
+    fleet/     a throwaway fleet, if one was started
+    entries/   for each clone or snapshot, a link by its name to the directory of its fleet
+
+A watchdog reads the FIFO. However the users end, the kernel closes it, and the watchdog deletes
+what is left. It is a shell until then, so it costs no imports and no memory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import secrets
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Final, Self
+
+from boreal.client.control import connect
+from boreal.client.recovery_target import RecoveryTarget
+from boreal.local import cluster
+from boreal.local.cluster import ClusterConfig
+from boreal.local.data_dir import has_cluster
+from boreal.operations import clusters, lifecycle
+from boreal.operations.reporter import Silent
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+
+_USERS: Final = "users"
+_ENTRIES: Final = "entries"
+_WATCHDOG: Final = 'exec 3<&0; { read -r _ <&3; [ -d "$0" ] && exec "$@" "$0"; } &'
+"""In the background it is a child of init, and so survives the kill of a whole process tree."""
+_DELETE: Final = f"import sys, {__name__} as w; w.delete(w.Path(sys.argv[1]))"
+
+
+class Workspace:
+    """One process's use of a workspace. Its creator deletes it with `close`."""
+
+    def __init__(self, directory: Path, *, is_creator: bool = False) -> None:
+        """Use an existing one. OSError if it is gone, or its watchdog has begun to delete it."""
+        self.directory = directory
+        self._is_creator = is_creator
+        self._fifo = os.open(directory / _USERS, os.O_WRONLY | os.O_NONBLOCK)
+
+    @classmethod
+    def create(cls) -> Self:
+        """Make a workspace, and start its watchdog."""
+        directory = Path(tempfile.mkdtemp(prefix="boreal-"))
+        directory.chmod(0o755)  # under root, the server has an account of its own
+        (directory / _ENTRIES).mkdir()
+        os.mkfifo(directory / _USERS, 0o600)
+        reader = os.open(directory / _USERS, os.O_RDONLY | os.O_NONBLOCK)
+        try:
+            workspace = cls(directory, is_creator=True)
+            os.set_blocking(reader, True)
+            subprocess.run(
+                ["/bin/sh", "-c", _WATCHDOG, directory, sys.executable, "-P", "-c", _DELETE],
+                stdin=reader,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                start_new_session=True,
+                check=True,
+            )
+        finally:
+            os.close(reader)
+        return workspace
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Stop using it. If its creator fails to delete it, the watchdog tries again."""
+        try:
+            if self._is_creator:
+                delete(self.directory)
+        finally:
+            os.close(self._fifo)
+
+    @property
+    def fleet(self) -> Path:
+        """Where its throwaway fleet is, or would be."""
+        return _fleet(self.directory)
+
+    def clone(self, fleet: Path, source: str) -> ClusterConfig:
+        """Clone a cluster or a snapshot of a running fleet; return when it serves SQL. BadUsage."""
+        first = cluster.load(fleet.absolute())
+        clusters.check_running(first)
+        spec = self._record(first, source)
+        clusters.create(first, spec, None, 0, Silent())
+        return cluster.load(cluster.directory_of(first.fleet.directory, spec.name))
+
+    def snapshot(self, of: ClusterConfig) -> str:
+        """Take a snapshot of a clone, and return its name."""
+        spec = self._record(of, of.name)
+        asyncio.run(clusters.snapshot(cluster.load(of.fleet.directory), spec))
+        return spec.name
+
+    def drop(self, clone: ClusterConfig) -> None:
+        """Drop a clone before the workspace ends."""
+        _drop(self.directory / _ENTRIES / clone.name)
+
+    def _record(self, config: ClusterConfig, source: str) -> ClusterSpec:
+        """Name a new entry. It is recorded before it exists, so that no kill can lose it."""
+        spec = clusters.new_spec(f"test-{secrets.token_hex(6)}", source, RecoveryTarget())
+        (self.directory / _ENTRIES / spec.name).symlink_to(config.fleet.directory)
+        return spec
+
+
+def delete(directory: Path) -> None:
+    """Delete a workspace with its fleet, and its clones and snapshots in other fleets."""
+    fleet = _fleet(directory)
+    if fleet.exists():
+        lifecycle.discard(fleet)
+    for link in list((directory / _ENTRIES).glob("*")):
+        if link.readlink() != fleet:
+            _drop(link)
+    shutil.rmtree(directory)
+
+
+def _fleet(directory: Path) -> Path:
+    return directory / "fleet"
+
+
+def _drop(link: Path) -> None:
+    async def drop_if_made(first: ClusterConfig) -> None:
+        clusters.check_running(first)
+        async with connect(first) as control:
+            entry = await control.catalog.find(link.name)
+            if entry is not None:
+                await control.catalog.delete(link.name, uid=entry.spec.uid)
+                await control.catalog.wait_deleted(entry.spec)
+
+    if has_cluster(fleet := link.readlink()):
+        asyncio.run(drop_if_made(cluster.load(fleet)))
+    link.unlink()

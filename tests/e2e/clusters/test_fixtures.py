@@ -1,0 +1,111 @@
+"""Goal: the fixtures of `boreal.testing` isolate a user's tests, and leave nothing behind.
+
+Method: a real pytest runs a user's tests, with a temporary directory that only it uses.
+"""
+
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import psutil
+import pytest
+
+from tests.e2e.clones import names
+from tests.support.waiting import TIMEOUT_S, until
+
+CONFTEST = """
+from pathlib import Path
+import psycopg, pytest
+
+pytest_plugins = ["boreal.testing"]
+LEFT_OPEN = []
+
+def pytest_configure():
+    from boreal.local import cluster
+    from boreal.testing import run
+
+    cluster.default_data_dir = lambda: Path("no-fleet")  # the machine's own may be running
+    run._CLONE_WAL_BYTES = 2**21
+
+@pytest.fixture(scope="session")
+def boreal_prepare():
+    def migrate(dsn):
+        with open("preparations", "a") as file:
+            file.write("once")
+        LEFT_OPEN.append(psycopg.connect(dsn, autocommit=True))
+        LEFT_OPEN[0].execute("create table orders (id serial); insert into orders default values")
+
+    return migrate
+"""
+
+ISOLATED = """
+import psycopg, pytest
+
+@pytest.mark.parametrize("rows", [1, 50_000, 1])
+def test_is_alone(boreal_database, worker_id, rows):
+    connection = psycopg.connect(boreal_database)  # left open, in a transaction
+    connection.execute("insert into orders select from generate_series(1, %s)", [rows])
+    connection.commit()
+    assert connection.execute("select count(*), max(id) from orders").fetchone() == (rows + 1,) * 2
+    with open(f"servers-{worker_id}", "a") as file:
+        print(connection.execute("select pg_postmaster_start_time()").fetchone()[0], file=file)
+"""
+
+KILLED = """
+import os, signal
+from boreal.testing import Cluster
+
+def test_is_killed(boreal_database):
+    with Cluster():
+        os.killpg(0, signal.SIGKILL)
+"""
+
+
+@pytest.fixture
+def temporary():
+    """Unlike `tmp_path`, it is open to the servers' account."""
+    with tempfile.TemporaryDirectory(prefix="boreal-tmp-") as directory:
+        Path(directory).chmod(0o755)
+        yield Path(directory)
+
+
+def run_pytest(project, temporary, tests, *options):
+    (project / "conftest.py").write_text(CONFTEST)
+    (project / "test_user.py").write_text(tests)
+    environment = {k: v for k, v in os.environ.items() if k != "BOREAL_DATA_DIR"}
+    return subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", f"--basetemp={project / 'tmp'}", *options],
+        cwd=project,
+        env={**environment, "TMPDIR": str(temporary)},
+        capture_output=True,
+        text=True,
+        check=False,
+        start_new_session=True,
+        timeout=3 * TIMEOUT_S,
+    )
+
+
+def left_in(directory):
+    processes = psutil.process_iter(["cmdline", "cwd"])
+    return [*directory.iterdir(), *(p for p in processes if str(directory) in str(p.info))]
+
+
+def test_workers_share_one_preparation_and_replace_a_full_clone(tmp_path, temporary):
+    run = run_pytest(tmp_path, temporary, ISOLATED, "--numprocesses=2", "--dist=each")
+    assert "6 passed" in run.stdout, run.stdout + run.stderr
+    assert (tmp_path / "preparations").read_text() == "once"
+    for worker in ("gw0", "gw1"):
+        first, second, third = (tmp_path / f"servers-{worker}").read_text().splitlines()
+        assert first == second != third
+    until(lambda: left_in(temporary) == [])
+
+
+def test_a_killed_pytest_leaves_no_clone_snapshot_or_fleet(cluster, tmp_path, temporary):
+    databases = cluster.query("select datname from pg_database order by 1")
+    run = run_pytest(tmp_path, temporary, KILLED, f"--boreal-data-dir={cluster.directory}")
+    assert run.returncode == -9, run.stdout + run.stderr
+    until(lambda: left_in(temporary) == [])
+    assert names(cluster) == ["main"]
+    assert cluster.query("select datname from pg_database order by 1") == databases

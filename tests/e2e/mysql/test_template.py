@@ -1,0 +1,90 @@
+"""Goal: a test's MySQL database equals the template, or the preparation fails and says why."""
+
+from contextlib import closing
+
+import pymysql
+import pytest
+
+from boreal.errors import BadUsage
+from boreal.testing.mysql import MysqlTemplate
+from boreal.testing.template import TEMPLATE, with_database
+from tests.e2e.mysql.cluster import connect, rows
+
+SCHEMA = (
+    "set sql_mode = 'NO_AUTO_VALUE_ON_ZERO'",
+    (
+        "create table users (id int auto_increment primary key, name varchar(9) default '100%😀',"
+        " hidden int invisible default 7, twice int as (hidden * 2) stored, sure enum('y', '?'),"
+        " born date, seen timestamp default current_timestamp, check (hidden < 99))"
+    ),
+    "create table `a``order` (user int, foreign key (user) references users (id))",
+    "create table audit (what text)",
+    (
+        "insert into users (id, hidden, born, seen) values (0, 1, '0000-00-00', '2020-01-01'),"
+        " (9, 2, null, null)"
+    ),
+    "delete from users where id = 9",
+    "create trigger z after insert on users for each row insert into audit values ('first')",
+    "create trigger a after insert on users for each row insert into audit values ('second')",
+    "set sql_mode = 'ANSI'",
+    "create function label(n int) returns text deterministic return 'no. ' || n",
+    f'create procedure clear() begin delete from {TEMPLATE}."audit"; end',
+    "set sql_mode = default",
+    "create view v2 as select label(id) label from users",
+    "create view v1 as select label from v2, information_schema.engines where engine = 'InnoDB'",
+)
+
+
+@pytest.fixture
+def template(cluster):
+    with closing(MysqlTemplate(cluster.dsn)) as template:
+        template.create()
+        yield template
+        template.drop(TEMPLATE)
+        template.drop(f"{TEMPLATE}_trial")
+
+
+def prepare(cluster, template, statements):
+    with connect(with_database(cluster.dsn, TEMPLATE)) as session:
+        for statement in statements:
+            rows(session, statement)
+    template.finish()
+
+
+def test_a_copy_has_everything_and_is_independent(cluster, template):
+    prepare(cluster, template, SCHEMA)
+    before = template.lsn()
+    template.copy("mine")
+    assert template.lsn() > before
+    with connect(with_database(cluster.dsn, "mine")) as session:
+        (original, copy) = rows(session, f"checksum table {TEMPLATE}.users, users")
+        assert original[1] == copy[1]
+        rows(session, "insert into users () values ()")
+        assert rows(session, "select id, name, hidden, twice from users") == [
+            (0, "100%😀", 1, 2),
+            (10, "100%😀", 7, 14),
+        ]
+        assert rows(session, "table audit") == [("first",), ("second",)]
+        assert rows(session, "select * from v1 order by 1") == [("no. 0",), ("no. 10",)]
+        with pytest.raises(pymysql.IntegrityError):
+            rows(session, "insert into `a``order` values (5)")
+        rows(session, "call clear()")
+        assert rows(session, "table audit") == []
+        assert rows(session, f"select id from {TEMPLATE}.users") == [(0,)]
+        rows(session, "begin")
+        rows(session, "table users")
+        template.drop("mine")
+    assert cluster.query("show databases like 'mine'") == []
+
+
+@pytest.mark.parametrize(
+    ("statements", "reason"),
+    [
+        (["create event e on schedule every 1 day do select 1"], "the event e"),
+        (["create table t (n int)", "create view v as table t", "drop table t"], "exist|invalid"),
+        (["create table t (mood enum('a', '😀'))"], "four-byte characters of t.mood"),
+    ],
+)
+def test_what_cannot_be_copied_is_refused(cluster, template, statements, reason):
+    with pytest.raises(BadUsage, match=reason):
+        prepare(cluster, template, statements)
