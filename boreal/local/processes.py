@@ -162,10 +162,14 @@ class LocalProcesses:
 
     def discard(self, *names: str) -> None:
         """Stop processes whose data is about to be deleted: with SIGKILL, and for good."""
-        with self._stopping(names, suspend=False) as trees:
-            living = process_tree.freeze(*(tree[0] for tree in trees.values() if tree))
+        with ExitStack() as stack:
+            for name in sorted(names):
+                stack.enter_context(self._changing(name))
+            living = process_tree.freeze(*filter(None, (_find(self._record(x)) for x in names)))
             process_tree.kill_all(living)
             process_tree.remove_shared_memory(living)
+            for name in names:
+                process_record.record_path(self._directory, name).unlink(missing_ok=True)
 
     def kill(self, name: str) -> int:
         """Kill -9 the process, then its children: nothing of it survives. Returns its pid."""
