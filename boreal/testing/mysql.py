@@ -59,6 +59,9 @@ class MysqlTemplate:
             raise _refusal(str(error)) from error
         self.drop(trial)
 
+    def warm(self) -> None:
+        """Nothing to do: the first copy fetches the pages."""
+
     def copy(self, name: str) -> None:
         """Copy tables with their rows and counters, routines, views and triggers."""
         for statement in self._statements:

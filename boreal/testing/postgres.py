@@ -40,6 +40,11 @@ class PostgresTemplate:
             [TEMPLATE],
         )
 
+    def warm(self) -> None:
+        """FILE_COPY copies holes as holes. WAL_LOG reads each page, which fills it."""
+        self._execute(f"CREATE DATABASE {TEMPLATE}_warm TEMPLATE {TEMPLATE} STRATEGY wal_log")
+        self.drop(f"{TEMPLATE}_warm")
+
     def copy(self, name: str) -> None:
         """FILE_COPY writes one WAL record. The default strategy logs every page."""
         self._execute(f"CREATE DATABASE {name} TEMPLATE {TEMPLATE} STRATEGY file_copy")

@@ -110,8 +110,11 @@ class Run:
                     write_atomic(failure, "".join(traceback.format_exception_only(error)))
                     raise
                 write_atomic(snapshot, self._workspace.snapshot(clone))
+        is_cold = clone is None
         clone = clone or self._clone(snapshot.read_text())
         template = _connect(clone)
+        if is_cold:
+            template.warm()
         return _Server(clone=clone, template=template, first_lsn=template.lsn())
 
     def _clone(self, source: str) -> ClusterConfig:

@@ -18,6 +18,9 @@ class Template(Protocol):
     def finish(self) -> None:
         """End the sessions that its preparation left open. BadUsage if it cannot be copied."""
 
+    def warm(self) -> None:
+        """In a new clone: fetch the template's pages, if each copy would otherwise do that."""
+
     def copy(self, name: str) -> None:
         """Create a database with the template's contents."""
 
