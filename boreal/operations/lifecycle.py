@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from boreal.client.control import connect, if_reachable, of_control_plane
@@ -38,18 +38,19 @@ from boreal.names import (
     is_proxy,
     is_storage_node,
 )
+from boreal.operations import current
+from boreal.operations.aws import serve, serve_if_used
+from boreal.operations.backups import await_replicator_tasks, check_archive, renew_replicator
+from boreal.operations.capacity import set_capacity
+from boreal.operations.interrupt import on_interrupt
+from boreal.operations.key_rotation import restart_with_key
+from boreal.operations.prepare import UpOptions, prepare_config
+from boreal.operations.regions import joining, leaving
+from boreal.operations.regions.membership import is_secondary
+from boreal.operations.reporter import Reporter, Silent
+from boreal.operations.settings import change, validate_settings
+from boreal.operations.starting import Start
 from boreal.rpc.generated.catalog_pb2 import InstanceSpec
-from boreal_cli.aws import serve, serve_if_used
-from boreal_cli.backups.fleet import await_replicator_tasks, check_archive, renew_replicator
-from boreal_cli.capacity import set_capacity
-from boreal_cli.interrupt import on_interrupt
-from boreal_cli.key_rotation import restart_with_key
-from boreal_cli.prepare import UpOptions, prepare_config
-from boreal_cli.regions import current, joining, members
-from boreal_cli.regions.membership import is_secondary
-from boreal_cli.reporter import Reporter, Silent
-from boreal_cli.settings import change, validate_settings
-from boreal_cli.starting import Start
 
 _FIRST_TO_STOP = (CONTROL, ENDPOINTS, AWS)
 """They start other processes, or cause them to be started."""
@@ -138,8 +139,16 @@ def delete(data_dir: Path, reporter: Reporter | None = None) -> list[str]:
     with processes.one_command_at_a_time():
         _stop_all(data_dir, processes, reporter)
         if config.fleet.links and config.is_first:
-            asyncio.run(members.leave(config, reporter))
+            asyncio.run(leaving.leave(config, reporter))
         return delete_files(data_dir)
+
+
+def discard(fleet: Path) -> None:
+    """Kill every process of a fleet whose directory is about to be deleted."""
+    processes = LocalProcesses(fleet)
+    processes.discard(*_FIRST_TO_STOP)
+    for its in (*map(LocalProcesses, cluster.others(fleet)), processes):
+        its.discard(*its.names())
 
 
 def kill_all(fleet: Path) -> int:
@@ -185,35 +194,44 @@ def _stop_all(data_dir: Path, processes: LocalProcesses, reporter: Reporter) -> 
         # The control plane first, or its reconciler could start an instance that is not listed.
         leading = [name for name in _FIRST_TO_STOP if name in processes.names()]
         _stop_in_order(processes, leading, reporter)
-        for clone in cluster.others(data_dir):
-            its = LocalProcesses(clone, reporter.notice)
-            with its.one_command_at_a_time(patient=True):
-                _stop_in_order(its, its.names(), reporter, of=f" of {clone.name}")
-        _stop_in_order(processes, processes.names(), reporter)
+        clones = {
+            LocalProcesses(clone, reporter.notice): f" of {clone.name}"
+            for clone in cluster.others(data_dir)
+        }
+        with ExitStack() as locks:
+            for its in clones:
+                locks.enter_context(its.one_command_at_a_time(patient=True))
+            _stop_in_order(processes, processes.names(), reporter, clones)
         _end_strays(processes, reporter)
 
 
 def _stop_in_order(
-    processes: LocalProcesses, present: Sequence[str], reporter: Reporter, of: str = ""
+    processes: LocalProcesses,
+    present: Sequence[str],
+    reporter: Reporter,
+    clones: Mapping[LocalProcesses, str] | None = None,
 ) -> None:
     """Stop the control plane first, or it would fail over when the writer stops.
 
     The warehouse stops before its sources, whose shutdown would wait for its replication sessions.
     The storage nodes stop last, because the writer stores a last bundle and the replicator
-    uploads the last WAL.
+    uploads the last WAL. The processes of `clones` stop together with the instances; each clone
+    has the words that name it in a message.
     """
+    clones = clones or {}
     instances = sorted(filter(is_instance, present), key=by_number)
     nodes = sorted(filter(is_storage_node, present), key=by_number)
     clients = (*filter(is_proxy, present), WAREHOUSE)
     for group in (_FIRST_TO_STOP, clients, instances, (REPLICATOR,), nodes):
-        names = [name for name in group if name in present]
-        if not names:
-            continue
+        chosen = {its: sorted(its.names(), key=by_number) for its in clones if group is instances}
+        chosen[processes] = [name for name in group if name in present]
         began = time.monotonic()
-        killed = processes.stop(*names)
-        reporter.phase(f"stopped {listed(names)}{of}", time.monotonic() - began)
-        if killed:
-            reporter.notice(f"{listed(killed)} did not stop in time and had to be killed")
+        for its, killed in LocalProcesses.stop_together(chosen).items():
+            if chosen[its]:
+                text = f"stopped {listed(chosen[its])}{clones.get(its, '')}"
+                reporter.phase(text, time.monotonic() - began)
+            if killed:
+                reporter.notice(f"{listed(killed)} did not stop in time and had to be killed")
 
 
 def _end_strays(processes: LocalProcesses, reporter: Reporter) -> bool:
