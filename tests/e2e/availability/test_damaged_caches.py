@@ -1,21 +1,24 @@
-"""Goal: PostgreSQL starts whatever a power cut has left of its files. Method: damage them all."""
+"""Goal: PostgreSQL starts with every commit, whatever a power cut has left of its files.
+
+Method: all processes are killed under the lab's ledger, and all local files are damaged.
+"""
 
 import pytest
 
+from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.damaged_caches import assert_caches_are_rebuilt
 from tests.support.file_damage import garbled, halved, zeroed
 
 
 @pytest.mark.expects("restart", "failover")
 @pytest.mark.parametrize(
-    "damage",
-    [
-        zeroed,
-        pytest.param(garbled, marks=pytest.mark.heavy),
-        pytest.param(halved, marks=pytest.mark.long),
-    ],
+    "damage", [zeroed, *(pytest.param(each, marks=pytest.mark.long) for each in (garbled, halved))]
 )
 def test_up_rebuilds_them(cluster, damage):
-    assert_caches_are_rebuilt(cluster, damage)
+    with LedgerRun(cluster.dsn) as client:
+        client.progress(30)
+        assert_caches_are_rebuilt(cluster, damage)
+        client.progress(5)
+    assert client.violations() == []
     cluster.boreal("settings", "work_mem=5MB")  # checked by a trial start, from a cached template
     cluster.boreal("settings", "--reset", "work_mem")

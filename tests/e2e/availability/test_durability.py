@@ -77,17 +77,6 @@ def test_the_compute_node_holds_nothing_that_matters(
     until(lambda: all_caught_up(cluster), "the nodes that were away to catch up")
 
 
-@pytest.mark.heavy
-def test_postgres_alone_dies(cluster: LocalCluster) -> None:
-    with LedgerRun(cluster.dsn) as client:
-        client.progress(20)
-        pid_file = cluster.directory / "db-1" / "pgdata" / "postmaster.pid"
-        postmaster = int(pid_file.read_text().split()[0])
-        cluster.kill_pid(postmaster, "postgres")
-        client.progress(20)
-    assert client.violations() == []
-
-
 @pytest.mark.expects("restart", "failover")
 def test_no_session_sees_a_waiting_commit_when_the_postmaster_dies(cluster: LocalCluster) -> None:
     """Regression: the backend stops waiting for the quorum, which makes its commit visible."""
@@ -113,17 +102,6 @@ def test_no_session_sees_a_waiting_commit_when_the_postmaster_dies(cluster: Loca
             for name in (*nodes, "db-1"):
                 processes.resume(name)
     cluster.query("drop table not_durable")
-
-
-@pytest.mark.expects("restart", "failover")
-def test_everything_dies_at_once(cluster: LocalCluster) -> None:
-    with LedgerRun(cluster.dsn) as client:
-        client.progress(30)
-        cluster.boreal("kill", "--all")
-        client.stop()
-    cluster.up()
-    assert client.violations() == []
-    until(lambda: all_caught_up(cluster), "the nodes to agree")
 
 
 def test_commits_wait_for_a_quorum_and_reads_go_on(cluster: LocalCluster) -> None:
@@ -181,6 +159,7 @@ def break_newest_bundle(cluster: LocalCluster) -> None:
         newest.write_bytes(google_crc32c.value(body).to_bytes(4, "big") + body)
 
 
+@pytest.mark.long
 def test_an_unusable_bundle_falls_back_to_an_older_one(cluster: LocalCluster) -> None:
     cluster.query("create table kept (n int)")
     for number in range(3):

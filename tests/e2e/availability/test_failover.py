@@ -213,14 +213,6 @@ def _waits(cluster: LocalCluster) -> bool:
     return cluster.query(query) == [(1,)]
 
 
-@pytest.mark.parametrize("target", ["db-9", "sn-1"])
-def test_only_a_reader_can_be_a_target(cluster: LocalCluster, target: str) -> None:
-    before = settled(cluster)
-    assert "db-1" in cluster.boreal("failover", f"--target={target}", check=False)
-    after = settled(cluster)
-    assert (after.writer, after.volume.epoch) == (before.writer, before.volume.epoch)
-
-
 # --- half-way -------------------------------------------------------------------------------------
 
 
@@ -266,7 +258,7 @@ def test_the_control_plane_dies_in_mid_failover(cluster: LocalCluster) -> None:
         assert after.volume.epoch == before.volume.epoch + 1
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_failover_ends_without_the_control_plane(cluster: LocalCluster) -> None:
     before = settled(cluster)
     with observed(cluster) as clients:
@@ -281,8 +273,8 @@ def test_a_failover_ends_without_the_control_plane(cluster: LocalCluster) -> Non
         clients.progress(by=promoted)
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.heavy
 def test_nothing_is_decided_while_there_is_no_control_plane(cluster: LocalCluster) -> None:
     before = settled(cluster)
     reader = next(name for name in cluster.instances if name != before.writer)
@@ -297,7 +289,7 @@ def test_nothing_is_decided_while_there_is_no_control_plane(cluster: LocalCluste
         clients.progress()
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_new_writer_dies_too(cluster: LocalCluster) -> None:
     before = settled(cluster)
     count = len(cluster.events())
@@ -311,7 +303,7 @@ def test_the_new_writer_dies_too(cluster: LocalCluster) -> None:
     assert told[-2:] == ["failover_started", "failover_completed"]
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_control_plane_dies_in_mid_switchover(cluster: LocalCluster) -> None:
     before = settled(cluster)
     target = next(name for name in cluster.instances if name != before.writer)

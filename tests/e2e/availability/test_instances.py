@@ -71,7 +71,7 @@ def test_a_restarted_instance_has_soon_what_it_had_in_memory(cluster: LocalClust
     cluster.query("drop table warm")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_restarted_writer_is_a_reader_and_there_is_a_writer(cluster: LocalCluster) -> None:
     former = cluster.writer_name()
     with LedgerRun(cluster.dsn) as client:

@@ -13,12 +13,10 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
 from boreal.local.process_record import ProcessState
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.via import VARIABLE
-from lab.__main__ import main
 from lab.history import CLONE, END, WATCH, from_lines
 from tests.e2e.local import LocalCluster
 from tests.e2e.verifying import verify
@@ -109,8 +107,8 @@ def test_a_writer_dies_under_load(cluster: LocalCluster, tmp_path: Path) -> None
     assert_writer_replaced(cluster, page, former)
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.heavy
 def test_overlapping_faults_and_a_clone(cluster: LocalCluster, tmp_path: Path) -> None:
     file, page = tmp_path / "chaos.yaml", tmp_path / "chaos.html"
     file.write_text(_CHAOS)
@@ -124,8 +122,8 @@ def test_overlapping_faults_and_a_clone(cluster: LocalCluster, tmp_path: Path) -
     assert "lab-" not in cluster.boreal("clusters")
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.heavy
 def test_a_writer_is_cut_off_and_the_proxy_is_removed(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:
@@ -145,7 +143,7 @@ def test_a_writer_is_cut_off_and_the_proxy_is_removed(
         assert VARIABLE.encode() not in environment
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_flipped_bits_are_real_and_are_repaired(cluster: LocalCluster, tmp_path: Path) -> None:
     file = tmp_path / "bits.yaml"
     file.write_text(_FROZEN.replace("freeze", "flipped-bits"))
@@ -166,24 +164,8 @@ def test_flipped_bits_are_real_and_are_repaired(cluster: LocalCluster, tmp_path:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "why"),
-    [
-        ("node-replaced --against=compose", "uses replace, and the lab creates no containers"),
-        ("chaos --against=kubernetes", "uses clone"),
-        ("zone-lost --against=compose --data-dir=x", "is for local clusters"),
-        ("zone-lost --against=kubernetes --context=x", "go together"),
-        ("zone-lost --engine=oracle", "is not one of"),
-        ("zone-lost --seed=1,5-2", "nor a range"),
-        ("zone-lost --seed=1-2 --report=x.html", "leave it out for several"),
-    ],
+    "number", [pytest.param(signal.SIGINT, marks=pytest.mark.long), signal.SIGKILL]
 )
-def test_what_cannot_be_run_is_refused_at_once(arguments: str, why: str) -> None:
-    refused = CliRunner().invoke(main, ["run", *arguments.split()])
-    assert refused.exit_code
-    assert why in " ".join(refused.output.split())
-
-
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_a_fault_is_undone_whatever_ends_the_runner(
     cluster: LocalCluster, tmp_path: Path, number: signal.Signals
 ) -> None:

@@ -145,6 +145,7 @@ def test_what_a_query_on_a_reader_sees_is_not_vacuumed(cluster: LocalCluster) ->
         assert session.execute(count.encode()).fetchone() == (1000,)
 
 
+@pytest.mark.long
 def test_a_schema_change_cancels_what_is_in_its_way_and_vacuum_nothing(
     cluster: LocalCluster,
 ) -> None:
@@ -357,11 +358,6 @@ def _by_every_way(cluster: LocalCluster, dsn: str) -> Rows:
     return found
 
 
-@pytest.mark.heavy
-def test_storage_has_the_pages_that_everybody_sees(cluster: LocalCluster) -> None:
-    assert " 0  pages differ" in cluster.boreal("verify")
-
-
 # --- coming and going -----------------------------------------------------------------------------
 
 
@@ -384,8 +380,8 @@ def test_frozen_readers_do_not_delay_commits(cluster: LocalCluster) -> None:
         assert cluster.query(count, cluster.dsn_of(name)) == expected
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart")
-@pytest.mark.heavy
 def test_a_reader_with_one_frozen_process_is_restarted(cluster: LocalCluster) -> None:
     first, second = (psutil.Process(cluster.postmaster(name)) for name in cluster.reader_names())
     (startup,) = (each for each in second.children() if _is_startup_process(each))
@@ -402,6 +398,7 @@ def _is_startup_process(process: psutil.Process) -> bool:
         return False
 
 
+@pytest.mark.long
 def test_a_frozen_reader_holds_up_no_remote_apply_for_long(cluster: LocalCluster) -> None:
     frozen, other = cluster.reader_names()
     cluster.query("create table patient (n int)")

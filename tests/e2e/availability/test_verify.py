@@ -51,7 +51,7 @@ def create_tables(cluster: LocalCluster) -> None:
     cluster.query("vacuum t")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_sound_cluster_under_load_with_odd_names_and_a_half_dropped_database(
     cluster: LocalCluster,
 ) -> None:
@@ -95,6 +95,7 @@ def test_a_running_node_is_not_checked_offline(cluster: LocalCluster) -> None:
     assert (code, "runs" in text) == (2, True)
 
 
+@pytest.mark.long
 def test_a_page_that_is_wrong_on_one_node(cluster: LocalCluster) -> None:
     cluster.boreal("kill", NODE)
     change_an_imported_page(cluster)

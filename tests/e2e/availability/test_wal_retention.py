@@ -15,25 +15,30 @@ from tests.e2e.wal import go_on, moved_past, scl, starts
 from tests.support.waiting import until
 
 
-@pytest.mark.heavy
-def test_wal_is_collected_once_it_is_unneeded_and_not_before(cluster: LocalCluster) -> None:
-    def most_kept_bytes() -> int:
-        return max(node["log_kept_bytes"] for node in cluster.status()["storage"])
-
-    cluster.query("create table filled (n int)")
+def test_unneeded_wal_is_collected_and_an_instance_starts_without_it(cluster: LocalCluster) -> None:
+    cluster.query("create table if not exists filled (n int)")
     with LedgerRun(cluster.dsn) as client:
         began = max(starts(cluster).values())
         go_on(cluster, 5)
         dropped = moved_past(cluster, began)
 
-        # An instance starts from what is left, and a killed storage node returns.
         cluster.kill_cold()
         cluster.boreal("kill", "sn-2")
         cluster.boreal("restart", "sn-2")
         client.progress(20)
         assert all(start >= dropped[name] for name, start in starts(cluster).items())
+    assert client.violations() == []
+    assert not any(node["failure"] for node in cluster.status()["storage"])
 
-        # An absent node holds back garbage collection on the others, and catches up from them.
+
+@pytest.mark.long  # in short: tests/unit/compute_node/test_gc_horizons.py
+def test_an_absent_node_holds_back_collection_and_catches_up(cluster: LocalCluster) -> None:
+    def most_kept_bytes() -> int:
+        return max(node["log_kept_bytes"] for node in cluster.status()["storage"])
+
+    cluster.query("create table if not exists filled (n int)")
+    with LedgerRun(cluster.dsn) as client:
+        client.progress(20)
         cluster.boreal("kill", "sn-4")
         held = scl(cluster, "sn-4")
         go_on(cluster, 6)
@@ -51,5 +56,4 @@ def test_wal_is_collected_once_it_is_unneeded_and_not_before(cluster: LocalClust
         cluster.kill_cold()
         client.progress(20)
     assert client.violations() == []
-    for node in cluster.status()["storage"]:
-        assert node["failure"] is None
+    assert not any(node["failure"] for node in cluster.status()["storage"])

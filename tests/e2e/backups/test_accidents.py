@@ -17,8 +17,8 @@ from tests.e2e.local import local_cluster
 from tests.support.waiting import until
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart")
-@pytest.mark.heavy
 def test_a_reverted_fleet_is_refused_and_both_histories_can_be_restored():
     def error_with(text):
         until(lambda: text in fleet.entry().state.backup.error, f"the error {text!r}")

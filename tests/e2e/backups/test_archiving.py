@@ -220,6 +220,7 @@ def test_a_paused_cluster_stays_restorable_and_a_lost_image_is_replaced(fleet, a
     assert listed(fleet, spec.uid) is None
 
 
+@pytest.mark.long
 def test_a_start_expires_a_dropped_backup_and_repairs_a_damaged_record(fleet, archive, name):
     began, uid = await_restorable(fleet), branch(fleet, name, backup_retention_days=1).uid
     await_restorable(fleet, name=name)
@@ -271,8 +272,8 @@ def test_mysql_is_archived_across_a_crash_a_backtrack_and_a_snapshot():
         assert restored(fleet, fleet.entry().spec.uid, "undone", undone).query(total) == [(11,)]
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart")
-@pytest.mark.heavy
 def test_wal_is_retained_up_to_a_limit_and_a_gap_ends_with_a_base_image():
     options = ("--page-copies=3", "--history-size=0", "--window=1s", "--retain-log-mib=16")
     with (

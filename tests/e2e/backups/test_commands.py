@@ -49,7 +49,7 @@ def test_backups_history_and_status_show_the_backup(fleet, archive, elsewhere):
     assert backups_named(fleet, "main")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_damaged_object_is_named_and_leaves_no_cluster(fleet, archive, names, tmp_path):
     await_restorable(fleet)
     uid, copy, name = fleet.entry().spec.uid, tmp_path / "copy", names()

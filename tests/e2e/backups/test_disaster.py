@@ -217,6 +217,7 @@ class LostFleet:
     url: str
     key_file: Path
     fingerprint: str
+    master_password: str
     spec: ClusterSpec
     run: Run
 
@@ -240,9 +241,9 @@ def lost(tmp_path_factory):
             assert f"fingerprint {fingerprint}" in fleet.boreal("backups")
             assert "can never be restored" in refused(fleet, "delete")
             shutil.copy(fleet.config.fleet.master_key_file, key_file)
-            spec = fleet.entry().spec
+            password, spec = fleet.config.fleet.master_password, fleet.entry().spec
             run = lose_fleet(fleet, store)
-        yield LostFleet(store.url, key_file, fingerprint, spec, run)
+        yield LostFleet(store.url, key_file, fingerprint, password, spec, run)
 
 
 @pytest.fixture(scope="module")
@@ -275,6 +276,18 @@ def test_a_snapshot_is_restored_under_the_new_fleets_key(lost, new_fleet):
         with suppress(FileNotFoundError):  # a running node deletes files
             assert not path.is_file() or b"zebrafinch" not in path.read_bytes(), path
     assert new_fleet.config.fleet.master_key_file.read_text() != lost.key_file.read_text()
+
+
+def test_the_lost_fleets_password_is_replaced_and_a_later_one_is_not(lost, new_fleet):
+    back, ours = cluster_of(new_fleet, "back"), new_fleet.config.fleet.master_password
+    with pytest.raises(psycopg.OperationalError, match="password authentication failed"):
+        back.connect(password=lost.master_password)
+
+    back.query("alter role boreal password 'chosen-later'")
+    back.boreal("kill", back.writer_name())
+    back.query(
+        f"alter role boreal password '{ours}'", with_password(back.dsn, ours, "chosen-later")
+    )
 
 
 def test_a_new_fleet_restores_what_a_lost_one_archived(lost, new_fleet):
@@ -313,8 +326,8 @@ def test_another_fleets_password_is_replaced_once(fleet, archive, new_fleet):
     assert early.query("select 1", with_password(early.dsn, ours, "chosen-later")) == [(1,)]
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart")
-@pytest.mark.heavy
 def test_the_new_fleet_is_backed_up_and_its_replicator_keeps_its_credentials(new_fleet, tmp_path):
     fleet, secret = new_fleet, "BOREAL_ARCHIVE_SECRET_ACCESS_KEY"
     processes = LocalProcesses(fleet.directory)

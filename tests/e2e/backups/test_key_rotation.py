@@ -60,7 +60,6 @@ def test_the_default_retention_period_holds_with_control(encrypted):
     assert default_retention(remote, None) == 14
 
 
-@pytest.mark.heavy
 def test_everything_opens_with_the_new_key_alone(encrypted, new_key):
     fleet, before = encrypted, encrypted.config.fleet
     fleet.boreal("snapshot", "monday")

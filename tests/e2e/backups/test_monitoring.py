@@ -15,7 +15,7 @@ from tests.support.waiting import until
 pytestmark = needed
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_panels_have_data_and_the_alerts_their_metrics(fleet, tmp_path):
     dashboard = json.loads((DEPLOY / "grafana" / "dashboards" / "boreal.json").read_text())
     queries = [each["expr"] for panel in dashboard["panels"] for each in panel.get("targets", [])]

@@ -152,7 +152,7 @@ def test_a_restore_outlasts_a_node_the_replicator_and_the_control_plane(fleet, r
     assert "0  pages differ" in restored.boreal("verify")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_restored_cluster_works_like_any_other(fleet, restored, name):
     expected = fleet.query(SUM)
     restored.query("create table later as select 1 as n")
@@ -171,7 +171,7 @@ def test_a_restored_cluster_works_like_any_other(fleet, restored, name):
 # --- another fleet -------------------------------------------------------------------------------
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_restored_volume_is_rebuilt_and_passes_the_offline_check(fleet, archive, name):
     """Its lineage begins in earlier WAL segments than its WAL, with several writers."""
     fleet.boreal("create", name, "--retention=0")

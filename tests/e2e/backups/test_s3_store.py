@@ -22,7 +22,6 @@ def url(tmp_path, monkeypatch):
         yield server.url
 
 
-@pytest.mark.heavy
 async def test_objects_are_listed_beyond_one_page_and_refusals_are_typed(url):
     store = Store(f"{url}/fleet")
     names = [f"volumes/vol-1/wal/{number:04}" for number in range(1010)]

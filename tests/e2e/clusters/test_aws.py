@@ -133,6 +133,7 @@ def test_the_description_is_true(cluster, rds, app, ask):
         cluster.boreal("drop", "prod-app", "--yes")
 
 
+@pytest.mark.long
 def test_max_capacity_bounds_processor_time_and_memory(cluster, rds, dsn, ask):
     def scale(units, size):
         rds.modify_db_cluster(**APP, ServerlessV2ScalingConfiguration={"MaxCapacity": units})
@@ -178,6 +179,7 @@ def test_max_capacity_bounds_processor_time_and_memory(cluster, rds, dsn, ask):
     scale(16, Size(cpus=4.0, memory_mib=32_768))
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart")
 def test_another_class_restarts_the_instance(rds, app, dsn, ask):
     reader = {"DBInstanceIdentifier": member(rds, writer=False)}
@@ -254,14 +256,13 @@ def test_a_parameter_group_changes_the_real_settings(rds, ask):
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.heavy
 def test_failover(rds, app):
     reader = member(rds, writer=False)
     rds.failover_db_cluster(**APP)
     assert member(rds, writer=True) == reader
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_cluster_without_a_minimum_pauses(cluster, rds, app, ask):
     def scale(**bounds):
         rds.modify_db_cluster(**APP, ServerlessV2ScalingConfiguration=bounds)
@@ -319,7 +320,7 @@ def test_earlier_states_come_back_with_working_passwords(rds, secrets, app, dsn,
     rds.delete_db_cluster_snapshot(DBClusterSnapshotIdentifier="copied")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_what_the_boreal_command_creates_can_be_managed(cluster, rds):
     cluster.boreal("snapshot", "monday")
     cluster.boreal("clone", "dev")

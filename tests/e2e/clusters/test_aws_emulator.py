@@ -53,6 +53,7 @@ def allowing(statement):
     return json.dumps({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", **statement}]})
 
 
+@pytest.mark.long
 def test_a_role_serves_a_function_also_if_it_is_older_than_the_emulator(cluster, client, port):
     iam, named, code = client("iam"), {"RoleName": "Worker"}, io.BytesIO()
     zipfile.ZipFile(code, "w").close()

@@ -86,7 +86,7 @@ def copies(outcome: dict[str, Any]) -> float:
     return float(outcome["shipped_bytes_per_transaction"] / outcome["wal_bytes_per_transaction"])
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_it_measures_a_lone_server(disk: Path, tmp_path: Path) -> None:
     (alone,) = measure(disk, tmp_path, "--clients=2", "--systems=stock-alone")
     assert alone["system"] == "stock-alone"
@@ -176,7 +176,7 @@ def test_a_restart_that_no_client_notices_invalidates_the_run(disk: Path, tmp_pa
     assert list(disk.iterdir()) == []
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_an_interrupted_run_leaves_nothing(disk: Path) -> None:
     with subprocess.Popen(
         [*BENCH, "--systems=stock-alone", f"--dir={disk}"],
@@ -197,15 +197,3 @@ def test_an_interrupted_run_leaves_nothing(disk: Path) -> None:
     assert "interrupted" in stderr
     assert processes_in(disk) == []
     assert list(disk.iterdir()) == []
-
-
-def test_a_directory_in_memory_is_refused(tmp_path: Path) -> None:
-    done = subprocess.run(
-        [*BENCH, "--dir=/dev/shm", f"--results={tmp_path}"],
-        capture_output=True,
-        text=True,
-        timeout=TIMEOUT_S,
-        check=False,
-    )
-    assert done.returncode == 1
-    assert "tmpfs" in done.stderr

@@ -62,30 +62,32 @@ def await_serving(dev, names):
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.heavy
-def test_create_add_remove_and_delete_survive_a_kill_at_each_step(cluster):
-    cluster.query("insert into ledger values ('before', 1)")
+@pytest.mark.parametrize(
+    "kills",
+    [pytest.param(1, id="first-step"), pytest.param(3, id="each-step", marks=pytest.mark.long)],
+)
+def test_create_add_remove_and_delete_survive_a_kill(cluster, kills):
+    def disturbed(call, *steps):
+        killing_at(cluster, call, *steps[:kills])
+
+    cluster.query("insert into ledger values ('before', 1) on conflict do nothing")
     dev = LocalCluster(directory_of(cluster.directory, "dev"))
     store = cluster.directory / "control" / "clusters" / "dev"
     config, run = dev.directory / "cluster.json", dev.directory / "run"
 
     spec = ClusterSpec(name="dev", origin={}, instances=[{}])
-    killing_at(
-        cluster, lambda c: c.create(spec), store.exists, config.exists, (run / "db-1.json").exists
-    )
+    disturbed(lambda c: c.create(spec), store.exists, config.exists, (run / "db-1.json").exists)
     await_serving(dev, ["db-1"])
     dev.query("insert into ledger values ('clone', 1)")
 
-    killing_at(
-        cluster,
+    disturbed(
         lambda c: c.update("dev", lambda spec: spec.instances.add()),
         lambda: "db-2" in config.read_text(),
         (run / "db-2.json").exists,
     )
     await_serving(dev, ["db-1", "db-2"])
 
-    killing_at(
-        cluster,
+    disturbed(
         lambda c: c.update("dev", lambda spec: spec.instances.pop(0)),  # the writer
         lambda: dev.entry().spec.instances[-1].deleting or len(dev.instances) == 1,
         lambda: not (run / "db-1.json").exists(),
@@ -99,8 +101,7 @@ def test_create_add_remove_and_delete_survive_a_kill_at_each_step(cluster):
         except FileNotFoundError:
             return True
 
-    killing_at(
-        cluster,
+    disturbed(
         lambda c: c.delete("dev", final_snapshot=ClusterSpec(name="final")),
         stopping,
         store.with_name("final").exists,

@@ -72,7 +72,7 @@ def readable(cluster: LocalCluster, *nodes: str) -> set[str]:
     return {place if place.startswith("pages") else place.split("/")[0] for place in found}
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_plain_cluster_can_be_read_on_its_disks() -> None:
     """Else the next test could not fail. Its fleet is as new as the encrypted one."""
     with local_cluster("--postgres=bundled") as cluster:
@@ -90,7 +90,7 @@ def test_nothing_can_be_read_of_an_encrypted_one(encrypted: LocalCluster) -> Non
     assert readable(encrypted) == set()
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_it_starts_again_with_the_key_kept_elsewhere(
     encrypted: LocalCluster, tmp_path: Path
 ) -> None:
@@ -150,7 +150,7 @@ def test_a_node_without_the_right_key_says_so_and_touches_nothing(encrypted: Loc
     whole(encrypted)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_pages_are_right_and_unreadable_after_all_that(encrypted: LocalCluster) -> None:
     assert "0  pages differ" in encrypted.boreal("verify")
     assert readable(encrypted) == set()

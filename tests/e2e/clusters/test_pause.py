@@ -69,6 +69,7 @@ def test_a_pause_cuts_no_session_and_keeps_what_a_restart_keeps(
     assert dev.query("select id from orders order by id") == [(1,), (2,)]
 
 
+@pytest.mark.long
 def test_what_the_endpoints_do_not_see_prevents_a_pause(
     cluster: LocalCluster, dev: LocalCluster
 ) -> None:
@@ -83,6 +84,7 @@ def test_what_the_endpoints_do_not_see_prevents_a_pause(
     assert dev.query(STARTED) == started
 
 
+@pytest.mark.long
 def test_replication_prevents_a_pause(cluster: LocalCluster, dev: LocalCluster) -> None:
     cluster.query("create publication all_rows for table ledger")
     with dev.held():

@@ -15,7 +15,7 @@ from tests.support.services import only_if
 
 pytestmark = [
     pytest.mark.timeout(900),
-    pytest.mark.parametrize("engine", [POSTGRES, pytest.param(MYSQL, marks=pytest.mark.heavy)]),
+    pytest.mark.parametrize("engine", [POSTGRES, pytest.param(MYSQL, marks=pytest.mark.long)]),
 ]
 
 _ACCIDENTS = """\

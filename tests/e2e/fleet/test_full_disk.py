@@ -111,7 +111,7 @@ def test_another_program_fills_the_disk(disk, clusters):
         assert wal_starts(cluster) == starts, "the restore window is kept"
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_statement_fills_the_disk_and_dropping_tables_frees_it(disk, clusters):
     postgres, mysql = clusters
     before = {cluster: (rows_of(cluster), wal_starts(cluster)) for cluster in clusters}

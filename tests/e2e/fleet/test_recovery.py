@@ -108,7 +108,7 @@ def test_a_state_from_before_a_backtrack_gives_no_order(fleet, older_state):
     assert fleet.instance_status("db-1").incarnation == incarnation
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_damaged_store_is_recovered_and_kept(fleet):
     fleet.boreal("kill", "control")
     for file in (fleet.directory / "control/clusters/dev").glob("control.db*"):
@@ -119,8 +119,8 @@ def test_a_damaged_store_is_recovered_and_kept(fleet):
     assert list(fleet.directory.glob("control/replaced-*/clusters/dev/control.db"))
 
 
+@pytest.mark.long
 @needs("etcd")
-@pytest.mark.heavy
 async def test_a_lost_etcd_is_recovered(fleet, tmp_path):
     etcd = Etcd(tmp_path / "etcd", *free_ports(2))
     shared = f"--state=etcd://127.0.0.1:{etcd.client}"

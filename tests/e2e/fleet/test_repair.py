@@ -43,7 +43,7 @@ BOUND_BYTES = 32 * MIB
     ],
 )
 def cluster(request):
-    with local_cluster("--readers=1", request.param, *SMALL) as running:
+    with local_cluster("--readers=0", request.param, *SMALL) as running:
         running.query("create table filled as select generate_series(1, 5000) as n")
         yield running
 
@@ -139,8 +139,9 @@ def rebuilds(cluster, stranded_at):
     assert DEAD in verified
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_others_stay_flat_across_a_failover(cluster):
+    cluster.boreal("add-reader")
     with LedgerRun(cluster.dsn, "eviction") as client:
         client.progress(5)
         stranded_at = scl(cluster, DEAD)

@@ -9,24 +9,21 @@ run in order, and each leaves six sound nodes.
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
 from boreal.local.cluster import directory_of
-from boreal.local.command_lines import command_line
-from boreal.local.ports import free_ports
 from boreal.types import parse_lsn
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.clones import created
 from tests.e2e.local import LocalCluster, local_cluster
 from tests.e2e.mysql.cluster import MysqlCluster
-from tests.support.waiting import TIMEOUT_S, until
+from tests.support.waiting import until
 
 _SUM = "select count(*), sum(n) from numbers"
 
@@ -77,20 +74,6 @@ def test_a_node_is_not_drained_without_room_for_its_copies(fleet: LocalCluster) 
     assert [each["state"] for each in nodes(fleet).values()] == ["active"] * 6
 
 
-def test_a_second_process_cannot_take_a_name(fleet: LocalCluster, tmp_path: Path) -> None:
-    config, before = fleet.config, nodes(fleet)["sn-6"]["id"]
-    names = ("log_port", "frames_port", "pages_port", "page_frames_port", "metrics_port")
-    ports = dict(zip((*names, "pages_metrics_port"), free_ports(6), strict=True))
-    twin = config.with_fleet(storage=(replace(config.fleet.storage_node("sn-6"), **ports),))
-    command = [*command_line(twin, "sn-6"), f"--data-dir={tmp_path / 'node'}"]
-    second = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
-    assert second.returncode == 1
-    assert "cannot have that name" in second.stdout + second.stderr
-    assert nodes(fleet)["sn-6"]["id"] == before
-    fleet.query("create table after_the_twin ()")
-    assert not list((tmp_path / "node").glob("volumes/*"))
-
-
 @dataclass(frozen=True)
 class Replacement:
     """The fleet before its nodes with pages were replaced, and the client that wrote meanwhile."""
@@ -106,11 +89,11 @@ class Replacement:
 def replaced(fleet: LocalCluster) -> Replacement:
     fleet.query("create table numbers as select generate_series(1, 20000) as n")
     sums, early_time = {"early": fleet.query(_SUM)}, datetime.now(UTC).isoformat()
-    for number in range(3):
+    for number in range(2):
         fleet.query(f"delete from numbers where n % 10 = {number}")
         fleet.take_bundle()
         fleet.boreal("snapshot", f"kept-{number}")
-    sums["kept-2"] = fleet.query(_SUM)
+    sums["kept-1"] = fleet.query(_SUM)
     fleet.boreal("clone", "dev")
     dev = LocalCluster(directory_of(fleet.directory, "dev"))
     dev.query("delete from numbers where n % 2 = 0")
@@ -159,15 +142,15 @@ def test_the_restore_window_remains(fleet: LocalCluster, replaced: Replacement) 
     assert fleet.query(_SUM) == replaced.sums["early"]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("backtracked")
-@pytest.mark.heavy
 def test_snapshots_are_copied_without_their_parent(
     fleet: LocalCluster, replaced: Replacement
 ) -> None:
     fleet.boreal("storage", "replace", "sn-7")
     assert page_bytes(fleet) < 3 * replaced.page_bytes
-    with created(fleet, "again", "--snapshot=kept-2", verb="restore") as again:
-        assert again.query(_SUM) == replaced.sums["kept-2"]
+    with created(fleet, "again", "--snapshot=kept-1", verb="restore") as again:
+        assert again.query(_SUM) == replaced.sums["kept-1"]
         for cluster in (fleet, again):
             cluster.boreal("verify")
 

@@ -130,8 +130,8 @@ def test_the_description_is_true(rds, shop, mysql):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.heavy
 def test_node_clients_and_the_api_follow_a_failover(local, rds, shop, mysql, password, tmp_path):
     mysql("create table sales (id int auto_increment primary key)")
     (reader,) = {"shop-a", "shop-b"} - {writer_of(rds)}

@@ -6,6 +6,7 @@ from tests.e2e.damaged_caches import assert_caches_are_rebuilt
 from tests.support.file_damage import garbled
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart", "failover")
 def test_up_rebuilds_them(cluster):
     assert_caches_are_rebuilt(cluster, garbled)

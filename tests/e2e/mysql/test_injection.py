@@ -86,7 +86,7 @@ def test_what_makes_no_sense_or_is_not_allowed_is_refused(cluster):
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.parametrize("kind", ["", pytest.param("NODE", marks=pytest.mark.heavy)])
+@pytest.mark.parametrize("kind", ["", pytest.param("NODE", marks=pytest.mark.long)])
 def test_an_instance_crashes(cluster, kind):
     (name,) = cluster.reader_names()
     former = cluster.instance_status(name).incarnation

@@ -371,7 +371,7 @@ def test_a_reader_that_stays_behind_starts_over(cluster):
     assert cluster.query("select n from locked", cluster.dsn_of(reader)) == [(1,)]
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_readers_and_storage_equal_the_writer_after_a_wide_workload(cluster):
     """One reader is added amid it. It comes last: its tables slow down every comparison."""
     first = reader_of(cluster)

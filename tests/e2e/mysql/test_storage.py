@@ -96,7 +96,7 @@ def collected(cluster, filled_lsn):
     return cluster
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_nodes_that_are_rebuilt_without_the_old_wal_have_every_page(collected):
     with LedgerRun(collected.dsn, clients=2) as clients:
         clients.progress(20)
@@ -107,7 +107,7 @@ def test_nodes_that_are_rebuilt_without_the_old_wal_have_every_page(collected):
     collected.boreal("verify")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_dropped_table_and_purged_binlogs_are_freed(collected):
     ((space,),) = collected.run(
         "select space from information_schema.innodb_tables where name = 'boreal/doomed'"
@@ -125,7 +125,7 @@ def test_a_dropped_table_and_purged_binlogs_are_freed(collected):
     collected.boreal("verify")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_reader_reads_its_old_pages_after_garbage_collection(cluster):
     """It comes last: the reader's pin keeps dropped tables for ten minutes after its removal."""
     fill(cluster, "changed", 2)

@@ -21,6 +21,7 @@ from tests.support.waiting import TIMEOUT_S
 READERS = 1
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart", "failover")
 def test_a_file_from_s3_is_queried_through_a_proxy_across_a_failover(cluster):
     (port,), account = free_ports(1), Account(cluster.boreal("aws-env"))

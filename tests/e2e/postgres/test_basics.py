@@ -62,7 +62,7 @@ def test_the_fleets_processes_raise_the_limit_on_open_files(cluster, name):
     assert resource.prlimit(cluster.pid(name), resource.RLIMIT_NOFILE)[0] == min(OPEN_FILES, hard)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_compute_node_starts_without_the_data(cluster: LocalCluster) -> None:
     """A start brings the same few bytes however large the database is."""
     cluster.boreal("settings", "pg_prewarm.autoprewarm=off")  # it fetches pages after a start

@@ -81,6 +81,7 @@ def test_a_new_reader_fetches_what_is_hot_once_it_is_used(cluster: LocalCluster)
     assert cluster.instance_status(reader).incarnation == life
 
 
+@pytest.mark.long
 def test_a_session_reads_on_when_its_node_freezes_or_dies(
     fleet: LocalCluster, cluster: LocalCluster
 ) -> None:
@@ -129,7 +130,7 @@ def test_prewarming_does_not_block_drop_database(cluster: LocalCluster) -> None:
             fetching.execute("select 1")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_new_writer_fetches_what_was_hot_at_the_old_one(cluster: LocalCluster) -> None:
     (reader,) = cluster.reader_names()
     cluster.query("select count(*) from cold")
@@ -143,7 +144,7 @@ def test_a_new_writer_fetches_what_was_hot_at_the_old_one(cluster: LocalCluster)
     settled(cluster)
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_an_index_scan_by_tcp_reads_on_whichever_node_freezes(
     fleet: LocalCluster, cluster: LocalCluster
 ) -> None:

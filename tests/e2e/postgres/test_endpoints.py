@@ -103,6 +103,7 @@ def test_a_statement_is_cancelled_through_them(cluster: LocalCluster, role: str)
             asked.result(timeout=TIMEOUT_S)
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart", "failover")
 def test_connections_wait_for_the_next_writer(cluster: LocalCluster) -> None:
     before = settled(cluster)

@@ -147,14 +147,20 @@ def test_subscribers_survive_failovers(cluster: LocalCluster, stock: StockPostgr
         rows = await_equal(cluster, stock)
         until(lambda: set(received.rows()) == set(rows), "all of them to be received")
     settled(cluster)
-    cluster.boreal("down", timeout_s=TIMEOUT_S)
-    cluster.up()
-    cluster.query("insert into ledger values ('b', 1)")
-    assert ("b", 1) in await_equal(cluster, stock)
-    with pg_recvlogical(cluster, "stream") as received:
-        until(lambda: ("b", 1) in received.rows(), "the row after the stop")
     execute(stock, "drop subscription follower")
     drop_slot(cluster, "stream")
+
+
+@pytest.mark.long  # in short: test_wraparound.py and tests/e2e/clusters/test_pause.py
+def test_a_slot_outlasts_down_and_up(cluster: LocalCluster) -> None:
+    cluster.query("select pg_create_logical_replication_slot('stopped', 'pgoutput')")
+    cluster.query("insert into ledger values ('stopped', 1)")
+    cluster.boreal("down")
+    cluster.up()
+    cluster.query("insert into ledger values ('stopped', 2)")
+    assert inserted(cluster, "stopped") == [(b"stopped", b"1"), (b"stopped", b"2")]
+    drop_slot(cluster, "stopped")
+    settled(cluster)
 
 
 def drop_slot(cluster: LocalCluster, slot: str) -> None:
@@ -164,7 +170,7 @@ def drop_slot(cluster: LocalCluster, slot: str) -> None:
     cluster.query(f"select pg_drop_replication_slot('{slot}')")
 
 
-@pytest.mark.long  # in short: test_rights.py
+@pytest.mark.long  # in short: tests/e2e/imports/test_postgres.py
 def test_a_subscription_here_misses_nothing(cluster: LocalCluster) -> None:
     """The subscription's position survives the writer that confirmed it to the publisher."""
     (port,) = free_ports(1)
@@ -214,7 +220,7 @@ def send(publisher: StockPostgres, receiver: LocalCluster) -> None:
     until(lambda: receiver.query(SENT)[-1:] == last, "the row to arrive")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_clone_leaves_its_parents_slot_alone(cluster: LocalCluster) -> None:
     """More cases are in tests/integration/compute_node/test_subscriptions.py."""
     with subscribed(cluster), clone(cluster, "subscriber") as dev:
@@ -288,6 +294,7 @@ def order(publisher: StockPostgres, count: int) -> None:
             session.execute("insert into orders select coalesce(max(n), 0) + 1 from orders")
 
 
+@pytest.mark.long
 def test_wal_that_no_instance_has_comes_from_storage(cluster: LocalCluster) -> None:
     """A reader that began with a later bundle becomes the writer."""
     cluster.query("select pg_create_logical_replication_slot('old', 'pgoutput')")

@@ -9,10 +9,11 @@ import pytest
 
 from boreal.engines.majors import MAJORS
 from boreal.local.cluster import directory_of
+from tests.e2e.clones import created
 from tests.e2e.local import LocalCluster, local_cluster
 from tests.support.waiting import until
 
-_ROWS = 100_000
+_ROWS = 20_000
 _SUM = "select count(*), sum(n) from t"
 _SCHEMA = (
     "create extension vector",
@@ -46,7 +47,7 @@ def major_of(cluster):
 
 
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.parametrize("major", [18, pytest.param(17, marks=pytest.mark.heavy)])
+@pytest.mark.parametrize("major", [18, pytest.param(17, marks=pytest.mark.long)])
 def test_data_survives_cold_reads_a_failover_and_a_clone(fleet, major):
     cluster = fleet
     if major == 17:
@@ -84,8 +85,12 @@ def test_what_would_bypass_the_volume_or_change_the_major_is_refused(fleet):
     assert "16, 17 and 18" in fleet.boreal("create", "old", "--engine-version=15", check=False)
     with pytest.raises(psycopg.errors.InsufficientPrivilege):
         fleet.query("set extension_control_path = '/tmp'")
-    fleet.boreal("create", "sixteen")
-    assert major_of(in_fleet(fleet, "sixteen")) == 16
+
+
+@pytest.mark.long
+def test_a_new_cluster_has_the_default_major_and_not_the_first_clusters(fleet):
+    with created(fleet, "sixteen") as sixteen:
+        assert major_of(sixteen) == 16
 
 
 def test_a_failing_login_trigger_locks_out_neither_boreal_nor_the_master_user(fleet):

@@ -263,8 +263,8 @@ def _evaluated(observed: Prometheus) -> bool:
     return all(rule["health"] != "unknown" for group in groups for rule in group["rules"])
 
 
+@pytest.mark.long
 @needed
-@pytest.mark.heavy
 def test_another_cluster_is_reported_while_it_runs(
     cluster: LocalCluster, observed: Prometheus
 ) -> None:

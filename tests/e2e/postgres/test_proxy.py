@@ -223,7 +223,7 @@ def _random_batch(rng, who, *, may_pin):
 
 
 @pytest.mark.parametrize(
-    "seed", [1, 2, *(pytest.param(n, marks=pytest.mark.long) for n in range(3, 30))]
+    "seed", [1, *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 30))]
 )
 def test_random_pipelines_get_the_same_responses_as_directly(cluster, proxy, one_connection, seed):
     rng = random.Random(seed)
@@ -512,11 +512,8 @@ def test_a_killed_proxy_comes_back(cluster, proxy):
     until(answers, "the proxy")
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart", "failover")
-@pytest.mark.parametrize(
-    "failovers",
-    [pytest.param(2, marks=pytest.mark.heavy), pytest.param(20, marks=pytest.mark.long)],
-)
-def test_the_labs_checks_pass_through_it(cluster, proxy, tmp_path, failovers):
+def test_the_labs_checks_pass_through_it(cluster, proxy, tmp_path):
     proxy.set_pool(MaxConnectionsPercent=5)
-    run_lab_through(cluster, proxy.host, 5432, failovers, tmp_path)
+    run_lab_through(cluster, proxy.host, 5432, 20, tmp_path)

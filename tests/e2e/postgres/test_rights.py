@@ -75,7 +75,7 @@ def serves(cluster: LocalCluster, instance: str, former: str) -> bool:
     return status.takes_clients and status.incarnation != former
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_readers_failovers_and_starts_outlive_any_setting(cluster: LocalCluster) -> None:
     with cluster.connect() as session:
         session.execute("create database other")

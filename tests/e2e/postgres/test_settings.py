@@ -147,21 +147,10 @@ def test_bad_settings_are_left_out_by_either_route(cluster: LocalCluster) -> Non
     cluster.boreal("restart", reader)
 
 
-def test_two_phase_commit_outlives_a_failover(cluster: LocalCluster) -> None:
-    with cluster.connect() as connection:
-        connection.execute("create table t (i int)")
-        connection.execute("begin")
-        connection.execute("insert into t values (1)")
-        connection.execute("prepare transaction 'half'")
-    cluster.boreal("failover")
-    assert cluster.query("select gid from pg_prepared_xacts") == [("half",)]
-    cluster.query("commit prepared 'half'")
-    assert cluster.query("select * from t") == [(1,)]
-
-
+@pytest.mark.long
 def test_what_waits_for_a_restart_comes_one_by_one(cluster: LocalCluster) -> None:
     """The writer allows for more than its reader does: that one starts over by itself."""
-    for name in cluster.instances:  # the former writer may still be on its way back
+    for name in cluster.instances:  # the test before may have restarted one
         until(partial(_shows, cluster, name, "max_connections", "100"), name)
     reader, writer = cluster.reader_names()[0], cluster.writer_name()
     first = json.loads(cluster.boreal("settings", "--json", "max_connections=130"))

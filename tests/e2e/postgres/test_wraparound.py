@@ -146,7 +146,6 @@ def crossed(cluster: LocalCluster) -> list[str]:
     return changes
 
 
-@pytest.mark.heavy
 def test_a_transaction_across_the_boundaries_is_visible_and_decoded(
     cluster: LocalCluster, crossed: list[str]
 ) -> None:

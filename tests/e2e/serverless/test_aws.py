@@ -52,6 +52,7 @@ def newer_build(fleet):
     fleet.boreal("engines", "remove", home)
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart", "failover")
 def test_an_upgrade_is_scheduled_withdrawn_and_rolled_back(account, newer_build, ranged):
     def opt_in(how):

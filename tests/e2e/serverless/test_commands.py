@@ -72,7 +72,7 @@ def test_a_running_cluster_changes_its_range_and_mixes_instances(shop):
     assert "only while mixed has a capacity range" in refusal
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_the_first_cluster_pauses_at_0_and_keeps_its_range_while_down():
     with local_cluster("--readers=0", "--capacity=0:2") as main:
         assert main.entry().spec.pause_after_s == 300

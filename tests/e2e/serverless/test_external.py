@@ -5,6 +5,8 @@ Method: a real control plane without a runtime is started several times; its ins
 
 import signal
 
+import pytest
+
 from boreal.capacity import CapacityRange
 from boreal.client.capacity import set_range
 from boreal.client.catalog import CatalogClient
@@ -15,6 +17,7 @@ from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S
 
 
+@pytest.mark.long  # in short: tests/integration/control_plane/test_capacity.py
 async def test_the_variable_applies_whenever_it_changes(tmp_path, monkeypatch):
     (port,) = free_ports(1)
 

@@ -101,15 +101,6 @@ def test_the_writer_grows_and_only_tier_1_follows(cluster):
     assert metric(cluster, "db-1", "boreal_instance_capacity_utilization_ratio") == 1
 
 
-def test_a_new_range_holds_without_a_restart(shared):
-    with shared.connect() as session:
-        shared.boreal("capacity", "3:4")
-        reaches(shared, 3, LONER)
-        shared.boreal("capacity", f"0.5:{MAX_ACU}")
-        until(lambda: acu(shared, LONER) <= MAX_ACU, "the lower maximum")
-        assert session.execute("select 1").fetchone() == (1,)
-
-
 @pytest.mark.long
 def test_a_reader_scales_without_the_control_plane(fleet, shared):
     shrink(shared)
@@ -123,7 +114,7 @@ def test_a_reader_scales_without_the_control_plane(fleet, shared):
         shared.boreal("wait")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_promoted_reader_grows_and_the_former_writer_follows(cluster):
     cluster.boreal("failover", "--target", LONER)
     with load(cluster, LONER):

@@ -170,7 +170,7 @@ def test_release_under_load_loses_nothing(cluster, seconds):
     cluster.boreal("verify")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_higher_maximum_awaits_a_restart_and_a_provisioned_reader_follows(cluster):
     first, (second,) = cluster.writer_name(), cluster.reader_names()
 
@@ -199,7 +199,7 @@ def test_a_higher_maximum_awaits_a_restart_and_a_provisioned_reader_follows(clus
     until(lambda: cluster.query(found, cluster.dsn_of(first)) == [(True,)], "replay")
 
 
-@pytest.mark.heavy
+@pytest.mark.long
 def test_a_max_connections_below_the_default_limits_connections(cluster):
     (reader,) = cluster.reader_names()
 

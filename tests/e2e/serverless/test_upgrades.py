@@ -151,8 +151,8 @@ def test_a_restart_keeps_the_build_and_up_with_another_postgres_replaces_it():
             assert set(origins(fleet).values()) == {expected}
 
 
+@pytest.mark.long
 @pytest.mark.expects("restart")
-@pytest.mark.heavy
 def test_up_outlasts_the_rollback_of_a_stopped_cluster(fleet, broken):
     with created(fleet, "idle", verb="clone") as idle:
         fleet.boreal("down", "--cluster=idle")

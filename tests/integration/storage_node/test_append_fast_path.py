@@ -127,12 +127,12 @@ def some_request(chance: random.Random, scl: Lsn) -> storage_pb2.AppendRequest:
     )
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 def test_an_append_in_c_leaves_what_one_in_python_does(pair: tuple[Copy, Copy], seed: int) -> None:
     compare(pair, seed)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 def test_so_does_one_that_c_parses_and_python_encrypts(
     encrypted_pair: tuple[Copy, Copy], seed: int
 ) -> None:

@@ -167,6 +167,7 @@ async def test_a_branch_of_a_branch_reads_its_ancestors_pages_in_runs(
         segment.close()
 
 
+@pytest.mark.parametrize("encryption", ["encrypted"])
 async def test_the_parent_keeps_what_a_branch_depends_on_while_it_is_there(
     config: StorageConfig, parent: Segment, recorded_run: RecordedRun
 ) -> None:
@@ -283,6 +284,7 @@ async def test_a_branch_that_is_dropped_while_it_detaches_is_unknown(
     parent.close()
 
 
+@pytest.mark.parametrize("encryption", ["plain"])
 async def test_the_last_branch_of_an_abandoned_volume_is_detached(
     config: StorageConfig, parent: Segment, recorded_run: RecordedRun
 ) -> None:
@@ -353,6 +355,7 @@ async def test_the_parent_is_released_only_if_its_pages_were_copied(
         assert (not volumes.branches_of(VOLUME)) == membership.changed.is_set() == worthwhile
 
 
+@pytest.mark.parametrize("encryption", ["plain"])
 async def test_a_branch_takes_no_import(
     config: StorageConfig, parent: Segment, recorded_run: RecordedRun
 ) -> None:

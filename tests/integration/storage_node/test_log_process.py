@@ -176,28 +176,25 @@ async def test_frames_that_come_together_are_answered_in_order(node: NodeProcess
         assert (await client.position(1)).vdl == START + 250
 
 
-_GARBAGE = {
-    "not protobuf": (frame(b"\xff" * 40), MalformedRequest),
-    "HTTP": (b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", OversizeRequest),
-    "oversize": ((MAX_FRAME_BYTES + 1).to_bytes(4, "big") + b"x", OversizeRequest),
-}
-
-
-@pytest.mark.parametrize(("data", "error"), _GARBAGE.values(), ids=_GARBAGE.keys())
-async def test_garbage_on_the_stream_is_answered_and_disconnected(
-    node: NodeProcess, data: bytes, error: type[BorealError]
-) -> None:
+async def test_garbage_on_the_stream_is_answered_and_disconnected(node: NodeProcess) -> None:
     await started(node)
     async with log_client(node.address) as client, append_stream_client(node.frames_port) as good:
         await client.create(1, START)
-        async with append_stream_client(node.frames_port) as bad:
-            whole = frame(client.request(1, START, bytes(100)).SerializeToString())
-            bad.send(whole + data)
-            assert ack(await bad.receive()) == START + 100  # what came before it counts
-            assert isinstance(error_from_wire((await bad.receive()).error), error)
-            with pytest.raises(EOFError):
-                await bad.receive()
-        assert await good.append(client.request(1, START + 100, bytes(9))) == START + 109
+        at = START
+        for data, error in (
+            (frame(b"\xff" * 40), MalformedRequest),
+            (b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", OversizeRequest),
+            ((MAX_FRAME_BYTES + 1).to_bytes(4, "big") + b"x", OversizeRequest),
+        ):
+            async with append_stream_client(node.frames_port) as bad:
+                whole = frame(client.request(1, at, bytes(100)).SerializeToString())
+                bad.send(whole + data)
+                assert ack(await bad.receive()) == at + 100  # what came before it counts
+                assert isinstance(error_from_wire((await bad.receive()).error), error), data
+                with pytest.raises(EOFError):
+                    await bad.receive()
+            assert await good.append(client.request(1, at + 100, bytes(9))) == at + 109
+            at = Lsn(at + 109)
 
 
 async def test_wrong_requests_get_typed_errors_and_the_node_goes_on(node: NodeProcess) -> None:

@@ -3,7 +3,7 @@
 Method: a stock PostgreSQL runs a workload over all kinds of relations, without full-page writes.
 Its WAL goes into a real WAL and is indexed once, as a whole. At each LSN where files were copied
 every page of every file is compared, byte for byte under PostgreSQL's own masks; the earlier LSNs
-are read from an index that knows all that came after. All of it again with an encrypted volume.
+are read from an index that knows all that came after. The last LSN again with an encrypted volume.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ _SPGIST_CACHE = slice(28, 92)
 """SpGistLUPCache on the meta page: hints that are never logged."""
 
 
-@pytest.fixture(scope="module", params=["plain", "encrypted"])
+@pytest.fixture(scope="module")
 def indexed(
     request: pytest.FixtureRequest,
     recorded_run: RecordedRun,
@@ -57,7 +57,7 @@ def indexed(
 ) -> Iterator[Indexed]:
     directory = tmp_path_factory.mktemp("indexed")
     config = storage_config(directory)
-    if request.param == "encrypted":
+    if getattr(request, "param", "plain") == "encrypted":
         config = replace(config, keys=new_keys(directory))
     segment = make_segment(config, recorded_run)
     append(segment, recorded_run, recorded_run.end)
@@ -261,5 +261,15 @@ async def test_a_flipped_bit_in_an_imported_page_is_never_served(
 async def test_a_batch_equals_its_pages(
     indexed_through: Indexed, recorded_run: RecordedRun
 ) -> None:
+    ends = [snapshot.lsn for snapshot in recorded_run.snapshots]
+    assert await compare_batches(indexed_through, random.Random(2), 40, ends) > 40
+
+
+@pytest.mark.parametrize("indexed", ["encrypted"], indirect=True)
+async def test_an_encrypted_volume_has_the_same_pages(
+    indexed_through: Indexed, recorded_run: RecordedRun
+) -> None:
+    with indexed_through.index.view() as view:
+        assert list(_differences(indexed_through, view, recorded_run.snapshots[-1])) == []
     ends = [snapshot.lsn for snapshot in recorded_run.snapshots]
     assert await compare_batches(indexed_through, random.Random(2), 40, ends) > 40

@@ -19,7 +19,6 @@ import pytest
 
 from boreal import errors
 from boreal.engines.postgres.pages import digest_pages
-from boreal.errors import BorealError
 from boreal.quorum import SIX_WAY, RejoinBarrier
 from boreal.rpc.edge import calling, fork_to_wire, make_server, open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
@@ -340,9 +339,11 @@ async def test_an_import_survives_a_restart(recorded_run: RecordedRun, tmp_path:
     made.close()
 
 
-@pytest.mark.parametrize(
-    ("asked", "refusal"),
-    [
+async def test_bad_requests_are_refused(
+    node: Node, segment: Segment, recorded_run: RecordedRun
+) -> None:
+    await node.import_pages(import_messages(recorded_run))
+    for asked, refusal in (
         ({"volume": "nobody"}, errors.UnknownVolume),
         ({"volume": "../etc"}, errors.MalformedRequest),
         ({"epoch": 0}, errors.StaleEpoch),
@@ -351,19 +352,10 @@ async def test_an_import_survives_a_restart(recorded_run: RecordedRun, tmp_path:
         ({"first": 0xFFFFFFFF}, errors.MalformedRequest),
         ({"lsn": 5}, errors.BelowLogStart),
         ({"fork": RelationFork(1663, 5, 1259, 9)}, errors.MalformedRequest),  # type: ignore[arg-type]
-    ],
-)
-async def test_bad_requests_are_refused(
-    node: Node,
-    segment: Segment,
-    recorded_run: RecordedRun,
-    asked: dict[str, object],
-    refusal: type[BorealError],
-) -> None:
-    await node.import_pages(import_messages(recorded_run))
-    with pytest.raises(refusal):
-        await node.pages(**{"lsn": recorded_run.import_lsn, **asked})  # type: ignore[arg-type]
-    assert len(await node.pages(recorded_run.import_lsn)) == 1
+    ):
+        with pytest.raises(refusal):
+            await node.pages(**{"lsn": recorded_run.import_lsn, **asked})  # type: ignore[arg-type]
+        assert len(await node.pages(recorded_run.import_lsn)) == 1
 
 
 async def test_a_fence_reaches_readers(

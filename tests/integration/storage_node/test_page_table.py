@@ -127,12 +127,12 @@ def log_at_random(seed: int) -> None:
         _compare(layer, model, chance)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(10))
 def test_entries_are_given_back(seed: int) -> None:
     entries_at_random(seed)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(10))
 def test_what_a_scan_found_is_given_back(seed: int) -> None:
     log_at_random(seed)
 

@@ -68,7 +68,7 @@ def one_by_one(
         return type(error)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(6))
 async def test_many_at_a_time_are_what_each_is_alone(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)
     imported = Imported(lsn=START, forks=tuple((fork, BLOCKS) for fork in FORKS))

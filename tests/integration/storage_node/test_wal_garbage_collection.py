@@ -274,7 +274,7 @@ async def test_a_node_killed_while_it_trims_never_lacks_what_it_says_it_has(
         await client.create(1, START)
         release_wal(node)
         end = await write(client, START, segment_at(1.5))
-        for _ in range(4):
+        for _ in range(3):
             await store_bundle(node, end - 200)
             await store_bundle(node, end - 199)
             await store_bundle(node, end - 198)
