@@ -30,6 +30,7 @@ def all_caught_up(cluster: LocalCluster) -> bool:
     return all(node["alive"] and node["lag_bytes"] == 0 for node in nodes)
 
 
+@pytest.mark.long
 def test_a_lost_zone_goes_unnoticed_and_a_third_node_only_delays(cluster: LocalCluster) -> None:
     with LedgerRun(cluster.dsn, clients=_CLIENTS, rate=15) as clients:
         clients.progress(5)

@@ -191,6 +191,7 @@ def test_a_snapshot_needs_a_base_image_only_if_its_source_has_no_backup(fleet, a
     assert not (archive / "volumes" / states[1].volume_id).exists()
 
 
+@pytest.mark.long
 def test_a_paused_cluster_stays_restorable_and_a_lost_image_is_replaced(fleet, archive, name):
     spec = branch(fleet, name, backup_retention_days=1)
     change(fleet, name, power=ClusterSpec.PAUSED)

@@ -10,6 +10,7 @@ import urllib.request
 from contextlib import closing
 
 import psycopg
+import pytest
 
 from boreal.client.aws import AwsClient
 from boreal.local.process_record import ended
@@ -32,6 +33,7 @@ def _scraped(cluster):
     return None
 
 
+@pytest.mark.long
 def test_a_proxy_outlives_the_aws_api_and_ends_with_its_deletion(cluster):
     account, password = Account(cluster.boreal("aws-env")), cluster.config.fleet.master_password
     with running_proxy(account, "POSTGRESQL", {"boreal": password}, name="lasting") as proxy:

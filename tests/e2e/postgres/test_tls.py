@@ -212,7 +212,7 @@ def test_no_framed_stream_answers_an_intruder(cluster: LocalCluster, foreign: Pa
 # --- a process that would join -------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("security", ["insecure", "foreign"])
+@pytest.mark.parametrize("security", [pytest.param("insecure", marks=pytest.mark.long), "foreign"])
 def test_a_process_without_a_certificate_is_not_taken_in(
     cluster: LocalCluster, foreign: Path, tmp_path: Path, security: str
 ) -> None:
