@@ -226,6 +226,20 @@ async def test_every_missing_object_is_named_and_no_older_state_passes_for_the_l
     assert "volumes/vol-1/ belongs to no backup" in (await backup.problems())[0]
 
 
+async def test_a_base_image_that_lacks_a_part_is_in_no_restore_window():
+    backup = await Backup().write()
+    part = backup.store.named("parts")[0]
+    await put_image(backup.writer, "vol-1", backup.commits[5] - 8, backup.commits[5], at(5))
+
+    async def window_starts():
+        (listed,) = (await list_backups(backup.archive)).backups
+        return [window.from_unix_us for window in listed.windows]
+
+    assert await window_starts() == [at(0)]
+    await backup.store.delete([part])
+    assert await window_starts() == [at(5)]
+
+
 async def test_times_before_a_missing_or_damaged_object_still_restore():
     backup = await Backup().write()
     name = backup.store.named("wal")[5]

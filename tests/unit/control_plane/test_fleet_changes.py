@@ -214,6 +214,20 @@ def test_a_predecessor_that_is_declared_gone_later_lowers_the_barrier():
     run(world, lambda group: not group.joiner.replacing)
 
 
+def test_a_copy_from_an_earlier_membership_does_not_finish_the_change():
+    world = World()
+    drain(world, "n0")
+    run(world, lambda group: group.joiner and group.enforced_epoch == group.epoch)
+    joiner = world.group.joiner.name
+    earlier = Copy(promised=1, membership_epoch=world.group.epoch - 1)
+    world.change(joiner, copies={VOLUME: earlier})
+    step = changes.advance(GroupView(group=world.group, volumes=(VOLUME,)), world.fleet)
+    assert step == changes.Wait(f"{joiner} does not count for {VOLUME} yet")
+    world.report(joiner)
+    world.tick()
+    assert world.group.joiner is None
+
+
 def test_the_registry_refuses_other_members_without_a_new_epoch():
     world = World()
     nodes = {name: view.node for name, view in world.fleet.items()}

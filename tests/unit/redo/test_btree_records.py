@@ -154,6 +154,12 @@ def test_a_downlink_finishes_the_childs_split() -> None:
         _apply(page, btree.INSERT_UPPER, _u16(2), _block(1))
 
 
+def test_a_tuple_within_a_list_changes_the_list_on_the_page() -> None:
+    page = _page([_HIGH_KEY, _posting(2, 4, 6)])
+    _apply(page, btree.INSERT_POST, _u16(3), _block(0, _u16(2) + _tuple(5)))
+    assert stored_items(page) == [_HIGH_KEY, _posting(2, 4, 5), _tuple(6)]
+
+
 @pytest.mark.parametrize(("number", "split_at"), [(2, 1), (3, 1), (4, 0), (4, 3), (5, 1)])
 def test_a_list_must_precede_the_tuple_that_splits_it(number: int, split_at: int) -> None:
     page = _page([_HIGH_KEY, _tuple(1), _posting(2, 4, 6)])

@@ -1,6 +1,6 @@
 """Goal: rounds of checksums tell a wrong row from rows that change, and seldom block writers.
 
-Method: a source whose checksums are given for each round, and a replica with none.
+Method: a source and a replica whose checksums are given for each round.
 """
 
 from __future__ import annotations
@@ -70,6 +70,10 @@ async def test_the_verdict(rounds, can_block, verdict, blocks):
     source = Scripted(rounds, can_block=can_block)
     found = await verdict_of(source, Scripted([{}]), narrows=True)
     assert (found, source.blocks) == (verdict, blocks)
+
+
+async def test_a_row_that_only_the_replica_has_is_a_difference():
+    assert await verdict_of(Scripted([{1: 5}]), Scripted([{1: 5, 2: 7}])) is Verdict.DIFFERENT
 
 
 async def test_a_cutover_finds_a_row_that_moves_to_another_bucket():

@@ -60,6 +60,28 @@ def test_a_promise_survives_a_kill(segment: Segment) -> None:
         again.stage(5, START, b"x", 0)
 
 
+def test_a_promise_survives_a_power_loss(segment: Segment, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A power loss leaves a directory's names and a file's content as of their last syncs."""
+    path = segment.layout.state
+    synced_inode = path.stat().st_ino
+    synced_contents = {synced_inode: path.read_bytes()}
+
+    def sync(descriptor: int) -> None:
+        nonlocal synced_inode
+        synced = Path(f"/proc/self/fd/{descriptor}")
+        if synced.is_file():
+            synced_contents[synced.stat().st_ino] = synced.read_bytes()
+        elif synced.samefile(path.parent):
+            synced_inode = path.stat().st_ino
+
+    with monkeypatch.context() as patch:
+        patch.setattr("os.fsync", sync)
+        patch.setattr("os.fdatasync", sync)
+        segment.fence(Epoch(5))
+    path.write_bytes(synced_contents.get(synced_inode, b""))
+    assert reopened(segment).state.promised == 5
+
+
 def test_an_adopted_lineage_survives_with_its_truncation(segment: Segment) -> None:
     put(segment, bytes(1000))
     lineage = Lineage.of([(1, START), (5, START + 600)])
