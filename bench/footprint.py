@@ -21,13 +21,6 @@ import click
 import psutil
 import psycopg
 import pymysql
-from boreal.operations import clusters
-from boreal.operations.reporter import Silent
-from boreal.testing.mysql import MysqlTemplate
-from boreal.testing.postgres import PostgresTemplate
-from boreal.testing.run import Run
-from boreal.testing.template import TEMPLATE, with_database
-from boreal.testing.workspace import Workspace
 
 from bench.harness import command_errors, dir_option, log
 from bench.mysql import server as stock_mysql
@@ -38,7 +31,14 @@ from boreal.engines.mysql import binaries as mysql_binaries
 from boreal.engines.postgres import binaries as postgres_binaries
 from boreal.local import cluster
 from boreal.local.ports import free_ports
+from boreal.operations import clusters
+from boreal.operations.reporter import Silent
 from boreal.testing import Cluster
+from boreal.testing.mysql import MysqlTemplate
+from boreal.testing.postgres import PostgresTemplate
+from boreal.testing.run import Run
+from boreal.testing.template import TEMPLATE, with_database
+from boreal.testing.workspace import Workspace
 
 _STOCK = "stock: initialize and start"
 _STOCK_TEST = "stock: a test's database"

@@ -73,7 +73,7 @@ class Template:
         with tarfile.open(fileobj=content, mode="w:") as archive:
             for path in sorted(directory.rglob("*")):
                 _add(archive, path, str(path.relative_to(directory)))
-        options = {zstd.CompressionParameter.checksum_flag: 1}
+        options: dict[int, int] = {zstd.CompressionParameter.checksum_flag: 1}
         try:
             cached_files.ensure_file(
                 self.archive, zstd.compress(content.getbuffer(), options=options)

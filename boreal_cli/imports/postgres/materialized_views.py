@@ -17,6 +17,7 @@ from psycopg import errors
 from boreal.engines.postgres.relations import RELATIONS, STORED_COLUMNS
 from boreal.engines.postgres.search_path import DATABASE_SETTING
 from boreal.errors import EngineError, Failed
+from boreal.operations.reporter import Reporter
 from boreal_cli.imports.postgres.checks import relations
 from boreal_cli.imports.postgres.contents import phase
 from boreal_cli.imports.postgres.copies import Copies
@@ -24,7 +25,6 @@ from boreal_cli.imports.postgres.search_path import DEFAULT_PATH, searching
 from boreal_cli.imports.postgres.server import Session, column, explained, literal, run, value
 from boreal_cli.imports.postgres.tables import Published, Table
 from boreal_cli.imports.source import note
-from boreal_cli.reporter import Reporter
 
 # ruff: noqa: S608 - the queries are composed of constants
 
