@@ -1,6 +1,6 @@
 """Goal: data directories from one template share no identity or password.
 
-Method: two of each engine from a scratch cache, of which the first fills it. Their files are read.
+Method: a few of each engine from a scratch cache, which the first fills. Their files are read.
 """
 
 import asyncio
@@ -49,10 +49,11 @@ def cached(home):
 def test_postgres(home, monkeypatch):
     binaries = laid_out()
     monkeypatch.setenv("XDG_CACHE_HOME", str(home))
-    made = [make_cluster(config_in(home, name), binaries) for name in ("one", "two")]
+    # Two are copies: one that kept the template's identity would still differ from the first.
+    made = [make_cluster(config_in(home, name), binaries) for name in ("one", "two", "three")]
     controls = [binaries.run("pg_controldata", str(each.path)) for each in made]
-    assert len({re.search(r"nonce: +(\w+)", text)[1] for text in controls}) == 2
-    assert len({each.system_identifier for each in made}) == 2
+    assert len({re.search(r"nonce: +(\w+)", text)[1] for text in controls}) == 3
+    assert len({each.system_identifier for each in made}) == 3
     secret = re.compile(rb"SCRAM-SHA-256\$4096:[\w+/=$:]+")
     roles = [secret.findall((each.path / "global/1260").read_bytes()) for each in made]
     assert all(roles)
