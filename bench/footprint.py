@@ -235,7 +235,7 @@ def main(*, engines: tuple[str, ...], rounds: int, tests: int, idle: int, direct
     """Measure starts, clones, tests' databases, idle CPU and disk. 0 leaves a part out."""
     with command_errors(), make_workspace(directory) as workspace:
         require_disk(workspace)
-        os.environ["TMPDIR"] = tempfile.tempdir = str(workspace)  # where throwaway fleets go
+        os.environ["TMPDIR"] = tempfile.tempdir = str(directory.resolve())  # for throwaway fleets
         for engine in engines:
             for what, figure in _measure(engine, workspace, rounds, idle, tests):
                 print(f"{engine:<10}{what:<42}{figure}", flush=True)

@@ -1,7 +1,7 @@
 """A temporary directory that records what tests have made, so that all of it gets deleted.
 
     users      a FIFO, which every process that uses the workspace holds open for writing
-    fleet/     a throwaway fleet, if one was started
+    db/        a throwaway fleet, if one was started
     entries/   for each clone or snapshot, a link by its name to the directory of its fleet
 
 A watchdog reads the FIFO. However the users end, the kernel closes it, and the watchdog deletes
@@ -107,7 +107,7 @@ class Workspace:
 
     def _record(self, config: ClusterConfig, source: str) -> ClusterSpec:
         """Name a new entry. It is recorded before it exists, so that no kill can lose it."""
-        spec = clusters.new_spec(f"test-{secrets.token_hex(6)}", source, RecoveryTarget())
+        spec = clusters.new_spec(f"test-{secrets.token_hex(4)}", source, RecoveryTarget())
         (self.directory / _ENTRIES / spec.name).symlink_to(config.fleet.directory)
         return spec
 
@@ -124,7 +124,7 @@ def delete(directory: Path) -> None:
 
 
 def _fleet(directory: Path) -> Path:
-    return directory / "fleet"
+    return directory / "db"  # short, because the paths of its Unix sockets are limited
 
 
 def _drop(link: Path) -> None:

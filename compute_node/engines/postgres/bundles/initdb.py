@@ -126,7 +126,7 @@ def _build_of(binaries: PostgresBinaries) -> tuple[object, ...]:
     """What initdb's result depends on. It records the locales of libc and ICU, with versions."""
     server = binaries.tool("postgres")
     loaded = _output([str(server), "--version"], {"LD_TRACE_LOADED_OBJECTS": "1"})
-    files = [server, *map(Path, re.findall(r"=> (/.*) \(0x", loaded))]
+    files = [server, binaries.tool("initdb"), *map(Path, re.findall(r"=> (/.*) \(0x", loaded))]
     return (
         (binaries.origin, binaries.version, binaries.major.initdb_options),
         [(file.resolve().name, file.stat().st_size) for file in files],
