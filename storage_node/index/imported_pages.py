@@ -235,7 +235,7 @@ class PageStore:
     ) -> None:
         blocks = range(first_block, first_block + len(contents))
         with self.batch() as batch:
-            if compressed != batch.compressed:
+            if contents and compressed != batch.compressed:
                 self._write(batch)
                 batch.compressed = compressed
             batch.rows += zip(_keys(fork_key(fork), blocks), contents, strict=True)
