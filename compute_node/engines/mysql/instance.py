@@ -351,6 +351,7 @@ class MysqlInstance(Instance):
                 if reading is not None:
                     reading.cancel()
                     await asyncio.wait({reading})  # a reader would follow any newer epoch
+                self._storage.raise_epoch(order.epoch)  # now: the next order is checked against it
                 spawn(self._write(order.epoch, spawn), "writer")
             elif order.kind in STEPPING_DOWN and writes:
                 await self._promoted.wait()
@@ -363,7 +364,6 @@ class MysqlInstance(Instance):
     async def _write(self, epoch: Epoch, spawn: Spawn) -> NoReturn:
         """Take over the volume under `epoch`, and serve. Raises StaleEpoch once superseded."""
         storage, watch, former = self._storage, Stopwatch(), FormerLease(self._orders)
-        storage.raise_epoch(epoch)
         if storage.epoch > epoch:  # readers learn of newer epochs from storage
             raise StaleEpoch(
                 f"epoch {epoch} was superseded before it began", promised_epoch=storage.epoch

@@ -591,6 +591,7 @@ class PostgresInstance(Instance):
                 )
                 reading.cancel()
                 await asyncio.wait({reading})  # a reader would follow any newer epoch
+                storage.raise_epoch(order.epoch)  # now: the next order is checked against it
                 promotion = spawn(self._become_writer(context, order.epoch, spawn), "promote")
             elif order.kind in STEPPING_DOWN and promotion is not None:
                 await promotion

@@ -40,11 +40,11 @@ async def promote(
 ) -> Writer:
     """Take over the volume under `epoch`; return the writer once it admits clients.
 
+    The storage client must have been raised to `epoch`.
     `spawn` starts tasks that last as long as the instance. `view` returns the latest one.
     Raises StaleEpoch if a newer epoch takes over.
     """
     watch, former = Stopwatch(), FormerLease(orders)
-    context.storage.raise_epoch(epoch)
     if context.storage.epoch > epoch:  # readers learn of newer epochs from storage
         raise StaleEpoch(
             f"epoch {epoch} was superseded before it began", promised_epoch=context.storage.epoch
