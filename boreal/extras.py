@@ -16,7 +16,6 @@ from typing import IO, Any
 from urllib.parse import unquote, urlsplit
 
 from boreal.errors import NotNow
-from boreal.waiting import wait_until
 
 _PROJECT = "boreal"
 _LOCK = ".installing-extras"
@@ -33,6 +32,8 @@ def wait_for_installation(environment: Path = Path(sys.prefix)) -> None:
         return
     with (environment / _LOCK).open("rb") as lock:
         if not _is_free(lock):
+            from boreal.waiting import wait_until  # it loads asyncio, which `boreal dsn` avoids
+
             sys.stderr.write("waiting for make to finish installing optional packages ...\n")
             log = environment / "extras.log"
             wait_until(
