@@ -6,6 +6,7 @@ import signal
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from types import FrameType
 
 EXIT_CODE = 130
 """As shells have it: 128 and the number of SIGINT."""
@@ -23,9 +24,19 @@ def interrupt_on_termination() -> None:
     """Have SIGTERM and SIGHUP act as Ctrl-C, for a verb that must clean up after itself."""
     if threading.current_thread() is not threading.main_thread():
         return  # only that one can handle signals
+    import asyncio  # `boreal dsn` does without it
+
+    def interrupt(number: int, frame: FrameType | None) -> None:
+        # Within a loop only between two callbacks: gRPC crashes after an interrupted set-up.
+        try:
+            loop = asyncio.get_running_loop()
+        except RuntimeError:
+            raise KeyboardInterrupt from None
+        loop.call_soon_threadsafe(signal.default_int_handler, number, frame)
+
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:  # not under nohup
-            signal.signal(number, signal.default_int_handler)
+            signal.signal(number, interrupt)
 
 
 @contextmanager
