@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shlex
-import signal
 from collections import Counter
 from pathlib import Path
 
@@ -13,6 +12,7 @@ from rich.console import Console
 
 from boreal.errors import BadUsage, BorealError
 from boreal.names import ENGINE_TITLES
+from boreal.operations.interrupt import interrupt_on_termination
 from boreal_cli.common import Verbs
 from lab import artifacts, builtin_experiments, cluster_fixture, region_runner, runner
 from lab.deployment_options import AGAINST, DeploymentOptions, deployment_options
@@ -178,7 +178,5 @@ def undo(options: DeploymentOptions) -> None:
 
 
 if __name__ == "__main__":
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores SIGHUP
-            signal.signal(number, signal.default_int_handler)  # clean up as after Ctrl-C
+    interrupt_on_termination()  # clean up as after Ctrl-C
     main(prog_name=_COMMAND)

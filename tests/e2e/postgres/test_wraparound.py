@@ -31,7 +31,7 @@ bin=$(dirname "$0")
 cd "${{1#--pgdata=}}"
 # In steps of less than 2^31, with everything frozen in between.
 for next in 1500000000 3000000000 {WRAP - 1000}; do
-    "$bin/pg_resetwal" -x $next -m $next,$next -O $next -l 0000000100000000000000FD .
+    "$bin/pg_resetwal" -x $next -m $next,$next -O $next -l 0000000100000000000000FC .
     truncate -s 256K pg_xact/$(printf %04X $((next / 1048576))) \\
         pg_multixact/offsets/$(printf %04X $((next / 65536))) \\
         pg_multixact/members/$(printf %04X $((next / 52352)))
