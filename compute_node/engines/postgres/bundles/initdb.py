@@ -129,10 +129,17 @@ def _build_of(binaries: PostgresBinaries) -> tuple[object, ...]:
     files = [server, binaries.tool("initdb"), *map(Path, re.findall(r"=> (/.*) \(0x", loaded))]
     return (
         (binaries.origin, binaries.version, binaries.major.initdb_options),
-        [(file.resolve().name, file.stat().st_size) for file in files],
+        list(map(_identity_of, files)),
         os.confstr("CS_GNU_LIBC_VERSION"),
         _output(["locale", "-a"], binaries.environment()),
     )
+
+
+def _identity_of(file: Path) -> tuple[str, int, bytes]:
+    """A script counts whole. A program cannot: each fleet's copy has that fleet's path in it."""
+    with file.open("rb") as opened:
+        script = opened.read() if opened.read(2) == b"#!" else b""
+    return file.resolve().name, file.stat().st_size, script
 
 
 def _output(command: Sequence[str], variables: Mapping[str, str]) -> str:
