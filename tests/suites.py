@@ -156,7 +156,7 @@ class Suite:
             status = _wait_or_interrupt(process, stop or threading.Event())
             if status is None:
                 return None
-            outcomes = list(_outcomes(report, log))
+            outcomes = list(_outcomes(report, log, may_skip=bool(self.selection)))
         partial = arguments or self.selection
         may_be_empty = (long or partial) and status == pytest.ExitCode.NO_TESTS_COLLECTED
         if "failed" not in outcomes and not (may_be_empty or (status == 0 and outcomes)):
@@ -245,14 +245,15 @@ def _cases(report):
     return ElementTree.parse(report).iter("testcase") if report.exists() else ()
 
 
-def _outcomes(report, log):
+def _outcomes(report, log, *, may_skip):
+    """With `may_skip`, any skip is accepted: a test may need others that were not selected."""
     for case in _cases(report):
         children = {child.tag: child.get("message", "") for child in case}
         if children.keys() & {"failure", "error"}:
             yield "failed"
         elif "skipped" not in children:
             yield "passed"
-        elif children["skipped"].startswith(DECLARED_SKIP):
+        elif may_skip or children["skipped"].startswith(DECLARED_SKIP):
             yield "skipped"
         else:
             print(f"UNDECLARED SKIP {case.get('name')}: see tests/support/services.py", file=log)
