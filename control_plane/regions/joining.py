@@ -80,6 +80,7 @@ class Joining:
                 "`boreal global link`"
             )
         request = RegionRequest(entries=CatalogQuery(name=origin.source))
+        await self._links.await_reachable(origin.source_region)
         entries = (await self._links.call(origin.source_region, request)).entries.entries
         source = next((each for each in entries if each.spec.snapshot), None)
         if source is None or source.spec.deleting or origin.source_uid not in {"", source.spec.uid}:

@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 from grpc import aio
 
 from boreal.errors import BadUsage, BorealError, MalformedRequest, UnknownOutcome, Unreachable
-from boreal.load_aware_timeout import stretched_s
+from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.names import FIRST, REPLICATOR
 from boreal.observability import logs
 from boreal.regions import DEFAULT_REGION, SAME_REGION, check_region
@@ -35,7 +35,10 @@ MAX_EMPTY_CLUSTERS: Final = 16
 """With the links they must fit into one etcd value."""
 CALL_S: Final = 5.0
 """The deadline of a call that the other region answers at once."""
-PING: Final = RegionRequest(ping=ListLinksRequest())
+_PING: Final = RegionRequest(ping=ListLinksRequest())
+_RECONNECT_S: Final = 5.0
+"""A link is down for about this long when a replicator restarts."""
+_RETRY_S: Final = 0.2
 _MAX_ROUND_TRIP_MS: Final = 2000
 _MAX_LINK_BYTES: Final = 16 * 1024
 _MAX_PORT: Final = 65_535
@@ -192,6 +195,23 @@ class Links:
             raise error_from_wire(reply.error)
         return reply
 
+    async def await_reachable(self, region: str) -> None:
+        """Wait briefly for a region to answer, before a call that a user has asked for.
+
+        So a link that is reconnecting does not fail that call, and a silent region does not hold it
+        until its deadline. Raises Unreachable.
+        """
+        timeout = LoadAwareTimeout(_RECONNECT_S)
+        while True:
+            try:
+                await self.call(region, _PING)
+            except (Unreachable, UnknownOutcome) as error:
+                if region not in self.linked or timeout.is_over():
+                    raise Unreachable(error.message) from None
+                await asyncio.sleep(_RETRY_S)
+            else:
+                return
+
     async def _send(self, envelope: Envelope, within_s: float) -> Envelope:
         stub = await self._replicator(min(within_s, CALL_S))
         try:
@@ -245,7 +265,7 @@ class Links:
         last = self._outcomes.get(region)
         if last is None or time.monotonic() - last.at > (_PING_FAILED_S if last.error else _PING_S):
             with suppress(BorealError):  # `call` has noted it
-                await self.call(region, PING)
+                await self.call(region, _PING)
 
 
 def _check_link(link: Link) -> None:

@@ -20,7 +20,7 @@ from control_plane.catalog.status import observed
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.membership import HANDING_OVER, Change, Stage
 from control_plane.regions import records, transitions, views
-from control_plane.regions.links import PING, Links
+from control_plane.regions.links import Links
 from control_plane.regions.member import Member
 from control_plane.regions.members import Members
 
@@ -73,8 +73,7 @@ class RoleChanges:
         """The volume with which the target follows, once it could take over quickly. NotNow."""
         request = RegionRequest(prepare=MemberCall(record=member.record, region=target))
         try:
-            # A short call first: the long one would wait for a silent region until its deadline.
-            await self._links.call(target, PING)
+            await self._links.await_reachable(target)
             reply = await self._links.call(target, request, CATCH_UP_S + _READER_S + 10)
         except (Unreachable, UnknownOutcome) as error:
             raise NotNow(f"a switchover needs both regions: {error.message}") from None

@@ -45,7 +45,7 @@ from control_plane.cluster.membership import Stage
 from control_plane.regions import exchange, records, views
 from control_plane.regions.directory import Directory
 from control_plane.regions.joining import Joining
-from control_plane.regions.links import CALL_S, PING, Links
+from control_plane.regions.links import CALL_S, Links
 from control_plane.regions.members import Members
 from control_plane.regions.role_changes import RoleChanges
 from control_plane.replication.forwarding import START_S
@@ -229,8 +229,8 @@ class RegionsService(regions_pb2_grpc.RegionsServicer):
         call = await self._member_call(request)
         primary = call.record.primary
         try:
-            await self._call(primary, PING)
-        except (Unreachable, UnknownOutcome) as error:
+            await self.links.await_reachable(primary)
+        except Unreachable as error:
             raise NotNow(
                 f"a switchover needs the primary, and a failover does not: {error.message}"
             ) from None
@@ -239,7 +239,6 @@ class RegionsService(regions_pb2_grpc.RegionsServicer):
     async def Failover(self, request: MemberRequest, context: _Context) -> RoleChange:
         """Have a secondary promote itself."""
         call = await self._member_call(request)
-        await self._call(call.region, PING)
         return (await self._call(call.region, RegionRequest(failover=call), _ROLE_CHANGE_S)).change
 
     async def _member_call(self, request: MemberRequest) -> MemberCall:
@@ -261,6 +260,7 @@ class RegionsService(regions_pb2_grpc.RegionsServicer):
         """Have a region carry out a request, and learn from the records in its answer."""
         if region == self.links.region:
             return await self._carry_out(region, request)
+        await self.links.await_reachable(region)
         reply = await self.links.call(region, request, within_s)
         for state in (*reply.clusters, reply.change.state):
             self._directory.learn(state.record)

@@ -23,16 +23,33 @@ from tests.support.waiting import until
 @pytest.fixture(scope="module")
 def fleets(shared_regions):
     """Linked, and without a global cluster. Each test leaves them so."""
-    east, west = shared_regions.acquire()
     try:
-        west.global_("detach", GLOBAL, "--yes")
-        east.global_("delete", GLOBAL)
-        yield east, west
+        yield shared_regions.acquire()
     finally:
         shared_regions.close()
 
 
+@pytest.fixture(scope="module", autouse=True)
+def members_after_detach(east, west):
+    """The primary's members as the call returns. The link is down when it begins."""
+    west.boreal("kill", "replicator")
+    west.control(lambda control: control.regions.detach(GLOBAL, WEST))
+    members = [each.region for each in east.global_state().record.members]
+    east.global_("delete", GLOBAL)
+    return members
+
+
+def test_a_detach_reaches_the_primary_while_a_replicator_restarts(members_after_detach):
+    assert members_after_detach == [EAST]
+
+
 def test_a_detached_secondary_takes_writes(east, west):
+    def is_promoted():
+        state = west.entry().state
+        writes = any(each.name == state.writer and each.serving for each in state.instances)
+        return writes and not state.HasField("membership")
+
+    until(is_promoted, "the promotion")
     assert west.boreal("psql", "-c", "create table detached ()") == "CREATE TABLE\n"
     assert json.loads(east.global_("status", "--json"))["global_clusters"] == []
 
