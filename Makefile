@@ -28,6 +28,7 @@ SUBMAKE = $(MAKE) --silent --no-print-directory
 LOCKED_MAKE = mkdir -p build && flock build/install.lock $(SUBMAKE)
 PYTEST := $(BIN)/python -m pytest
 RUN_SUITES := $(BIN)/python -m tests.suites
+ON_KUBELETS = BOREAL_TEST_DRIVER="$(DRIVER)" BOREAL_TEST_CONTEXT="$(CONTEXT)" BOREAL_TEST_OVERLAY="$(OVERLAY)"
 DOWNLOAD := $(BIN)/python -m boreal.engines.postgres.installation
 CLANG_FORMAT = $(BIN)/clang-format $(shell find $(PACKAGES) tests -name "*.[ch]")
 
@@ -57,7 +58,7 @@ DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connec
       "$$($(call ENGINE_OF,$(1)))" 127.0.0.1 $(2) "$$(cat $(SECRETS)/master-password)"
 
 .PHONY: test presubmit durations test-all test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-versions test-zero-etl test-fleet test-packaging test-kubernetes
-.PHONY: install setup constraints lock-engines up down global-up global-down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
+.PHONY: install setup constraints lock-engines up down global-up global-down long chaos lab lab-mysql simulate differential oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: _install-core _install-dependencies _install-package _install-bytecode _install-engine _start-extras
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
 .PHONY: compose-global-up compose-global-down
@@ -207,6 +208,11 @@ simulate: setup    ## the simulators of the quorum, of regions and of the contro
 	@$(BIN)/python -m tests.quorum.regions $(SEEDS)
 	@$(BIN)/python -m tests.control_plane $(SEEDS)
 
+differential: ENGINE_VERSIONS = 16.13 18.6 8.4.0
+differential: setup $(if $(filter local no,$(AGAINST) $(BUILD)),,image)  ## random operations against a stock server (SEEDS=1-3 ENGINE=mysql AGAINST=compose ARGS=--help)
+	@$(ON_KUBELETS) $(BIN)/python -m tests.differential --seeds=$(SEEDS) --against=$(AGAINST) \
+		--engine=$(or $(ENGINE),postgres) $(ARGS)
+
 oracle: setup      ## redo against PostgreSQL, many seeds of random SQL (SEEDS=1,2,3 POSTGRES=18.6)
 	@BOREAL_REDO_POSTGRES=$(or $(POSTGRES),bundled) BOREAL_REDO_SEEDS=$(SEEDS) $(BIN)/python -m pytest $(ORACLE) -q
 
@@ -245,8 +251,7 @@ secrets: install   ## password, certificates and access keys for the containers,
 # BUILD=no uses the existing image. DRIVER, CONTEXT and OVERLAY choose another cluster than kind.
 kubernetes: ENGINE_VERSIONS = 16.13 8.4.0
 kubernetes: $(DEV_STAMP) $(if $(filter no,$(BUILD)),,image)  ## on real kubelets: clusters come and go, nodes die (ARGS="-k clone")
-	@BOREAL_TEST_DRIVER="$(DRIVER)" BOREAL_TEST_CONTEXT="$(CONTEXT)" BOREAL_TEST_OVERLAY="$(OVERLAY)" \
-		$(PYTEST) tests/kubernetes -m kubernetes -q -s $(ARGS)
+	@$(ON_KUBELETS) $(PYTEST) tests/kubernetes -m kubernetes -q -s $(ARGS)
 
 compose-start: image secrets
 	$(if $(filter-out docker,$(RUNTIME)),$(error RUNTIME is docker or empty))

@@ -149,13 +149,13 @@ def _gateway() -> str:
     return next(each["address"] for each in addresses if each["type"] == "InternalIP")
 
 
-def node_port(service: str) -> tuple[str, int]:
-    """Make the Service a NodePort, once it exists, and return that host and port."""
+def node_port(service: str, of_port: int | None = None) -> tuple[str, int]:
+    """Make the Service a NodePort, once it exists; return the address of that or its first port."""
     until(lambda: service in names("services"), f"the Service {service}")
     patch = '--patch={"spec": {"type": "NodePort"}}'
-    port = kubectl(
-        "patch", "service", service, patch, "--output=jsonpath={.spec.ports[0].nodePort}"
-    )
+    which = f"?(@.port=={of_port})" if of_port else "0"
+    output = f"--output=jsonpath={{.spec.ports[{which}].nodePort}}"
+    port = kubectl("patch", "service", service, patch, output)
     return _gateway(), int(port)
 
 

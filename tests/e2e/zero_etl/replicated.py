@@ -18,13 +18,11 @@ class StatementFailed(Exception):
     """The warehouse did not answer a statement. The message is its reason."""
 
 
-class Replicated:
-    """The warehouse's copy of a cluster's default database."""
+class Warehouse:
+    """A database of WORKGROUP."""
 
-    def __init__(self, account, source, arn, database):
-        self.source, self.arn, self.database = source, arn, database
-        self.id = arn.rpartition(":")[2]
-        self.schema = "boreal" if source.config.engine == "mysql" else "public"
+    def __init__(self, account, database):
+        self.database = database
         self._data = account.client("redshift-data")
 
     def sql(self, statement, database=None):
@@ -53,6 +51,16 @@ class Replicated:
     def _ended(self, statement_id):
         found = self._data.describe_statement(Id=statement_id)
         return found if found["Status"] in ("FINISHED", "FAILED", "ABORTED") else None
+
+
+class Replicated(Warehouse):
+    """The warehouse's copy of a cluster's default database."""
+
+    def __init__(self, account, source, arn, database):
+        super().__init__(account, database)
+        self.source, self.arn = source, arn
+        self.id = arn.rpartition(":")[2]
+        self.schema = "boreal" if source.config.engine == "mysql" else "public"
 
     def tables(self):
         """By name: the state and the reason of each table that is not deleted."""

@@ -23,8 +23,8 @@ import pymysql
 import pytest
 
 from tests.e2e.roles import settled
-from tests.e2e.zero_etl.random_sql import RandomSql, source_tables
 from tests.e2e.zero_etl.replicated import replicated
+from tests.support.random_sql import RandomSql, source_tables
 from tests.support.sql import MYSQL_CONNECTION_ERRORS
 from tests.support.waiting import until
 

@@ -50,12 +50,12 @@ class RandomSql:
         self._is_mysql, self._types, self._chance = engine == "mysql", _TYPES[engine], chance
         self._numbers = count()
 
-    def transaction(self, tables):
+    def transaction(self, tables, ddl_share=0.12):
         """Its statements. PostgreSQL's have DDL between their DML."""
         if len(tables) < 3:
             return self._create()
         table = self._chance.choice(tables)
-        if self._chance.random() > 0.12:
+        if self._chance.random() > ddl_share:
             return self._writes(tables)
         ddl = self._ddl(table, tables)
         others = [each for each in tables if each is not table]
@@ -170,6 +170,7 @@ class RandomSql:
         if self._is_mysql:
             return [f"{alter} drop primary key"]
         key = f"select conname from pg_constraint where conrelid = '{table.name}'::regclass"
+        key += " and contype = 'p'"
         return [f"do $$ begin execute '{alter} drop constraint ' || ({key}); end $$"]
 
     def _retype(self, table, column):

@@ -1,0 +1,107 @@
+"""The stock server, and the application's installation on it and on Boreal."""
+
+from __future__ import annotations
+
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+
+from boreal.engines import MYSQL, POSTGRES
+from boreal.engines.mysql.privileges import MASTER_PRIVILEGES
+from boreal.names import HOST
+from tests.differential.scripts import ADMIN, PASSWORD
+from tests.differential.sessions import Server, reconnecting
+from tests.support.mysql_server import stock_mysql
+from tests.support.ports import free_ports
+from tests.support.stock_postgres import stock_postgres
+
+SYSTEM_DATABASE = {POSTGRES: "postgres", MYSQL: "sys"}
+_SUPERUSER = {POSTGRES: "postgres", MYSQL: "importer"}
+_CREATE_ADMIN = {
+    # A run logs in thousands of times.
+    POSTGRES: f"""set scram_iterations = 16;
+        create role {ADMIN} login createdb createrole password '{PASSWORD}';
+        alter role {ADMIN} set scram_iterations = 16""",
+    MYSQL: f"create user {ADMIN} identified by '{PASSWORD}'",
+}
+_MYSQL_GRANT = f"grant {', '.join(MASTER_PRIVILEGES)} on *.* to {ADMIN} with grant option"
+_POSTGRES_SETTINGS = {
+    "listen_addresses": HOST,
+    "wal_level": "logical",
+    "timezone": "UTC",
+    "wal_keep_size": "0",
+}
+_MYSQL_SETTINGS = {
+    "partial_revokes": "ON",
+    "log_bin_trust_function_creators": "ON",
+    "sync_binlog": "0",
+    "innodb_flush_log_at_trx_commit": "0",
+    "innodb_flush_method": "nosync",
+}
+_HBA = "local all all trust\nhost all,replication all 127.0.0.1/32 scram-sha-256\n"
+
+
+@dataclass(frozen=True)
+class Size:
+    megabytes: int
+    """Of the largest table."""
+    tables: int
+    """In the schema `tenants`."""
+
+
+class Oracle(Server):
+    @property
+    def url(self):
+        """For `boreal import`, without a database."""
+        scheme = MYSQL if self.engine == MYSQL else "postgresql"
+        return f"{scheme}://{_SUPERUSER[self.engine]}:{PASSWORD}@{self.host}:{self.port}"
+
+    def as_superuser(self, statement):
+        return self.rows(statement, _SUPERUSER[self.engine], SYSTEM_DATABASE[self.engine])
+
+
+@contextmanager
+def running_oracle(engine):
+    """A stock server whose application administrator has a master user's rights."""
+    if engine == MYSQL:
+        with stock_mysql(_MYSQL_SETTINGS, environment={"TZ": "UTC"}) as server:
+            server.run(_CREATE_ADMIN[engine], _MYSQL_GRANT)
+            server.run(f"create user {_SUPERUSER[engine]} identified by '{PASSWORD}'")
+            server.run(f"grant all on *.* to {_SUPERUSER[engine]}")
+            yield Oracle(engine, HOST, server.port)
+        return
+    (port,) = free_ports(1)
+    with stock_postgres({**_POSTGRES_SETTINGS, "port": str(port)}) as server:
+        server.run(_CREATE_ADMIN[engine], f"alter role postgres password '{PASSWORD}'")
+        server.run(f"alter role {ADMIN} replication")  # as every member of rds_superuser
+        (server.data / "pg_hba.conf").write_text(_HBA)
+        server.stop()
+        server.start()
+        yield Oracle(engine, HOST, port)
+
+
+def create_admin(writer, master, password):
+    """Create the application's administrator on Boreal."""
+    engine = writer.engine
+    login = (master, SYSTEM_DATABASE[engine], password)
+    with closing(reconnecting(lambda: writer.connect(*login))) as session:
+        session.rows(_CREATE_ADMIN[engine])
+        session.rows(_MYSQL_GRANT if engine == MYSQL else f"grant rds_superuser to {ADMIN}")
+
+
+def install(oracle, writer, size):
+    for server in (oracle, writer):
+        for name in ("accounts", "schema", "second-database", "second-schema"):
+            server.run_script(name, megabytes=size.megabytes)
+        for number in range(size.tables):
+            server.run_script("tenant", number=number)
+    if oracle.engine == POSTGRES:  # no GRANT gives stock's roles all that rds_superuser may do
+        writer.run_script("privileged")
+        oracle.as_superuser(f"alter role {ADMIN} superuser")
+        oracle.run_script("privileged")
+        oracle.as_superuser(f"alter role {ADMIN} nosuperuser")
+
+
+def uninstall(*servers):
+    for server in servers:
+        for name in ("drop-objects", "drop-second-database", "drop-accounts"):
+            server.run_script(name)
