@@ -52,7 +52,8 @@ def copy_database(server: Server, source: Session, job: Job, capabilities: Capab
         path, copies = database_path(source), Copies(source, target)
         restore = schema.Restore(target, job.reporter, path)
         with phase(job.reporter, f"{database.name}: schema"):
-            restore.run(dumps.enter_context(dump("--section=pre-data")))
+            owners = schema.extension_owners(source)
+            restore.run(dumps.enter_context(dump("--section=pre-data")), owners)
             check_extension_tables(source, target)
             indexes = dumps.enter_context(dump("--section=post-data"))
         with phase(job.reporter, f"{database.name}: rows of {len(found)} tables"):

@@ -1,7 +1,8 @@
 """The schema: read by pg_dump, and restored with the rights of the master user.
 
 The master user owns every object until the rows and indexes are in. Only then do owners,
-privileges and event triggers follow, so none of them can get in the way of the copy.
+privileges and event triggers follow, so none of them can get in the way of the copy. An extension's
+owner cannot be changed, so that role creates it.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import os
 import re
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import IO
 
@@ -26,9 +27,17 @@ from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter
 from boreal_cli.imports.files.script import Statement, items
 from boreal_cli.imports.postgres.programs import client_for
-from boreal_cli.imports.postgres.roles import ADMIN
+from boreal_cli.imports.postgres.roles import ADMIN, is_built_in
 from boreal_cli.imports.postgres.search_path import searching
-from boreal_cli.imports.postgres.server import Server, Session, column, explained, needs_search_path
+from boreal_cli.imports.postgres.server import (
+    Server,
+    Session,
+    column,
+    explained,
+    identifier,
+    needs_search_path,
+    run,
+)
 
 _OPTIONS = (
     *("--no-password", "--encoding=UTF8", "--lock-wait-timeout=30s", "--no-tablespaces"),
@@ -41,6 +50,7 @@ _SKIPPED = re.compile(
 )
 """PostgreSQL 16 lacks that setting, and only Boreal is that role."""
 _EVENT_TRIGGER = re.compile(rb"(CREATE|ALTER|COMMENT ON) EVENT TRIGGER ")
+_CREATE_EXTENSION = re.compile(rb"CREATE EXTENSION IF NOT EXISTS (%b) " % _NAME)
 _OWNER = re.compile(rb"(?i)ALTER\s.*\sOWNER\s+TO\s+%b\s*;\Z" % _NAME, re.DOTALL)
 _PRIVILEGE = re.compile(
     rb"GRANT |REVOKE |ALTER DEFAULT PRIVILEGES |(RE)?SET SESSION AUTHORIZATION"
@@ -113,6 +123,12 @@ def without_maintain(statement: bytes) -> list[bytes]:
     return [found[1] + b",".join(others) + found[3]] if others else []
 
 
+def extension_owners(source: Session) -> dict[str, str]:
+    """The imported role that owns each extension, by its quoted name. No dump has them."""
+    owners = run(source, "select quote_ident(extname), pg_get_userbyid(extowner) from pg_extension")
+    return {name: owner for name, owner in owners if not is_built_in(owner)}
+
+
 class Restore:
     """Runs pg_dump's statements in one database of the new cluster."""
 
@@ -125,8 +141,8 @@ class Restore:
         self._privileges: list[bytes] = []
         self._event_triggers: list[bytes] = []
 
-    def run(self, statements: Iterator[bytes]) -> None:
-        """Run them, except those that wait for `finish`."""
+    def run(self, statements: Iterator[bytes], owners: Mapping[str, str] | None = None) -> None:
+        """Run them, except those that wait for `finish`. `owners` are `extension_owners`."""
         for statement in statements:
             if _SKIPPED.match(statement):
                 continue
@@ -138,8 +154,27 @@ class Restore:
                 self._privileges += (
                     [statement] if self._has_maintain else without_maintain(statement)
                 )
+            elif owners and (extension := _CREATE_EXTENSION.match(statement)):
+                self._create_extension(statement, owners.get(extension[1].decode()))
             else:
                 self._execute(statement)
+
+    def _create_extension(self, statement: bytes, owner: str | None) -> None:
+        if owner:
+            role, database = identifier(owner), identifier(self._target.info.dbname)
+            try:
+                with self._target.transaction():
+                    run(self._target, f"grant create on database {database} to {role}")
+                    run(self._target, f"set local role {role}")
+                    self._execute(statement)
+                    run(self._target, "reset role")
+                    run(self._target, f"revoke create on database {database} from {role}")
+            except EngineError as error:
+                self._execute(statement)
+                text = f"the master user owns an extension in place of {owner}: {error.message}"
+                self._reporter.notice(printable(text))
+        else:
+            self._execute(statement)
 
     def finish(self) -> None:
         """Assign owners and privileges, and create event triggers. More statements may follow."""

@@ -43,6 +43,9 @@ alter role clerk set search_path = "Odd %s", public;
 alter database shop owner to "Shop ""Owner""";
 alter database shop set datestyle = 'SQL, DMY';
 create extension hstore;
+set role "Shop ""Owner""";
+create extension citext;
+reset role;
 create schema "Odd %s";
 create type mood as enum ('sad', 'glad');
 create table orders (
@@ -227,6 +230,8 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
             session.execute("alter table private no force row level security")
         assert contents(new) == contents(old)
         assert new.execute(VIEWS).fetchone() == (4, 4, 4, 2, 4, 0, "03-02", False)
+        owners = "select extname, pg_get_userbyid(extowner) from pg_extension where oid > 16383"
+        assert set(new.execute(owners)) == set(old.execute(owners))
         superusers = new.execute("select rolname from pg_roles where rolsuper").fetchall()
         assert superusers == [("boreal_admin",)]
         assert new.execute("select count(*) from pg_subscription").fetchone() == (0,)
