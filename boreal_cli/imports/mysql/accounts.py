@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from boreal.engines.mysql.privileges import INTERNAL_ACCOUNTS, MASTER_ROLE
@@ -24,6 +26,9 @@ _RESERVED = INTERNAL_ACCOUNTS | {MASTER_USER, ""}
 _PROVIDERS = frozenset({"rdsadmin", "rdsrepladmin", "rdsproxyadmin", "rdswriteforwarduser"})
 _ACCOUNT = f"{grants.NAME}@{grants.NAME}"
 _DEFAULT_ROLES = re.compile(rf" DEFAULT ROLE {_ACCOUNT}(?:,{_ACCOUNT})*(?= REQUIRE )")
+_USERS = """SELECT user, host, plugin, hex(user_attributes->>'$.additional_password')
+    FROM mysql.user ORDER BY 1, 2"""
+"""SHOW CREATE USER omits the password that RETAIN CURRENT PASSWORD has kept."""
 _NO_SUCH_OBJECT = frozenset({1054, 1146, 1305, 3523, 3530})
 """MySQL keeps the grants on a column, table or routine that was dropped; a role may be left out."""
 
@@ -60,11 +65,23 @@ class Accounts:
 
     def create(self, target: Session) -> None:
         """Replace the cluster's accounts by these, without any privilege yet."""
-        present = target.rows("SELECT user, host FROM mysql.user")
-        if old := [_account(*each) for each in present if each[0] not in _BUILT_IN | _RESERVED]:
-            target.rows(f"DROP USER {', '.join(old)}")
+        if former := _users_accounts(target):
+            target.rows(f"DROP USER {former}")
         for statement in self.creations:
             target.rows(statement)
+
+    @contextmanager
+    def as_definers(self, target: Session) -> Iterator[None]:
+        """Within it views can be created for these accounts, which are locked meanwhile.
+
+        MySQL checks that a view's definer may call its functions, but `grant` needs the views.
+        """
+        self.create(target)
+        if accounts := _users_accounts(target):
+            target.rows(f"ALTER USER {accounts} ACCOUNT LOCK")
+            target.rows(f"GRANT SELECT, EXECUTE ON *.* TO {accounts}")
+        yield
+        self.create(target)
 
     def grant(self, target: Session, reporter: Reporter) -> None:
         """Give them their privileges. The tables and routines must exist."""
@@ -82,9 +99,7 @@ def read_accounts(source: Session) -> Accounts:
     accounts, schemas = Accounts(), databases(source)
     wildcards = not source.value("SELECT @@partial_revokes")
     source.rows("SET print_identified_with_as_hex = ON")
-    for user, host, plugin in source.rows(
-        "SELECT user, host, plugin FROM mysql.user ORDER BY 1, 2"
-    ):
+    for user, host, plugin, secondary_hash in source.rows(_USERS):
         shown, account = f"{user}@{host}", _account(user, host)
         if user in _BUILT_IN:
             continue
@@ -95,6 +110,9 @@ def read_accounts(source: Session) -> Accounts:
         else:
             accounts.imported.append(shown)
             _add_creation(accounts, account, source.value(f"SHOW CREATE USER {account}"))
+            if secondary_hash:
+                first = f"CREATE USER {account} IDENTIFIED WITH {plugin} AS 0x{secondary_hash}"
+                accounts.creations[-1:] = [first, _retaining(account, accounts.creations[-1])]
             lines = source.column(f"SHOW GRANTS FOR {account}")
             reduced = [grants.reduce(line, schemas, wildcards=wildcards) for line in lines]
             accounts.grants += [statement for each in reduced for statement in each.statements]
@@ -110,6 +128,17 @@ def _add_creation(accounts: Accounts, account: str, statement: str) -> None:
         accounts.default_roles.append(f"ALTER USER {account}{roles[0]}")
         statement = statement[: roles.start()] + statement[roles.end() :]
     accounts.creations.append(statement)
+
+
+def _retaining(account: str, creation: str) -> str:
+    """CREATE USER as an ALTER USER that keeps the present password as the secondary one."""
+    identified, _, options = creation.removeprefix(f"CREATE USER {account}").partition(" REQUIRE ")
+    return f"ALTER USER {account}{identified} RETAIN CURRENT PASSWORD REQUIRE {options}"
+
+
+def _users_accounts(target: Session) -> str:
+    present = target.rows("SELECT user, host FROM mysql.user")
+    return ", ".join(_account(*each) for each in present if each[0] not in _BUILT_IN | _RESERVED)
 
 
 def _account(user: str, host: str) -> str:

@@ -61,10 +61,6 @@ _WITHOUT_KEY = f"""
     JOIN information_schema.tables USING (table_schema, table_name)
     WHERE table_type = 'BASE TABLE' AND table_schema {USERS_SCHEMAS}
     GROUP BY table_schema, table_name HAVING NOT max(column_key = 'PRI')"""  # noqa: S608
-_WITH_JSON = f"""
-    SELECT concat_ws('.', table_schema, table_name, column_name) FROM information_schema.columns
-    JOIN information_schema.tables USING (table_schema, table_name)
-    WHERE table_type = 'BASE TABLE' AND data_type = 'json' AND table_schema {USERS_SCHEMAS}"""  # noqa: S608
 _TRIGGERS = f"""SELECT concat(trigger_schema, '.', trigger_name) FROM information_schema.triggers
     WHERE trigger_schema {USERS_SCHEMAS}"""  # noqa: S608
 _EVENTS = """SELECT concat(event_schema, '.', event_name) FROM information_schema.events
@@ -173,10 +169,6 @@ def _contents(source: Session, settings: Mapping[str, str]) -> Iterator[Finding]
         "these indexes may depend on a session's time zone or other settings; the cut-over "
         "compares them, and refuses one that sessions have filled under their own",
         [f"{table}.{index}" for table, index, _ in definitions.dependent_indexes(source)],
-    )
-    yield note(
-        "JSON is copied as text, in which a date becomes a string and a DECIMAL may be a double",
-        source.column(_WITH_JSON),
     )
     yield note(
         "these triggers fire in the new cluster only after --finish; until then their changes "

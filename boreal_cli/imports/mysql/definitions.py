@@ -61,7 +61,10 @@ def difference(source: Session, target: Session) -> str:
             "source, define these again with the mode as its second argument"
         )
         return str(note(text, odd))
-    theirs, ours = read_labels(source), read_labels(target)
+    # The source is asked only if need be: a read-only Boreal cluster refuses temporary tables.
+    ours = read_labels(target)
+    labels = (label for table in ours.values() for column in table.values() for label in column)
+    theirs = read_labels(source) if any(b"?" in label for label in labels) else {}
     if odd := [str(Name(*table)) for table in theirs if theirs[table] != ours.get(table)]:
         text = (
             "the binlog has ? for characters of an ENUM or SET in these tables; --abort and import "

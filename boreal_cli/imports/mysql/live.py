@@ -79,12 +79,12 @@ class LiveMysql:
         began = time.monotonic()
         with self._address.connect() as source, target_session(job.target) as target:
             accounts = read_accounts(source)
-            accounts.create(target)  # before the objects of which they are the definers
             snapshot = Snapshot(self._address, source)
             databases = inventory.databases(source)
             if DEFAULT_DATABASE in databases:
                 _adopt_collation(source, target)
-            self._schema.copy_all_but_triggers(job, databases)
+            with accounts.as_definers(target):
+                self._schema.copy_all_but_triggers(job, databases)
             rows = snapshot.copy_rows(job, target)
             self._schema.copy_triggers(job, databases)
             snapshot.check_definitions()

@@ -25,6 +25,7 @@ SHOP = (
     "create role reading",
     "grant select on `sh%`.* to reading",
     "create user app identified by 'app-pw' default role reading",
+    "alter user app identified by 'next-pw' retain current password",
     "create table orders (id int auto_increment primary key, n int, note text)",
     "grant insert (n), update on orders to app",
     "create table audit (id int auto_increment primary key, n int)",
@@ -34,6 +35,7 @@ SHOP = (
     "create definer = owner view b_total as select sum(n) as total from orders",
     "create view a_double as select 2 * total as twice from b_total",
     "create definer = owner function label() returns text deterministic return 'a;b'",
+    "create definer = owner view labelled as select label() as label from b_total",
     "create table ticks (id int auto_increment primary key, origin text)",
     "set sql_mode = 'PIPES_AS_CONCAT', time_zone = '+02:00'",
     """create definer = owner event tick on schedule every 1 second

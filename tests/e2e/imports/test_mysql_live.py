@@ -185,6 +185,7 @@ def test_a_managed_server_without_gtids_moves_in(fleet, name):
     assert_no_channel(cluster)
     assert cluster.run("select user from mysql.user where user = 'gone'") == []
     cluster.connect(user="late", password="late-pw", database=None).close()
+    cluster.connect(user="app", password="next-pw", database="shop").close()
     with cluster.connect(user="app", password="app-pw", database="shop") as app:
         rows(app, "insert into orders (n) values (-5)")
         assert rows(app, "select count(*) from audit where n = -5") == [(1,)]

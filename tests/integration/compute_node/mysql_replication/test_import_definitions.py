@@ -74,6 +74,17 @@ def test_labels_that_cannot_be_read_are_refused(source):
     source.run("set global read_only = 0", "drop user plain")
 
 
+def test_the_cutover_needs_no_temporary_table_on_the_source_for_intact_labels(server, source):
+    """A Boreal cluster with `read_only` refuses one, as this account's privileges do."""
+    table = "create table d.moods (mood enum('👍', '👎'))"
+    source.run(table, "create user reading", "grant select on *.* to reading")
+    as_admin(server, table)
+    address = parse(f"mysql://reading@127.0.0.1:{source.port}")
+    with address.connect() as theirs, target_session(target_of(server)) as ours:
+        assert definitions.difference(theirs, ours) == ""
+    source.run("drop user reading")
+
+
 def test_a_dump_that_has_lost_labels_is_refused(server):
     dump = "USE d; CREATE TABLE `e` (\n  `v` enum('?','?')\n);\nINSERT INTO e VALUES ('👍');\n"
     with pytest.raises(BadUsage, match=r"e\.v is not among its labels"):
