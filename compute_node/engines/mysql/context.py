@@ -31,6 +31,7 @@ from compute_node.engines.mysql.data_directory import (
 )
 from compute_node.engines.mysql.pages import PageService
 from compute_node.engines.mysql.server import fault_queries
+from compute_node.engines.mysql.server.cascades import open_child_tables
 from compute_node.engines.mysql.server.configuration import data_directory, handover_socket
 from compute_node.engines.mysql.server.resources import MysqlResources
 from compute_node.engines.mysql.server.server import Mysqld
@@ -152,6 +153,7 @@ class InstanceContext:
             tasks.spawn(self.settings.follow(mysqld), "settings")
             tasks.spawn(self._refresh(), "refresh")
             await remove_orphaned_directories(path, state, mysqld.session)
+            await open_child_tables(mysqld.session)
             statistics = Statistics(mysqld.session, regularly=config.metrics_port is not None)
             tasks.spawn(statistics.run(), "statistics")
             resources = MysqlResources(

@@ -135,6 +135,22 @@ def test_a_clone_and_its_source_go_separate_ways(cluster):
     assert cluster.query(ORDERS) == [(1,), (2,), (4,), (100,)]
 
 
+def test_a_new_server_survives_a_cascade_into_indexed_virtual_columns(cluster):
+    """Stock MySQL 8.4.2 crashes here."""
+    reference = "id int, n int, foreign key (id) references parent (id) on delete cascade"
+    cluster.run(
+        "create table parent (id int primary key) select 1 as id",
+        f"create table by_column ({reference}, v int as (n + 1), key (v))",
+        f"create table by_expression ({reference}, key ((n + 1)))",
+        "insert into by_column (id, n) values (1, 1)",
+        "insert into by_expression values (1, 1)",
+    )
+    with cluster.another("clone", "unopened") as clone:
+        left = "select id from by_column union select id from by_expression"
+        assert clone.run("delete from parent", left) == []
+    cluster.run("drop table by_column, by_expression, parent")
+
+
 @pytest.mark.long
 def test_a_snapshot_and_a_time_are_restored(cluster):
     new_orders(cluster)
