@@ -49,6 +49,9 @@ _REFUSALS: Final = {
 }
 """The kinds of a login's errors, by number."""
 _PUBLIC_KEY_REQUEST: Final = b"\2"
+_SHA256: Final = b"sha256_password"
+"""The server also asks a third of all unknown users for it, to hide that they are unknown."""
+_SHA256_KEY_REQUEST: Final = b"\1"
 
 
 class MysqlServer(Server):
@@ -106,6 +109,8 @@ class MysqlServer(Server):
         self._nonce = data[:20]
         if plugin in {wire.NATIVE, wire.CACHING_SHA2}:
             return wire.scramble(plugin, password, self._nonce)
+        if plugin == _SHA256:
+            return clear if self.key.tls else _SHA256_KEY_REQUEST
         if plugin == wire.CLEAR_PASSWORD and self.key.tls:
             return clear
         raise malformed(f"the database asks for the authentication plugin {plugin!r}")

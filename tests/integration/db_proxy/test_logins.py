@@ -36,14 +36,14 @@ POSTGRES_BANS = {
     "revoke clients from {}": "permission denied for database",
 }
 MYSQL_BANS = {
-    "drop user {}": "denied|plugin",
+    "drop user {}": "Access denied",
     "alter user {} account lock": "Account is locked",
     "alter user {} identified by 'other'": "Access denied",
     "alter user {} password expire": "password has expired",
     "revoke all on boreal.* from {}": "to database 'boreal'",
 }
 BANNED = [f"banned{n}" for n in range(5)]
-USERS = ["app", "limited", *BANNED]
+USERS = ["app", "limited", "legacy", *BANNED]
 
 
 @contextmanager
@@ -260,6 +260,15 @@ def to_mysql(proxy, user="app", **options):
 
 def test_a_user_that_mysql_refuses_stops_logging_in(mysql):
     await_refusals(partial(to_mysql, mysql), mysql.run, MYSQL_BANS)
+
+
+def test_the_proxy_answers_a_request_for_sha256_password(mysql):
+    """MySQL also sends it for some unknown users. Without TLS it has no key for that plugin."""
+    mysql.run(f"alter user legacy identified with sha256_password by '{PASSWORD}'")
+    with to_mysql(mysql, "legacy", ssl={"check_hostname": False}) as client:
+        assert run(client, "select current_user()")[0][0] == "legacy@%"
+    with pytest.raises(pymysql.OperationalError, match="Access denied"):
+        to_mysql(mysql, "legacy", ssl_disabled=True)
 
 
 def test_only_new_clients_get_mysqls_present_defaults(mysql):
