@@ -90,6 +90,8 @@ class _Compacted(BadUsage):
 class _Member:
     def __init__(self, address: str, credentials: grpc.ChannelCredentials | None) -> None:
         self.address = address
+        self.renews = True
+        """Whether it has answered the last renewal of a lease."""
         options = [*(dict(connection_options(DEFAULT_KEEPALIVE, bulk=False)) | _OPTIONS).items()]
         if credentials is None:
             self._channel = grpc.insecure_channel(address, options)
@@ -163,15 +165,23 @@ class Etcd:
         request = etcd_pb2.LeaseGrantRequest(TTL=ttl_s)
         return self._write(lambda member: member.lease.LeaseGrant(request, timeout=_CALL_S)).ID
 
-    def renew(self, lease: int) -> bool:
-        """Extend a lease by its TTL; False if it has expired."""
+    def renew(self, lease: int, address: str) -> bool:
+        """Extend a lease by its TTL at one member; False if it has expired. Raises Unreachable.
+
+        Other calls leave a member that fails here for the next one that answers.
+        """
+        (member, *_) = (each for each in self._members if each.address == address)
         request = etcd_pb2.LeaseKeepAliveRequest(ID=lease)
-
-        def call(member: _Member) -> etcd_pb2.LeaseKeepAliveResponse:
-            answers = member.lease.LeaseKeepAlive(iter([request]), timeout=_CALL_S)
-            return next(iter(answers))
-
-        return self._call(call).TTL > 0
+        try:
+            answer = next(iter(member.lease.LeaseKeepAlive(iter([request]), timeout=_CALL_S)))
+        except grpc.RpcError as error:
+            member.renews = False
+            why = error.details() if isinstance(error, grpc.Call) else str(error)
+            raise Unreachable(f"etcd at {address} does not renew the lease: {why}") from error
+        member.renews = True
+        if not self._members[self._at].renews:
+            self.prefer(address)
+        return answer.TTL > 0
 
     def revoke(self, lease: int) -> None:
         """Revoke a lease, which deletes its keys."""

@@ -21,6 +21,8 @@ from control_plane.ha.etcd_backend import has_state
 TTL_S: Final = 2
 """etcd's default minimum. After a leader dies there is none for this long."""
 _RENEW_S: Final = 0.5
+_GIVE_UP_S: Final = 3.5
+"""Longer than the TTL: etcd extends all leases after it has elected a leader of its own."""
 
 _log = logs.Log()
 
@@ -37,7 +39,9 @@ class Leadership:
         self._etcd = etcd
         self._lease = lease
         self._ended = threading.Event()
-        self._thread: threading.Thread | None = None
+        self._members = address.members
+        self._threads: list[threading.Thread] = []
+        self._renewed_at = time.monotonic()
         self.guard = etcd_pb2.Compare(
             target=etcd_pb2.Compare.CREATE,
             key=leader_key(address.prefix),
@@ -46,34 +50,41 @@ class Leadership:
         """A comparison that holds until another control plane leads."""
 
     def keep(self, on_lost: Callable[[str], None]) -> None:
-        """Renew the lease in a thread of its own: the event loop may be busy."""
-        self._thread = threading.Thread(
-            target=self._renew, args=(on_lost,), name="leadership", daemon=True
-        )
-        self._thread.start()
+        """Renew the lease at every member, each in a thread: the event loop may be busy.
+
+        Trying them in turn would outlast the TTL if one has lost power and another is slow.
+        """
+        for member in self._members:
+            thread = threading.Thread(
+                target=self._renew, args=(member, on_lost), name="leadership", daemon=True
+            )
+            thread.start()
+            self._threads.append(thread)
 
     def resign(self) -> None:
         """Revoke the lease, so that another control plane can lead at once."""
         self._ended.set()
-        if self._thread is not None:
-            self._thread.join()
+        for thread in self._threads:
+            thread.join()
         try:
             self._etcd.revoke(self._lease)
         except BorealError as error:
             _log.info("the lease ends by itself", why=error.message)
 
-    def _renew(self, on_lost: Callable[[str], None]) -> None:
-        renewed_at = time.monotonic()
+    def _renew(self, member: str, on_lost: Callable[[str], None]) -> None:
+        failing = False
         while not self._ended.wait(_RENEW_S):
             try:
-                if not self._etcd.renew(self._lease):
+                if not self._etcd.renew(self._lease, member):
                     on_lost("another control plane may lead")
                     return
-                renewed_at = time.monotonic()
+                self._renewed_at, failing = time.monotonic(), False
             except BorealError as error:
+                if not failing:
+                    _log.warning("an etcd member is unreachable", why=error.message)
+                failing = True
                 # Without etcd no other control plane can lead, but this one cannot commit.
-                _log.warning("etcd is unreachable", why=error.message)
-                if time.monotonic() - renewed_at > TTL_S:
+                if time.monotonic() - self._renewed_at > _GIVE_UP_S:
                     on_lost(error.message)
                     return
 

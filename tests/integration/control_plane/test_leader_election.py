@@ -9,11 +9,12 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import socket
 import sqlite3
 import sys
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
-from dataclasses import dataclass
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing, contextmanager, suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import grpc
@@ -212,6 +213,31 @@ async def test_without_etcd_there_is_no_leader_and_no_state_is_lost(
             assert (after.writer, after.volume) == (before.writer, before.volume)
         process.send_signal(signal.SIGTERM)
         assert await process.wait() == 0
+
+
+@needs_etcd
+async def test_silent_members_do_not_cost_the_lease(etcd: Etcd) -> None:
+    def lead(prefix):
+        with suppress(Unreachable):  # etcd is starting
+            found = attempt(replace(address, prefix=prefix), client, "me", "")
+            return isinstance(found, Leadership) and found
+
+    with ExitStack() as stack:
+        silent = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
+        ports = [etcd.client, *(each.getsockname()[1] for each in silent)]
+        address = EtcdAddress.parse("etcd://" + ",".join(f"127.0.0.1:{port}" for port in ports))
+        client, lost = stack.enter_context(closing(etcd_client.Etcd(address, None))), []
+        until(lambda: not is_free(etcd.client) and lead("started/"), "etcd")
+        kept = lead("kept/")
+        assert lead("expiring/")
+        client.prefer(address.members[1])
+        kept.keep(lost.append)
+        stack.callback(kept.resign)
+
+        until(lambda: lead("expiring/"), "a younger lease to expire")
+
+        assert not lead("kept/")
+        assert lost == []
 
 
 @needs_etcd
