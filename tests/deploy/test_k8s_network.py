@@ -35,6 +35,7 @@ FLOWS = {
     ("storage", "storage", 7003),  # a lost disk is filled again
     ("compute", "compute", 7101),  # readers follow the writer
     ("compute", "compute", 5432),  # MySQL's readers get the binlog
+    ("compute", "endpoints", 5432),  # green follows blue
     ("control", "compute", 7101),  # settings
     ("endpoints", "compute", 5432),
     ("endpoints", "compute", 7101),  # auto-pause

@@ -218,6 +218,13 @@ spec:
       ports:
         - {port: 7101, protocol: TCP}
         - {port: 5432, protocol: TCP}
+    # Green replicates from blue's writer endpoint.
+    - to:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/component: endpoints
+      ports:
+        - {port: 5432, protocol: TCP}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
