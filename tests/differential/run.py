@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import random
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack, nullcontext, suppress
 from datetime import UTC, datetime
 from functools import cached_property, partial
 
@@ -63,6 +63,8 @@ class Run(ExitStack):
         self.workload = Workload(self.oracle, self.size, self.chance, self.log)
         self.fleet = self.enter_context(DEPLOYMENTS[against](self.log))
         self._fleets.append(self.fleet)
+        if against == "kubernetes":  # an installation may outlive the run
+            self.callback(_best_effort, partial(self.continue_outside, None))
         cluster = self.new_cluster()
         options = (f"--engine={self.engine}", "--pause-after=never", *self.maybe("--encrypt"))
         self.fleet.boreal("create", cluster.name, *options)
@@ -148,6 +150,7 @@ class Run(ExitStack):
     def proxy(self):
         if self.fleet not in self._proxies:
             self._proxies[self.fleet] = Proxy(self.fleet, self.engine, self.new_name())
+            self.callback(_best_effort, self._proxies[self.fleet].close)
             self._proxies[self.fleet].create()
         return self._proxies[self.fleet]
 
@@ -315,6 +318,12 @@ class Run(ExitStack):
     def _assert_no_crashes(self):
         crashes = self.fleet.crashes()
         assert not crashes, "\n".join(crashes)
+
+
+def _best_effort(clean_up):
+    """After a failure, which another one must not hide."""
+    with suppress(*FAILURES):
+        clean_up()
 
 
 def _connect(server, client):
