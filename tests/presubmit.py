@@ -19,6 +19,7 @@ from tests.suites import LOGS, Suite, failed_files, git, minutes, run_suites, su
 BUDGET_S = 540
 """Ten minutes, less one for `make check`."""
 FEATURES = {
+    "differential": ("differential", "db_proxy"),
     "e2e/availability": ("quorum", "shipping", "compute_node/storage", "control_plane/cluster"),
     "e2e/backups": ("archive", "backup", "replicator"),
     "e2e/clusters": ("aws_api", "boreal/local", "boreal/testing", "control_plane/catalog"),

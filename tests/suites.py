@@ -52,6 +52,7 @@ SUITES = (
     "e2e/serverless",
     "e2e/versions",
     "e2e/zero_etl",
+    "differential",
     "released",
     "deploy",
     "kubernetes",

@@ -1,8 +1,11 @@
 """Upgrades, in place and by a blue/green deployment."""
 
 from boreal.engines import MYSQL, POSTGRES
+from tests.differential.cluster import Cluster
+from tests.differential.comparison import assert_refuses_writes
 from tests.differential.fleets import CommandFailed, eventually
 from tests.differential.scripts import Kind
+from tests.differential.sessions import reconnecting
 from tests.support.engine_builds import OLDER, OLDER_MYSQL
 
 _MINORS = {POSTGRES: (OLDER, "16.14"), MYSQL: (OLDER_MYSQL, "8.4.2")}
@@ -115,6 +118,13 @@ def switch_to_green(run):
         else:
             blue.boreal("blue-green switchover")
 
+    def assert_read_only(role, what):
+        other = Cluster(run.fleet, settled()[role].rpartition(":")[2], run.engine)
+        other.await_available()
+        reconnecting(lambda: assert_refuses_writes(what, other.writer()))
+
     run.attempt(create, lasts_s=6)
+    assert_read_only("Target", "green")
     run.statements_while_replicated(also=set(run.maybe(Kind.ACCOUNTS)))
     run.attempt(switch_over, lasts_s=8)
+    assert_read_only("Source", "the former blue")

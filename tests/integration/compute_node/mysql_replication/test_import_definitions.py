@@ -12,7 +12,7 @@ import pytest
 from boreal.errors import BadUsage, Failed
 from boreal.operations.reporter import Silent
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest
-from boreal_cli.imports.mysql import definitions, cutover, inventory, labels, rows
+from boreal_cli.imports.mysql import cutover, definitions, inventory, labels, rows
 from boreal_cli.imports.mysql.address import parse
 from boreal_cli.imports.mysql.load import load_dump
 from boreal_cli.imports.mysql.schema import Schema

@@ -1,0 +1,24 @@
+"""Goal: an application gets a stock server's answers across operations that follow each other.
+
+Method: fixed steps of the differential test. `make differential` takes many more, at random.
+"""
+
+import pytest
+
+from tests.differential.oracle import Size
+from tests.differential.seeds import Player
+from tests.differential.steps import Step
+
+STEPS = {
+    "postgres": "logical-import:1 major-upgrade:2 failover:3:aws",
+    "mysql": "zero-etl:1 snapshot:2:aws blue-green:3",
+}
+
+
+@pytest.mark.expects("restart", "failover")
+@pytest.mark.parametrize("engine", STEPS)
+def test_a_short_seed(engine):
+    steps = [Step.parse(word) for word in STEPS[engine].split()]
+    player = Player(engine, Size(megabytes=1, tables=2))
+    player.play(0, steps)
+    assert list(player.coverage.operations) == [step.operation for step in steps]
