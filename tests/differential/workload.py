@@ -7,7 +7,7 @@ tables, so none waits for a lock and the oracle's answers are the only right one
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from enum import StrEnum
 from typing import NamedTuple
@@ -20,13 +20,14 @@ from tests.differential.scripts import (
     PASSWORD,
     Kind,
     Script,
+    named_script,
     read_scripts,
 )
 from tests.support.random_sql import RandomSql, source_tables
 
 ALL_KINDS = frozenset(Kind)
 ROWS_ONLY = frozenset({Kind.WRITES, Kind.SESSION})
-PROXY_CONNECTIONS = 2
+PROXY_CONNECTIONS = 3
 _OPEN_SCRIPTS = 4
 _KEYS = 60
 _WITHOUT_LOCKS = "constants"
@@ -69,6 +70,10 @@ class Client(NamedTuple):
     database: str
 
 
+_OBSERVER = Client(Route.PROXY, -1, OWNER, DATABASE)
+"""Borrows whichever connection another client has just left, and reads the session's state."""
+
+
 class Workload:
     def __init__(self, oracle, size, chance, log):
         self._oracle, self._size, self._chance, self._log = oracle, size, chance, log
@@ -89,25 +94,27 @@ class Workload:
     def run(self, connectors, routes, kinds, count):
         """Run `count` scripts. Each of the `connectors` opens a `Client`'s session on one side."""
         sessions, running = {}, {}
+
+        def send(client, *statements):
+            if client not in sessions:
+                sessions[client] = [stack.enter_context(closing(x(client))) for x in connectors]
+                statements = (*self._settings(client), *statements)
+            for statement in statements:
+                self._send(client, sessions[client], statement)
+
         with ExitStack() as stack:
             while count or running:
                 if count and len(running) < _OPEN_SCRIPTS:
                     count -= self._start_one(running, routes, kinds)
-                if not running:
-                    continue
                 client = self._chance.choice(list(running))
                 script, remaining = running[client]
-                if client not in sessions:
-                    sessions[client] = [connect(client) for connect in connectors]
-                    for session in sessions[client]:
-                        stack.callback(session.close)
-                    remaining[:0] = self._settings(client)
-                self._send(client, sessions[client], remaining.pop(0))
+                send(client, remaining.pop(0))
+                if client.route is Route.PROXY and self._chance.random() < 0.7:
+                    send(_OBSERVER, *named_script(self._engine, "session-state").statements)
                 if not remaining:
                     del running[client]
-                    if script.pins:
-                        for session in sessions.pop(client):
-                            session.close()
+                    for session in sessions.pop(client) if script.pins else ():
+                        session.close()
 
     def _start_one(self, running, routes, kinds):
         chance = self._chance
@@ -116,7 +123,7 @@ class Workload:
         (script,) = chance.choices(free, [each.weight for each in free])
         if script.kind is not Kind.WRITES:
             routes = [each for each in routes if each is not Route.DATA_API]
-        if sum(each.route is Route.PROXY for each in running) >= PROXY_CONNECTIONS:
+        if sum(each.route is Route.PROXY for each in running) >= PROXY_CONNECTIONS - 1:
             routes = [each for each in routes if each is not Route.PROXY]
         number = chance.randrange(len(_ZONES)) if script.user == OWNER else 0
         client = Client(chance.choice(routes), number, script.user, script.database)

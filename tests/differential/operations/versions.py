@@ -83,17 +83,6 @@ def switch_to_green(run):
     blue, rds = run.cluster, run.fleet.rds
     target = next_major(blue) if run.chance.random() < 0.25 else None
 
-    def settled():
-        def read():
-            found = blue.deployment()
-            return found and found["Status"] not in _UNDER_WAY and found
-
-        return eventually(read, "the deployment")
-
-    def require(status):
-        if (found := settled())["Status"] != status:
-            raise CommandFailed(f"{found['Status']}: {found.get('StatusDetails')}")
-
     def create():
         blue.delete_deployment()
         blue.await_available()
@@ -102,29 +91,42 @@ def switch_to_green(run):
             rds.create_blue_green_deployment(
                 BlueGreenDeploymentName=run.new_name(), Source=blue.arn, **version
             )
-            require("AVAILABLE")
+            _require(blue, "AVAILABLE")
         else:
             version = [f"--to={target}"] if target else []
             blue.boreal("blue-green create", f"--green={run.new_name()}", *version)
 
     def switch_over():
-        if (found := settled())["Status"] == "SWITCHOVER_COMPLETED":
+        if (found := _settled(blue))["Status"] == "SWITCHOVER_COMPLETED":
             return
         blue.await_available()
         if run.step.aws:
             key = "BlueGreenDeploymentIdentifier"
             rds.switchover_blue_green_deployment(**{key: found[key]})
-            require("SWITCHOVER_COMPLETED")
+            _require(blue, "SWITCHOVER_COMPLETED")
         else:
             blue.boreal("blue-green switchover")
 
-    def assert_read_only(role, what):
-        other = Cluster(run.fleet, settled()[role].rpartition(":")[2], run.engine)
-        other.await_available()
-        reconnecting(lambda: assert_refuses_writes(what, other.writer()))
-
     run.attempt(create, lasts_s=6)
-    assert_read_only("Target", "green")
+    _assert_read_only(blue, "Target", "green")
     run.statements_while_replicated(also=set(run.maybe(Kind.ACCOUNTS)))
     run.attempt(switch_over, lasts_s=8)
-    assert_read_only("Source", "the former blue")
+    _assert_read_only(blue, "Source", "the former blue")
+
+
+def _settled(blue):
+    def read():
+        found = blue.deployment()
+        return found and found["Status"] not in _UNDER_WAY and found
+
+    return eventually(read, "the deployment")
+
+
+def _require(blue, status):
+    if (found := _settled(blue))["Status"] != status:
+        raise CommandFailed(f"{found['Status']}: {found.get('StatusDetails')}")
+
+
+def _assert_read_only(blue, role, what):
+    other = Cluster(blue.fleet, _settled(blue)[role].rpartition(":")[2], blue.engine)
+    reconnecting(lambda: assert_refuses_writes(what, other.writer()))

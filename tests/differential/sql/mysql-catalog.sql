@@ -70,3 +70,6 @@ select table_schema, table_name, column_name, data_type from information_schema.
 
 -- [session-terminations] user=app_admin
 select concat('kill ', id) from information_schema.processlist where user like 'app%'
+
+-- [session-state]
+select @@time_zone, @@sql_mode, @@autocommit, database(), current_user(), last_insert_id()

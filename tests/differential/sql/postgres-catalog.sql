@@ -97,3 +97,7 @@ select nspname, relname, attname, format_type(coalesce(nullif(typbasetype, 0), a
 
 -- [session-terminations] user=app_admin
 select format('select pg_terminate_backend(%s)', pid) from pg_stat_activity where usename like 'app%'
+
+-- [session-state]
+select current_setting('TimeZone'), current_setting('DateStyle'), current_setting('work_mem'),
+    current_setting('app.tenant', true), current_user, to_regclass('pg_temp.scratch') is null
