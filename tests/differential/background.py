@@ -1,4 +1,4 @@
-"""A client that writes during an operation.
+"""Clients that write during an operation.
 
 Each transaction adds its number to the table `journal`. Afterwards that table tells which of them
 the resulting cluster has, also where a commit's answer was lost, and the oracle repeats just those.
@@ -110,3 +110,23 @@ class BackgroundWriter:
                 for statement, answer in self._committing[number].answers:
                     assert_same_answer(statement, session.run(statement), answer)
                 session.rows("commit")
+
+
+@contextmanager
+def refused_writes(where, server):
+    """A client tries to write there throughout the block, and must never succeed."""
+    stop = threading.Event()
+
+    def keep_trying():
+        while not stop.wait(_INTERVAL_S):
+            with suppress(Disconnected, Denied), closing(server.connect()) as session:
+                while not stop.wait(_INTERVAL_S / 10):
+                    assert session.run(_LOCK).error, f"{where} has taken a write"
+
+    with ThreadPoolExecutor(1) as pool:
+        trying = pool.submit(keep_trying)
+        try:
+            yield
+        finally:
+            stop.set()
+        trying.result()

@@ -10,8 +10,8 @@ from tests.differential.seeds import Player
 from tests.differential.steps import Step
 
 STEPS = {
-    "postgres": "logical-import:1 major-upgrade:2 failover:3:aws",
-    "mysql": "zero-etl:1 snapshot:2:aws blue-green:3",
+    "postgres": "rds-migration:1 failover:2:aws backtrack:3",
+    "mysql": "rds-migration:1:aws blue-green:3",
 }
 
 

@@ -2,6 +2,7 @@
 
 from contextlib import closing
 
+from tests.differential.background import refused_writes
 from tests.differential.fleets import eventually
 from tests.differential.scripts import ADMIN
 from tests.differential.sessions import reconnecting
@@ -19,7 +20,8 @@ def fail_over(run):
             cluster.boreal("failover")
 
     epoch = cluster.json("status")["volume"]["epoch"]
-    run.attempt(action, lasts_s=2)
+    with refused_writes("the READ_ONLY proxy", run.proxy.reader):
+        run.attempt(action, lasts_s=2)
     has_moved = cluster.json("status")["volume"]["epoch"] > epoch
     assert has_moved or run.step.kill, "the writer is the same"
 

@@ -62,7 +62,11 @@ def instance(rds):
     return rds.describe_db_instances(**SHOP)["DBInstances"][0]
 
 
-@pytest.fixture(scope="module", params=[POSTGRES, MYSQL], ids=lambda each: each.rds)
+@pytest.fixture(
+    scope="module",
+    params=[POSTGRES, pytest.param(MYSQL, marks=pytest.mark.long)],
+    ids=lambda each: each.rds,
+)
 def engine(request):
     return request.param
 
@@ -95,12 +99,7 @@ def add_instance(rds, engine, name, instance_class="db.t4g.medium", cluster="aur
     return available(rds, cluster)
 
 
-@pytest.mark.parametrize(
-    "engine",
-    [POSTGRES, pytest.param(MYSQL, marks=pytest.mark.long)],
-    ids=lambda each: each.rds,
-    indirect=True,
-)
+@pytest.mark.long
 def test_by_snapshot(account, rds, engine, source):
     assert names(rds) == ["main"]
     taken = account.aws(

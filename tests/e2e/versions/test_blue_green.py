@@ -146,6 +146,7 @@ def test_one_changed_row_in_200_mb_among_200_tables_stops_the_switchover(fleet, 
     assert shop.query("select count(*) from t99_big where ascii(pad) = 120") == [(250_000,)]
 
 
+@pytest.mark.long
 def test_mysql_carries_ddl_and_keyless_rows_over_a_failover_of_blue(fleet, name):
     fleet.boreal("create", name, "--engine=mysql")
     shop, green = (MysqlCluster(directory_of(fleet.directory, x)) for x in (name, "green"))
