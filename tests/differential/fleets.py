@@ -97,6 +97,14 @@ class Fleet:
         """Its clusters and snapshots by name, without the first cluster."""
         return {each["name"]: each for each in self.json("clusters") if each["name"] != FIRST}
 
+    def drop(self, name):
+        """The AWS API may be dropping it too, as it does with a cluster's automated snapshots."""
+        try:
+            self.boreal("drop", name, "--yes")
+        except CommandFailed:
+            if name in self.entries():
+                raise
+
     def address(self, host, port):
         """Where this process reaches an endpoint that the AWS API names."""
         return host, port

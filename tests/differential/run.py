@@ -135,8 +135,8 @@ class Run(ExitStack):
             # An import first: its source must still be there.
             for name in sorted(entries, key=lambda name: not entries[name]["import"]):
                 is_needed = self.cluster and (name == self.cluster.name or entries[name]["global"])
-                if not is_needed and name in fleet.entries():
-                    fleet.boreal("drop", name, "--yes")
+                if not is_needed:
+                    fleet.drop(name)
 
     @cached_property
     def regions(self):
