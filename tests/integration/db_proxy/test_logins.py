@@ -263,12 +263,11 @@ def test_a_user_that_mysql_refuses_stops_logging_in(mysql):
 
 
 def test_the_proxy_answers_a_request_for_sha256_password(mysql):
-    """MySQL also sends it for some unknown users. Without TLS it has no key for that plugin."""
+    """MySQL also sends it for some unknown users."""
     mysql.run(f"alter user legacy identified with sha256_password by '{PASSWORD}'")
-    with to_mysql(mysql, "legacy", ssl={"check_hostname": False}) as client:
-        assert run(client, "select current_user()")[0][0] == "legacy@%"
-    with pytest.raises(pymysql.OperationalError, match="Access denied"):
-        to_mysql(mysql, "legacy", ssl_disabled=True)
+    for options in ({"ssl": {"check_hostname": False}}, {"ssl_disabled": True}):
+        with to_mysql(mysql, "legacy", **options) as client:
+            assert run(client, "select current_user()")[0][0] == "legacy@%"
 
 
 def test_only_new_clients_get_mysqls_present_defaults(mysql):
