@@ -1,4 +1,4 @@
-"""All that the test accepts besides a stock server's answers: refusals, and differences."""
+"""The refusals that the test accepts. docs/internals/differential.md lists the differences."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ REFUSALS = (
     ),
     Refusal(
         "logical-import",
-        r"large objects",
+        r"refused: .*large objects",
         "large objects are not replicated",
         "drop-large-objects",
     ),

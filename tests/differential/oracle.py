@@ -32,6 +32,7 @@ _POSTGRES_SETTINGS = {
 }
 _MYSQL_SETTINGS = {
     "partial_revokes": "ON",
+    "mysql_native_password": "ON",  # else some unknown users get another error than "Access denied"
     "log_bin_trust_function_creators": "ON",
     "sync_binlog": "0",
     "innodb_flush_log_at_trx_commit": "0",
