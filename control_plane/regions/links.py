@@ -35,7 +35,7 @@ MAX_EMPTY_CLUSTERS: Final = 16
 """With the links they must fit into one etcd value."""
 CALL_S: Final = 5.0
 """The deadline of a call that the other region answers at once."""
-_PING: Final = RegionRequest(ping=ListLinksRequest())
+PING: Final = RegionRequest(ping=ListLinksRequest())
 _RECONNECT_S: Final = 5.0
 """A link is down for about this long when a replicator restarts."""
 _RETRY_S: Final = 0.2
@@ -204,7 +204,7 @@ class Links:
         timeout = LoadAwareTimeout(_RECONNECT_S)
         while True:
             try:
-                await self.call(region, _PING)
+                await self.call(region, PING)
             except (Unreachable, UnknownOutcome) as error:
                 if region not in self.linked or timeout.is_over():
                     raise Unreachable(error.message) from None
@@ -265,7 +265,7 @@ class Links:
         last = self._outcomes.get(region)
         if last is None or time.monotonic() - last.at > (_PING_FAILED_S if last.error else _PING_S):
             with suppress(BorealError):  # `call` has noted it
-                await self.call(region, _PING)
+                await self.call(region, PING)
 
 
 def _check_link(link: Link) -> None:
