@@ -199,7 +199,11 @@ async def _materialize(volume: _Volume, limit_s: float, *, collect: bool) -> Non
     )
     idle = IdleMaterializer(index=index, materializer=materializer, chain_records=16, quiet_s=0)
     collector = GarbageCollector(
-        index=index, materializer=materializer, gc_horizon=lambda: index.indexed, retain_bytes=0
+        index=index,
+        initial=volume.store,
+        materializer=materializer,
+        gc_horizon=lambda: index.indexed,
+        retain_bytes=0,
     )
     pages = len({page.key for layer in index.layers for page in layer.all()})
     began, own = time.process_time(), time.thread_time()

@@ -72,8 +72,8 @@ def _check_imports(store: PageStore, report: Report) -> None:
     with store.images.database.begin() as transaction:
         stored = sum(1 for _ in _checked_keys(store.images, transaction, report))
     report.count("imported pages", stored)
-    if stored != store.page_count:
-        report.damage(f"{store.directory} has {stored} imported pages of {store.page_count}")
+    if stored != (expected := store.page_count - store.freed_count):
+        report.damage(f"{store.directory} has {stored} imported pages of {expected}")
 
 
 # --- the index -----------------------------------------------------------------------------------

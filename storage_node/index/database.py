@@ -88,6 +88,13 @@ class Database:
             except lmdb.MapFullError:
                 self._grow()
 
+    def enable_sync(self) -> None:
+        """Make every later commit durable. No transaction may be open."""
+        if not self.sync:
+            self._environment.close()
+            self.sync = True
+            self._open()
+
     def flush(self) -> None:
         """Make all commits durable."""
         self._environment.sync(True)

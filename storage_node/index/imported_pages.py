@@ -1,7 +1,8 @@
 """The imported pages: a volume's initial contents.
 
 They have their own store (storage_node.index.image_store), under the page's key. An import is valid
-once its marker file, `imports.seal`, is durable; after that only a repair changes a row.
+once its marker file, `imports.seal`, is durable; after that only a repair changes a row. Garbage
+collection deletes the pages that nothing reads any more (storage_node.pages.sweep).
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import google_crc32c
 import lmdb
@@ -37,6 +38,8 @@ from storage_node.index.stored_run import StoredRun
 
 _PAGES_TABLE = b"pages"
 _FORKS_TABLE = b"forks"
+_FREED_KEY = b"freed"
+"""In the main table: how many pages were deleted, so that a lost row is still noticed."""
 _FORK_VALUE = struct.Struct("<II")
 """CRC, size in blocks."""
 _MARKER = struct.Struct("<IQQQ")
@@ -125,10 +128,10 @@ class PageStore:
             raise UnknownVolume("the volume was dropped")
         return self._images
 
-    @property
-    def reclaimable(self) -> Sequence[ImageStore]:
-        """The store, unless it was just imported without syncs. It may be of the old format."""
-        return () if self._images is None or not self._images.database.sync else (self._images,)
+    def writable(self) -> ImageStore:
+        """The store of a complete import, with durable commits from now on."""
+        self.images.database.enable_sync()
+        return self.images
 
     @property
     def imported(self) -> Imported | None:
@@ -218,7 +221,7 @@ class PageStore:
         self._add(fork, block, [_LEFT_OUT])
 
     def _fill_gap(self, fork: RelationFork, end: int) -> None:
-        """Store zeros up to block `end`, a few bytes each. A missing page then always is damage."""
+        """Store zeros up to block `end`, a few bytes each. A missing page is then an error."""
         gap = range(self._sizes.get(fork, 0), end)
         if len(gap) > _MAX_GAP_BLOCKS:
             raise MalformedRequest(f"the import leaves out {len(gap)} pages in a row of {fork}")
@@ -305,7 +308,7 @@ class PageStore:
     def page(self, page: PageKey) -> bytes | None:
         """An imported page, verified; None past the imported size.
 
-        CorruptData if it is damaged, NotMaterializable if it was left out.
+        CorruptData if it is damaged or was freed, NotMaterializable if it was left out.
         """
         if page.block >= self._sizes.get(page.relation, 0):
             return None
@@ -349,10 +352,7 @@ class PageStore:
 
     async def replace(self, rows: Sequence[tuple[bytes, bytes]]) -> None:
         """Durably store pages or notes under keys of the complete import. DiskFull."""
-        if not self.images.database.sync:
-            self._close_images()
-            self._open_images(sync=True)
-        images = self.images
+        images = self.writable()
         images.files.close()  # a file that was lost is created again
 
         def work() -> None:
@@ -362,6 +362,30 @@ class PageStore:
         with raising_no_space(self.directory):
             await images.database.write(work)
         images.changed.set()
+
+    async def free(self, keys: Sequence[bytes]) -> None:
+        """Durably delete those of the pages that a complete import still has. DiskFull."""
+        if self._imported is None or not keys:
+            return
+        images = self.writable()
+        with images.database.begin() as transaction:
+            stored = [key for key, _ in images.cursor(transaction).getmulti(keys)]
+
+        def work() -> None:
+            with images.database.begin(write=True) as transaction:
+                total = _freed_count(transaction) + images.count(transaction)
+                images.delete(transaction, stored)
+                transaction.put(_FREED_KEY, (total - images.count(transaction)).to_bytes(8))
+
+        if stored:
+            await images.database.write(work)
+            images.changed.set()
+
+    @property
+    def freed_count(self) -> int:
+        """How many of the imported pages `free` has deleted."""
+        with self.images.database.begin() as transaction:
+            return _freed_count(transaction)
 
     def verify(self) -> None:
         """CorruptData if the marker or the forks' sizes of a complete import are damaged."""
@@ -427,6 +451,10 @@ def _put(
         for fork, size in sizes.items():
             key = fork_key(fork)
             transaction.put(key, _FORK_VALUE.pack(_crc(key, size), size), db=forks)
+
+
+def _freed_count(transaction: Any) -> int:
+    return int.from_bytes(transaction.get(_FREED_KEY, b""))
 
 
 def _keys(fork: bytes, blocks: Iterable[int]) -> list[bytes]:

@@ -1,28 +1,25 @@
-"""Garbage collection of relation metadata and of the images of dropped or truncated pages."""
+"""Garbage collection of relation metadata: sizes, truncations and database events."""
 
 from __future__ import annotations
 
 import struct
 from bisect import bisect_left
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from itertools import islice, takewhile
-from typing import Any, Final
+from collections.abc import Collection, Mapping, Sequence
+from itertools import takewhile
+from typing import Any
 
 from boreal.types import RelationFork
 from storage_node.index.entries import (
     DATABASE_KEY_BYTES,
     FORK_KEY_BYTES,
-    PAGE_KEY_BYTES,
     database_key,
     database_of_key,
     fork_key,
     fork_of_key,
 )
-from storage_node.index.page_images import lsn_of_row, superseded_keys
 from storage_node.index.page_index import PageIndex, Tables
 from storage_node.index.relation_metadata import ABSENT
 
-DELETIONS_PER_COMMIT: Final = 2048
 _LSN = struct.Struct(">Q")
 _BLOCKS = struct.Struct(">I")
 
@@ -45,8 +42,8 @@ async def finish_copy(
     await index.change(work)
 
 
-async def trim(index: PageIndex, imported: Collection[RelationFork]) -> None:
-    """Delete what is only needed below the GC cutoff. All copies up to there must be finished.
+async def trim(index: PageIndex, gc_cutoff: int, branch_points: Sequence[int]) -> None:
+    """Delete what is only needed below a GC cutoff, after a sweep for it and these ascending pins.
 
     After the first pinned point, only what the pinned points and the cutoff need of the sizes is
     kept, because a reader's pin lasts as long as the reader.
@@ -55,19 +52,8 @@ async def trim(index: PageIndex, imported: Collection[RelationFork]) -> None:
     layer has entries that it hides, and rebuilding a damaged layer needs the fork sizes of that
     time.
     """
-    done = False
-    gc_cutoff, branch_points = index.gc_cutoff, index.pinned_lsns
+    imported = {fork for fork, _ in index.imported.forks}
     upto = min([gc_cutoff, *branch_points])
-
-    def delete_images(transaction: Any, tables: Tables) -> None:
-        nonlocal done
-        dead = _dead_images(transaction, tables, gc_cutoff, branch_points)
-        keys = list(islice(dead, DELETIONS_PER_COMMIT))
-        index.images.delete(transaction, keys)
-        done = len(keys) < DELETIONS_PER_COMMIT
-
-    while not done:
-        await index.change(delete_images)
 
     def delete_metadata(transaction: Any, tables: Tables) -> None:
         databases = {(fork.tablespace, fork.database) for fork in imported}
@@ -79,32 +65,6 @@ async def trim(index: PageIndex, imported: Collection[RelationFork]) -> None:
             _trim_between(transaction, tables, points, imported)
 
     await index.change(delete_metadata)
-
-
-def _dead_images(
-    transaction: Any, tables: Tables, gc_cutoff: int, branch_points: Sequence[int]
-) -> Iterator[bytes]:
-    """The keys of the images made obsolete by a truncation or a dropped database."""
-    images = transaction.cursor(tables.images)
-    for key, value in transaction.cursor(tables.truncations):
-        if (lsn := _lsn(key)) <= gc_cutoff:
-            yield from _images_below(images, key[:FORK_KEY_BYTES], value, lsn, branch_points)
-    for key, _ in transaction.cursor(tables.databases):
-        if (lsn := _lsn(key)) <= gc_cutoff:
-            yield from _images_below(images, key[:DATABASE_KEY_BYTES], b"", lsn, branch_points)
-
-
-def _images_below(
-    images: Any, prefix: bytes, first: bytes, lsn: int, branch_points: Sequence[int]
-) -> Iterator[bytes]:
-    """The keys of the unpinned images below `lsn`, from the page `prefix + first` on."""
-    found = images.set_range(prefix + first)
-    while found and (key := images.key()).startswith(prefix):
-        page = key[:PAGE_KEY_BYTES]
-        if lsn_of_row(key) < lsn:
-            yield from superseded_keys(images, page, lsn, branch_points)
-        # Skip this page's remaining images.
-        found = images.set_range(page + b"\xff" * 8)
 
 
 def _trim_databases(

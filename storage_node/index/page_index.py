@@ -8,7 +8,7 @@ A small log-structured store. The WAL since the last sealed layer is indexed in 
 - `images`, `files`: where the page images are (storage_node.index.page_images)
 - `layers`: end -> begin of each sealed layer; a layer file is valid once it is listed here
 - `branch_points`: branch -> the LSN whose pages are pinned for it
-- the header, and how far idle materialization has come
+- the header, and how far idle materialization and the sweep have come
 
 In an encrypted volume only the images are encrypted. The rest says where something changed, not
 what.
@@ -118,6 +118,8 @@ class PageIndex:
         self.layers: Sequence[SealedLayer] = ()
         """Oldest first. Replaced, never changed."""
         self.suspects = Suspects()
+        self.on_unpin: Callable[[], None] = lambda: None
+        """Called when a pin has ended."""
         self.last_written = LastWrittenLsns(Lsn(0))
         """Bounds which sealed layers may hold a page."""
         self._search: ChainSearch | None = None
@@ -358,6 +360,7 @@ class PageIndex:
             lambda transaction, tables: transaction.delete(branch.encode(), db=tables.branch_points)
         )
         self.branch_points.pop(branch, None)
+        self.on_unpin()
 
     async def raise_lowest(self, lsn: Lsn) -> None:
         """Refuse reads below `lsn` from now on. Call it before deleting anything."""

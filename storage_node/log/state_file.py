@@ -24,7 +24,9 @@ _ENGINE_FORMAT = 3
 _IMAGE_FILES_FORMAT = 4
 """An older release must not mistake its compressed pages for damaged ones."""
 _MEMBERSHIP_FORMAT = 5
-"""Every volume now: an older release would not enforce its membership epoch."""
+"""An older release would not enforce its membership epoch."""
+_FORMAT = 6
+"""Every volume now: an older release would take freed initial pages and compressed WAL for lost."""
 FOREIGN_LSN = Lsn(1)
 """Of initial pages to which no WAL may be applied. It lies before the start of every WAL."""
 
@@ -95,7 +97,7 @@ def encode_state(
         **({"encrypted": True} if metadata.must_encrypt else {}),
     }
     content: object = {"format": _ENCRYPTED_FORMAT, "sealed": fields} if encrypted else fields
-    content = {"format": _MEMBERSHIP_FORMAT, "engine": metadata.engine, "volume": content}
+    content = {"format": _FORMAT, "engine": metadata.engine, "volume": content}
     body = json.dumps(content).encode()
     return b"%08x %s\n" % (value(body), body)
 
@@ -111,12 +113,12 @@ def read_state(path: Path) -> StoredState:
     try:
         content, engine = json.loads(body), POSTGRES
         number = content.get("format")
-        if number is not None and number > _MEMBERSHIP_FORMAT:
+        if number is not None and number > _FORMAT:
             raise NewerFormat(
                 f"{path} has volume format {number}, and this release reads formats up to "
-                f"{_MEMBERSHIP_FORMAT}; run the newer release on this node"
+                f"{_FORMAT}; run the newer release on this node"
             )
-        if number in {_ENGINE_FORMAT, _IMAGE_FILES_FORMAT, _MEMBERSHIP_FORMAT}:
+        if number in {_ENGINE_FORMAT, _IMAGE_FILES_FORMAT, _MEMBERSHIP_FORMAT, _FORMAT}:
             content, engine = content["volume"], content["engine"]
         encrypted = content.get("format") == _ENCRYPTED_FORMAT
         fields = content["sealed"] if encrypted else content
@@ -137,7 +139,7 @@ def read_state(path: Path) -> StoredState:
             membership_epoch=fields.get("membership_epoch", 0),
             joining=fields.get("joining", False),
             encrypted=encrypted,
-            outdated=number != _MEMBERSHIP_FORMAT,
+            outdated=number != _FORMAT,
         )
     except (ValueError, LookupError, TypeError) as error:
         raise CorruptData(f"{path} is intact, but of an unknown format: {error!r}") from error

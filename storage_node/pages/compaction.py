@@ -54,6 +54,8 @@ _IDLE_S = 1.0
 """The poll interval: the GC horizon moves without a notification."""
 _MAX_BACKOFF: Final = 512
 """The interval grows to this multiple on an idle volume, of which there may be a hundred."""
+_SWEEP_STEPS: Final = 32
+"""Of one turn: about a second of work. A turn may come only once for each pass."""
 _TASKS: Final = 2
 _UNWRITTEN: Final = "the index cannot be written"
 
@@ -166,6 +168,7 @@ class Compaction:
         """Work until cancelled. Whatever fails is logged and tried again."""
         self._shared.gc_cutoff = self._index.gc_cutoff
         self._index.suspects.publish = partial(setattr, self._shared, "page_suspects")
+        self._index.on_unpin = self.wake
         self._shared.page_suspects = len(self._index.suspects)
         async with TaskGroup() as tasks:
             tasks.create_task(self._repeat(self._seal, self._frozen))
@@ -237,15 +240,29 @@ class Compaction:
 
     async def _maintain(self) -> bool:
         async with self.exclusive:
+            swept = await self._sweep()
             if self._is_short_of_space:  # the other work only makes reads faster
-                return self._may_free_space() and await self._collect_garbage()
+                return (self._may_free_space() and await self._collect_garbage()) or swept
             await self._count()
             due = self._index.frozen is not None or time.monotonic() >= self._shorten_chains_at
             if due or self._idle_materializer.quiet:
                 await self._shorten_chains()
                 self._shorten_chains_at = time.monotonic() + BUSY_PAUSE_S
             collected = await self._collect_garbage()
-            return await self._idle_materializer.run() or collected
+            return await self._idle_materializer.run() or collected or swept
+
+    async def _sweep(self) -> bool:
+        """Take some steps if a sweep is due; return whether more may follow at once."""
+        try:
+            for _ in range(_SWEEP_STEPS):
+                if not await self._collector.sweeper.step():
+                    return False
+                if self.exclusive.waiting:
+                    break
+        except DiskFull as error:  # garbage collection may still free WAL
+            _log.warning("the sweep waits for disk space", volume=self._volume, why=error.message)
+            return False
+        return True
 
     async def _pace(self, is_ahead: Callable[[], bool]) -> None:
         """Implements `Pace`. A pass may take minutes, so hot pages get their images meanwhile."""

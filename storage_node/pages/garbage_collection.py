@@ -11,8 +11,10 @@ This order makes a crash harmless and lets reads go on meanwhile. Every step is 
 1. Durably refuse reads below the horizon.
 2. Store the pages of databases created by FILE_COPY.
 3. Store the images, each in one transaction with the deletion of those it supersedes.
-4. Drop the layers.
-5. Delete the truncations and drops that hid entries in those layers.
+4. Delete the initial pages that those images replace.
+5. Drop the layers.
+
+A sweep then deletes what was truncated or dropped in those layers (storage_node.pages.sweep).
 """
 
 from __future__ import annotations
@@ -25,14 +27,16 @@ from typing import NamedTuple
 from boreal.errors import BorealError, CorruptData, DamagedIndex, NotMaterializable, RedoFailed
 from boreal.observability import logs
 from boreal.types import BlockNumber, Lsn, PageKey, format_lsn
-from storage_node.index.entries import page_key
+from storage_node.index.entries import PAGE_KEY_BYTES, page_key
+from storage_node.index.imported_pages import PageStore
 from storage_node.index.layer_file import SealedLayer
-from storage_node.index.metadata_gc import finish_copy, trim
-from storage_node.index.page_images import Refusal, image_row, refusal_row
+from storage_node.index.metadata_gc import finish_copy
+from storage_node.index.page_images import Refusal, image_row, lsn_of_row, refusal_row
 from storage_node.index.page_index import PageIndex
 from storage_node.pages.gc_schedule import GcSchedule
 from storage_node.pages.image_builder import IMAGES_PER_COMMIT, ImageBuilder, in_batches, merged
 from storage_node.pages.materialize import Materializer
+from storage_node.pages.sweep import Sweeper
 
 _LAYERS_PER_PASS = 32
 """A pass frees no WAL until it ends, so a backlog is collected in several."""
@@ -68,16 +72,19 @@ class GarbageCollector:
         self,
         *,
         index: PageIndex,
+        initial: PageStore,
         materializer: Materializer,
         gc_horizon: Callable[[], Lsn],
         retain_bytes: int,
     ) -> None:
         """`gc_horizon` returns `SharedState.gc_horizon`; 0 means unknown."""
         self._index = index
+        self._initial = initial
         self._materializer = materializer
         self._gc_horizon = gc_horizon
         self._retain_bytes = retain_bytes
         self._builder = ImageBuilder(index, materializer, lambda: self.may_sleep())  # noqa: PLW0108
+        self.sweeper = Sweeper(index, initial, self._builder.pause)
         self._rows: list[tuple[bytes, bytes]] = []
         self._superseded: list[tuple[bytes, int]] = []
         self.may_sleep: Callable[[], bool] = lambda: False
@@ -96,6 +103,7 @@ class GarbageCollector:
             return False
         self._rows, self._superseded, refused_before = [], [], self.refused
         await self._index.raise_lowest(job.gc_horizon)
+        await self.sweeper.record_pins()
         await self._finish_copies(job.gc_horizon)
         pinned = [
             _Job(job.layers, point)
@@ -104,8 +112,6 @@ class GarbageCollector:
         ]
         made = await self._store_pages([*pinned, job], pace)
         await self._index.drop_layers(len(job.layers))
-        # Only now: the truncations hid entries in those layers.
-        await trim(self._index, {fork for fork, _ in self._index.imported.forks})
         _log.info(
             "garbage collection finished",
             up_to=format_lsn(job.layers[-1].end),
@@ -185,7 +191,14 @@ class GarbageCollector:
         superseded, self._superseded = self._superseded, []
         if rows or superseded:
             await self._index.store(rows, superseded)
+            made = ((key[:PAGE_KEY_BYTES], lsn_of_row(key)) for key, _ in rows)
+            await self._free_initial_pages([*superseded, *made])
             self._builder.throttle.begin()
+
+    async def _free_initial_pages(self, images: Sequence[tuple[bytes, int]]) -> None:
+        """Of the pages that have a durable image at these LSNs, unless a pin is older."""
+        oldest = min([self._index.lowest, *self._index.pinned_lsns])
+        await self._initial.free(sorted({page for page, lsn in images if lsn <= oldest}))
 
     # --- copied databases ----------------------------------------------------------------------
 

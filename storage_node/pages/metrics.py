@@ -48,6 +48,18 @@ def page_metrics(volumes: Iterable[PageVolume]) -> Iterator[Metric]:
         _VOLUME,
         ((label, reads.cached) for label, reads in made),
     )
+    yield counters(
+        "boreal_pages_swept_keys_total",
+        "Page images and imported pages that sweeps have visited.",
+        _VOLUME,
+        (((each.volume,), index.swept_keys) for each, index in known),
+    )
+    yield counters(
+        "boreal_pages_compared_total",
+        "Pages that scrubs have compared with another node's.",
+        _VOLUME,
+        (((each.volume,), each.compared_pages) for each, _ in known),
+    )
     yield histograms(
         "boreal_pages_index_wait_seconds",
         "How long page reads waited for the index to get to their position.",
@@ -111,6 +123,11 @@ def _index_metrics(known: list[tuple[PageVolume, IndexGauges]]) -> Iterator[Metr
         "boreal_pages_retirement_held",
         "1 if garbage collection is blocked; `boreal status` or the node's output says why.",
         (bool(index.held) for index in indexes),
+    )
+    yield each(
+        "boreal_pages_sweeping",
+        "1 while the pages of dropped tables or snapshots are being deleted.",
+        (index.sweeping for index in indexes),
     )
     yield each(
         "boreal_pages_failed",

@@ -21,6 +21,8 @@ from boreal.errors import (
 from boreal.rpc.edge import calling, fork_from_wire, fork_to_wire, open_channel, volume_ref
 from boreal.rpc.generated import common_pb2, storage_pb2, storage_pb2_grpc
 from boreal.types import Epoch, Lsn, PageKey, RelationFork, format_lsn
+from storage_node.log.copy_sources import base_from_wire
+from storage_node.log.state_file import Base
 from storage_node.pages.volume import PageVolume, Runs
 
 _CALL_S: Final = 5.0
@@ -158,6 +160,14 @@ def relations_at(lsn: Lsn) -> Question[frozenset[tuple[RelationFork, int]]]:
         return frozenset(found)
 
     return question
+
+
+async def base_of(
+    stub: storage_pb2_grpc.StoragePagesAsyncStub, volume: common_pb2.VolumeRef
+) -> Base | None:
+    """A `Question`: from which volume a branch reads its initial pages."""
+    request = storage_pb2.GetIndexStateRequest(volume=volume, with_points=True)
+    return base_from_wire((await stub.GetIndexState(request, timeout=_CALL_S)).base)
 
 
 def _page_of(page: PageKey, lsn: Lsn) -> Question[bytes]:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from bisect import bisect_left
 from collections.abc import Sequence
 from contextlib import aclosing, suppress
 from enum import IntEnum
@@ -21,8 +20,7 @@ from weakref import WeakKeyDictionary
 from boreal.errors import BelowLogStart, CorruptData, NotIndexedYet
 from boreal.rpc.generated import fleet_pb2, storage_pb2
 from boreal.threads import in_thread
-from boreal.types import BlockNumber, Lsn, PageKey, RelationFork, VolumeId
-from storage_node.index.entries import PAGE_KEY_BYTES, page_key, page_of_key
+from boreal.types import Lsn, PageKey, VolumeId
 from storage_node.index.image_store import ImageStore
 from storage_node.index.imported_pages import LOST
 from storage_node.index.layer_file import SealedLayer
@@ -39,15 +37,15 @@ from storage_node.index.store_check import (
 )
 from storage_node.pages.peer_pages import PeerPages
 from storage_node.pages.repair import PAGES_PER_REPAIR
-from storage_node.pages.scrub_comparison import compare_pages, compare_sizes
+from storage_node.pages.scrub_comparison import compare_sizes
 from storage_node.pages.scrub_step import Step
+from storage_node.pages.scrub_walk import PageWalk
 from storage_node.pages.volume import PageVolume
 from storage_node.pages.volumes import PageVolumes
 
 _ROWS_PER_SLICE: Final = 64
 _SLICES_PER_STEP: Final = 32
 _LOCATIONS_PER_STEP: Final = 8192
-_COMPARED_PER_STEP: Final = 512
 _SILENT_S: Final = 60.0
 """How long a peer that did not answer is left out of the comparison."""
 _LSN_BYTES: Final = 8
@@ -65,6 +63,7 @@ class Phase(IntEnum):
     IMAGES_USAGE = 5
     SIZES = 6
     PAGES = 7
+    BRANCH_POINTS = 8  # after the pages, which stand for all that has not changed since
 
 
 class Position(NamedTuple):
@@ -78,7 +77,7 @@ class Position(NamedTuple):
         """The start, if it is empty or not of this release."""
         with suppress(IndexError, ValueError):
             phase, key = Phase(stored[0]), stored[1 : 1 + _MAX_KEY_BYTES]
-            if phase is not Phase.PAGES or not key or row_page(key) is not None:
+            if phase < Phase.PAGES or not key or row_page(key) is not None:
                 return cls(phase, key)
         return cls(Phase.METADATA)
 
@@ -94,12 +93,12 @@ class _Pass:
         self.expected = Position(Phase.METADATA)
         self.silent_until: dict[str, float] = {}
         self._usage: UsageCheck | None = None
-        self._forks: list[tuple[RelationFork, int]] | None = None
+        self._walk = PageWalk()
 
     async def step(self, step: Step, position: Position) -> Position | None:
         """Do one step, and return where to go on; None at the end. NeedsRebuild."""
         if position != self.expected:
-            self._usage = self._forks = None
+            self._usage, self._walk = None, PageWalk()
         following = await self._work(step, *position)
         if following is not None:
             self.expected = Position(position.phase, following)
@@ -128,7 +127,9 @@ class _Pass:
             case Phase.SIZES:
                 following = await _compare_sizes(step, key)
             case Phase.PAGES:
-                following = await self._compare_pages(step, key)
+                following = await self._walk.present_state(step, key, _common_lsn(volume))
+            case Phase.BRANCH_POINTS:
+                following = await self._walk.branch_points(step, key, _common_lsn(volume))
         return following
 
     def _check_usage(self, store: ImageStore, first: bytes) -> bytes | None:
@@ -142,23 +143,6 @@ class _Pass:
                 self._usage.add(location)
             if following is None and (wrong := self._usage.mismatches(store.usage(transaction))):
                 raise NeedsRebuild(wrong[0])
-        return following
-
-    async def _compare_pages(self, step: Step, key: bytes) -> bytes | None:
-        lsn = _common_lsn(step.volume)
-        if self._forks is None:
-            self._forks = sorted(step.volume.relations(lsn).items())
-        start = page_of_key(key[:PAGE_KEY_BYTES] or bytes(PAGE_KEY_BYTES))
-        runs, room, following = [], _COMPARED_PER_STEP, None
-        for fork, size in islice(self._forks, bisect_left(self._forks, (start.relation, 0)), None):
-            blocks = range(start.block if fork == start.relation else 0, size)
-            if blocks[:room]:
-                runs.append((fork, blocks[:room]))
-            if len(blocks) > room:
-                following = page_key(PageKey(fork, BlockNumber(blocks[room])))
-                break
-            room -= len(blocks)
-        await compare_pages(step, runs, lsn)
         return following
 
 
@@ -304,13 +288,14 @@ class Scrubber:
             # Shuffled, so that two wrong nodes do not keep confirming each other.
             peers.addresses = [x for x in request.peers if current.silent_until.get(x, 0) < now]
             random.shuffle(peers.addresses)
-        lowest = volume.materialization.index.lowest
+        index = volume.materialization.index
+        readable = index.lowest, index.pinned_lsns
         try:
             following = await current.step(step, position)
         except BelowLogStart:
-            if volume.materialization.index.lowest == lowest:
+            if (index.lowest, index.pinned_lsns) == readable:
                 raise
-            following = position  # garbage collection has passed the step's LSN
+            following = position  # garbage collection has passed the step's LSN, or its pin ended
         current.silent_until |= dict.fromkeys(peers.silent, now + _SILENT_S)
         if following is None:
             self._passes.pop(volume, None)

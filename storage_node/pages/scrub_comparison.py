@@ -50,6 +50,7 @@ async def compare_pages(step: Step, runs: Runs, lsn: Lsn) -> None:
             redo_failed += _read(step, fork, blocks[at : at + PAGES_PER_SLICE], lsn, own)
             await asyncio.sleep(0)
         step.checked_bytes += len(blocks) * step.volume.page_bytes
+        step.volume.compared_pages += len(blocks)
     if own:
         digest = digest_pages(own.values())
         answers = await step.peers.poll(digest_of(as_runs(list(own)), lsn), digest)

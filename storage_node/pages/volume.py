@@ -30,7 +30,7 @@ from boreal.types import Epoch, Lsn, PageKey, RelationFork, VolumeId, format_lsn
 from storage_node.config import VolumeLayout
 from storage_node.index.copy_plan import is_being_copied
 from storage_node.index.image_reclaim import Reclaimer
-from storage_node.index.image_store import stored_share
+from storage_node.index.image_store import ImageStore, stored_share
 from storage_node.index.imported_pages import Imported, PageStore
 from storage_node.index.ingest import Ingest
 from storage_node.index.page_index import PageIndex
@@ -62,7 +62,7 @@ class Materialization:
     compaction: Compaction
     collector: GarbageCollector
     reader_points: ReaderPoints
-    tasks: tuple[asyncio.Task[None], ...]
+    tasks: list[asyncio.Task[None]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,6 +87,10 @@ class IndexGauges:
     """The longest recent redo chain."""
     refused_pages: int
     """The pages that garbage collection replaced with a refusal since the process started."""
+    swept_keys: int
+    """The keys that sweeps have visited since the process started."""
+    sweeping: bool
+    """Whether a sweep is due or running."""
     held: str
     """Why garbage collection is blocked; empty if it is not."""
 
@@ -113,6 +117,8 @@ class PageVolume:
         """Held by the one import that runs."""
         self.waits = Durations()
         """How long readers waited for the index to get to their LSN."""
+        self.compared_pages = 0
+        """A counter of the pages that scrubs have compared with the peers'."""
         self._layout = layout
         self._tasks = tasks
         self._retain_log_bytes = retain_log_bytes
@@ -240,7 +246,11 @@ class PageVolume:
 
     def detach_parent(self) -> None:
         """Read the initial pages from `store` instead of the parent from now on."""
-        self._made().materializer.initial = self.store
+        made = self._made()
+        if made.materializer.initial is not self.store:
+            made.materializer.initial = self.store
+            made.tasks.append(self._start_reclaimer(self.store.writable(), made.materializer))
+            made.compaction.wake()  # its own images replace some of them already
 
     def wake(self) -> None:
         """The WAL has grown, or may have."""
@@ -426,6 +436,8 @@ class PageVolume:
             images=made.index.image_count,
             longest_chain=made.materializer.longest_chain,
             refused_pages=made.collector.refused,
+            swept_keys=made.collector.sweeper.visited_keys,
+            sweeping=made.collector.sweeper.is_due,
             held=made.compaction.held,
         )
 
@@ -496,6 +508,7 @@ class PageVolume:
         index, materializer = self.open_index(imported, initial, shared.start)
         collector = GarbageCollector(
             index=index,
+            initial=self.store,
             materializer=materializer,
             gc_horizon=lambda: shared.gc_horizon,
             retain_bytes=self._retain_log_bytes,
@@ -518,17 +531,18 @@ class PageVolume:
             on_sealed=ingest.wake,
         )
         ingest.on_work = compaction.wake
-        tasks = (
+        stores = [index.images, *([self.store.writable()] if initial is self.store else [])]
+        tasks = [
             self._tasks.create_task(ingest.run(), name=f"ingest {self.volume}"),
             self._tasks.create_task(compaction.run(), name=f"compaction {self.volume}"),
-            *(
-                self._tasks.create_task(Reclaimer(store).run(Throttle(materializer.demand).pause))
-                for store in (index.images, *self.store.reclaimable)
-            ),
-        )
+            *(self._start_reclaimer(store, materializer) for store in stores),
+        ]
         return Materialization(
             index, ingest, materializer, compaction, collector, ReaderPoints(index), tasks
         )
+
+    def _start_reclaimer(self, store: ImageStore, reads: Materializer) -> asyncio.Task[None]:
+        return self._tasks.create_task(Reclaimer(store).run(Throttle(reads.demand).pause))
 
     def _made(self) -> Materialization:
         """UnknownVolume once the volume is closed, NotIndexedYet before the import."""

@@ -14,6 +14,7 @@ from boreal.types import VolumeId
 from storage_node.scrub.step import Part, Step, Target
 
 _FORMAT: Final = 1
+_MIN_DUTY_CYCLE, _MAX_DUTY_CYCLE = 0.01, 0.1
 _PARTS: Final = tuple(Part)
 _BEFORE_ALL: Final = Target(VolumeId(""), _PARTS[-1])
 AFTER_ALL: Final = Target(VolumeId("~"), _PARTS[-1])
@@ -49,6 +50,15 @@ class Progress:
     def is_due(self, now_unix_s: float, interval_s: float) -> bool:
         """Whether a scheduled pass must begin; also if the clock was set back by the interval."""
         return self.at is None and 0 < interval_s <= abs(now_unix_s - self.began_unix_s)
+
+    def duty_cycle(self, now_unix_s: float, interval_s: float) -> float:
+        """The share of the time in which a scheduled pass works, or waits for the disk or a peer.
+
+        It rises to its cap by the middle of the interval, so a large pass ends in time without an
+        estimate of its cost.
+        """
+        age = (now_unix_s - self.began_unix_s) / interval_s if interval_s else 0.0
+        return min(max(2 * age * _MAX_DUTY_CYCLE, _MIN_DUTY_CYCLE), _MAX_DUTY_CYCLE)
 
     def begun(self, now_unix_s: float, request: int, total_bytes: int) -> Progress:
         """At the start of a pass."""

@@ -31,8 +31,6 @@ from storage_node.scrub.step import SUSPECTS, Checker, Finding, Part, Step, Targ
 from storage_node.scrub.suspects import Suspects
 from storage_node.scrub.wal import WalChecker, cursor_of
 
-DUTY_CYCLE: Final = 0.01
-"""The share of the time in which a scheduled pass works, or waits for the disk or for a peer."""
 _LONGEST_PAUSE_S: Final = 60.0
 """A step that took longer than this allows for has mostly waited for a timeout."""
 _POLL_S: Final = 1.0
@@ -169,7 +167,8 @@ class Scrubber:
         self._attempts = 0
         await self._settle(target, step)
         now = time.monotonic()
-        pause_s = min((now - began) * (1 / DUTY_CYCLE - 1), _LONGEST_PAUSE_S)
+        duty_cycle = self.progress.duty_cycle(time.time(), self._config.scrub_interval_s)
+        pause_s = min((now - began) * (1 / duty_cycle - 1), _LONGEST_PAUSE_S)
         self._step_at = now if self.progress.request else now + pause_s
         after = following(target, step, self._volumes.names)
         if after is not None:

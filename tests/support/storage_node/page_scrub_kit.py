@@ -139,7 +139,7 @@ class Node:
                 await asyncio.sleep(0.005)
             async with parts.compaction.exclusive:
                 self.segment.shared.gc_horizon = gc_horizon
-                while await parts.collector.run():
+                while await parts.collector.run() or await parts.collector.sweeper.step():
                     pass
 
     async def branch(self, name: VolumeId, lsn: Lsn) -> None:

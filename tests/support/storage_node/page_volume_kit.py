@@ -148,6 +148,7 @@ class Indexed:
         )
         self.collector = GarbageCollector(
             index=self.index,
+            initial=store,
             materializer=self.materializer,
             gc_horizon=lambda: shared.gc_horizon,
             retain_bytes=retain_bytes,

@@ -274,7 +274,7 @@ async def test_old_imported_pages_convert_if_there_is_room(tmp_path, monkeypatch
                 await reclaim(store.images)
         assert file_bytes(tmp_path / "imports") == 0
         check()
-        await reclaim(*store.reclaimable)
+        await reclaim(store.writable())
         check()
     assert file_bytes(tmp_path / "imports", "data.mdb") < 200_000
 

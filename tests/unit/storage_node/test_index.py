@@ -410,7 +410,7 @@ async def test_a_layer_rebuilt_after_a_garbage_collection_finds_the_sizes_of_the
     damaged = index.layers[1].path
     await index.raise_lowest(Lsn(1340))
     await index.drop_layers(1)
-    await trim(index, set())
+    await trim(index, index.gc_cutoff, ())
     index.close()
     damaged.write_bytes(b"nonsense")
     index = _open(path, log_start=1000)
@@ -437,7 +437,7 @@ async def test_a_pinned_point_keeps_only_the_metadata_that_it_needs(tmp_path: Pa
     await index.pin_branch_point("reader/db-3", Lsn(1260))
     await index.raise_lowest(Lsn(1908))
     await index.drop_layers(1)
-    await trim(index, {HEAP, OTHER})
+    await trim(index, index.gc_cutoff, index.pinned_lsns)
     with index.view() as view:
         assert [view.size(kept, lsn) for lsn in (1180, 1260, 1908)] == [11, 21, None]
         assert [view.size(passing, lsn) for lsn in (1180, 1260, 1908)] == [None] * 3

@@ -291,7 +291,7 @@ def test_a_state_of_another_release_is_read_or_refused(segment: Segment, missing
     Segment(segment.layout).close()
     # Format 5 has none of the keys that older releases look for first.
     stored = json.loads(segment.layout.state.read_bytes()[9:])
-    assert stored == {"format": 5, "engine": "postgres", "volume": fields}
+    assert stored == {"format": 6, "engine": "postgres", "volume": fields}
     del fields[missing]
     write(fields)
     with pytest.raises(CorruptData, match=missing):
