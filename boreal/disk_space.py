@@ -16,6 +16,7 @@ REMEDY: Final = "Free space on the disk, enlarge it, or drop a snapshot, a clone
 
 _MAX_HEADROOM_BYTES: Final = 512 << 20
 _MAX_RESERVE_BYTES: Final = 32 << 20
+_MIN_CACHE_BYTES: Final = 256 << 20
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,6 +64,12 @@ class Space:
     def takes_wal(self) -> bool:
         """Whether WAL may be stored. The last bytes keep the processes on this disk running."""
         return self.free_bytes >= self.reserve_bytes // 2
+
+
+def default_cache_bytes(data_dir: Path) -> int:
+    """The limit of the cache of an instance, whose directory need not exist yet."""
+    existing = next(path for path in (data_dir, *data_dir.absolute().parents) if path.exists())
+    return max(Space.of(existing).total_bytes // 10, _MIN_CACHE_BYTES)
 
 
 def refuses_writes(*, full: int, others: int) -> bool:

@@ -13,6 +13,7 @@ from typing import Any
 import click
 import uvloop
 
+from boreal.disk_space import default_cache_bytes
 from boreal.engines import POSTGRES
 from boreal.engines.versions import untested
 from boreal.errors import BorealError
@@ -162,7 +163,11 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
     help="Stop the server while the cluster is paused or stopped. For an instance that the control "
     "plane does not start.",
 )
-@click.option("--cache-size", type=int, default=0, help="Local page cache in bytes; 0: no limit.")
+@click.option(
+    "--cache-size",
+    type=int,
+    help="Local page cache in bytes; 0: no limit.  [default: a tenth of the disk]",
+)
 @click.option("--setting", multiple=True, metavar="NAME=VALUE", help="Further server settings.")
 @click.option(
     "--access-keys",
@@ -206,7 +211,7 @@ def main(
     engine_dir: Path | None,
     handover_dir: Path | None,
     no_handover: bool,
-    cache_size: int,
+    cache_size: int | None,
     setting: tuple[str, ...],
     access_keys: Path | None,
     tls_dir: Path | None,
@@ -222,7 +227,7 @@ def main(
             data_dir=data_dir.absolute(),
             engine_dir=(engine_dir or data_dir / "engine").absolute(),
             master_password=password_file.read_text().strip(),
-            cache_bytes=cache_size,
+            cache_bytes=default_cache_bytes(data_dir) if cache_size is None else cache_size,
             takes_handovers=not no_handover,
             shared_handover_dir=handover_dir.absolute() if handover_dir else None,
             settings=engine_class.parse_settings(setting),

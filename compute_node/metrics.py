@@ -295,3 +295,17 @@ def follower_metrics(followers: Sequence[compute_pb2.FollowerStatus], vdl: Lsn) 
         ("reader",),
         (((each.instance,), each.lag_us / 1e6) for each in followers),
     )
+
+
+def cache_metrics(limit_bytes: int, evicted_bytes: int) -> Iterator[Metric]:
+    """Metrics of the local page cache."""
+    yield gauge(
+        "boreal_cache_limit_bytes",
+        "Limit of the local page cache; 0: none.",
+        limit_bytes,
+    )
+    yield counter(
+        "boreal_cache_evicted_bytes_total",
+        "Pages evicted from the local page cache.",
+        evicted_bytes,
+    )

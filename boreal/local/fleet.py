@@ -86,8 +86,8 @@ class FleetConfig:
     """WAL that each storage node keeps for point-in-time restore; None: the nodes' default."""
     history_s: int = 0
     """The maximum age of that WAL; 0: no limit."""
-    cache_bytes: int = 0
-    """Bound on the pages a compute node keeps locally; 0: none."""
+    cache_bytes: int | None = None
+    """Bound on the pages a compute node keeps locally; 0: none; None: the default."""
     insecure: bool = False
     """Whether its processes talk without TLS and without authentication."""
     postgres: str = BUNDLED

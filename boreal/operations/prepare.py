@@ -182,8 +182,6 @@ def prepare_config(
     )
     config = _with_retention(config, options, before)
     config = replace(config, engine=engine, major=major).with_fleet(postgres=postgres, mysql=mysql)
-    if options.cache_bytes and engine == MYSQL:
-        reporter.notice("--cache-size bounds only PostgreSQL instances; MySQL's keep all pages")
     copies = config.fleet.page_copies
     config = _with_same_key(config, options) if before else _with_first_key(config, options)
     has_key = _check_key(config, reporter)

@@ -118,9 +118,9 @@ archive_option = click.option(
     "--cache-size",
     type=Size(least_bytes=16 * 1024 * 1024),
     metavar="SIZE",
-    help="Bound on the pages a PostgreSQL instance keeps on its disk: 512MB, 2GB, unlimited; for "
+    help="Bound on the pages an instance keeps on its disk: 512MB, 2GB, unlimited; for "
     "one started from now on. A soft bound: pages just written or read, and those that running "
-    "transactions may have changed, come on top.  [default: unlimited, or as before]",
+    "transactions may have changed, come on top.  [default: a tenth of the disk, or as before]",
 )
 @click.option(
     "--page-copies",

@@ -11,6 +11,8 @@ import asyncio
 from collections.abc import Mapping
 from typing import NoReturn, Protocol
 
+from boreal.errors import NotNow
+from boreal.tasks import Backoff
 from boreal.types import Lsn, NodeName
 from boreal.waiting import until_beat_s
 from compute_node.shipping.gc_horizons import GcHorizons
@@ -22,6 +24,8 @@ _SERVING_NODES = 3
 losing one would stop garbage collection.
 """
 _CHECK_S = 1.0
+_INDEXING_S = 60.0
+_FIRST_POLL_S, _LAST_POLL_S = 0.01, 0.2
 
 
 class PageReader(Protocol):
@@ -35,6 +39,17 @@ class PageReader(Protocol):
 async def servable(storage: VolumeClient) -> Lsn:
     """The newest LSN that enough nodes have indexed; 0 if too few responded."""
     return indexed_by_enough(await storage.index_states(), len(storage.with_pages))
+
+
+async def await_servable(storage: VolumeClient, durable: Lsn) -> None:
+    """Wait until `servable` has reached a durable record end. NotNow if that takes too long."""
+    backoff = Backoff(_FIRST_POLL_S, _LAST_POLL_S)
+    try:
+        async with asyncio.timeout(_INDEXING_S):
+            while await servable(storage) < durable:
+                await backoff.wait()
+    except TimeoutError:
+        raise NotNow("storage nodes have not indexed enough WAL") from None
 
 
 def indexed_by_enough(states: Mapping[NodeName, IndexState], copies: int) -> Lsn:

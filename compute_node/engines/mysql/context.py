@@ -131,6 +131,7 @@ class InstanceContext:
                 account=account,
                 handover_socket=handover_socket(config),
                 prefetch=[*start_reads(state), *prefetch],
+                cache_bytes=config.cache_bytes,
             )
             logins = await TokenServer.start(
                 self.check_token, socket=config.login_socket, account=account

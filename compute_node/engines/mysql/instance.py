@@ -28,7 +28,12 @@ from compute_node.engines import Instance, InstanceSpec
 from compute_node.engines.injected_faults import Crash, Fault, ReplicaFailure
 from compute_node.engines.mysql.bundles import Restore
 from compute_node.engines.mysql.context import InstanceContext, Server
-from compute_node.engines.mysql.metrics import flush_metrics, page_metrics, statistics_metrics
+from compute_node.engines.mysql.metrics import (
+    eviction_metrics,
+    flush_metrics,
+    page_metrics,
+    statistics_metrics,
+)
 from compute_node.engines.mysql.reader import Reader
 from compute_node.engines.mysql.replication import integrations
 from compute_node.engines.mysql.replication.blue_green import MysqlDeployment
@@ -175,6 +180,7 @@ class MysqlInstance(Instance):
         yield from read_io_metrics(self._storage)
         if server := self.context.server:
             yield from page_metrics(server.pages)
+            yield from eviction_metrics(self.context.config)
             if server.statistics.latest is not None:
                 yield from statistics_metrics(server.statistics.latest)
             if writer := self._writer:

@@ -9,10 +9,11 @@ from pathlib import Path
 from prometheus_client import Metric
 
 from boreal.observability.metrics import counter, counters, gauge, histograms
+from compute_node.config import ComputeConfig
 from compute_node.engines.mysql.pages import PageService
 from compute_node.engines.mysql.server.statistics import ServerStatistics
 from compute_node.engines.mysql.shim import Counters
-from compute_node.metrics import client_metrics
+from compute_node.metrics import cache_metrics, client_metrics
 
 _BLOCK_BYTES = 512
 """The unit of st_blocks on every file system (stat(2))."""
@@ -68,6 +69,12 @@ def statistics_metrics(latest: ServerStatistics) -> Iterator[Metric]:
         "boreal_mysql_history_length", "Undo logs that are not yet purged.", latest.history_length
     )
     yield from client_metrics(latest.clients, latest.deadlocks, latest.uptime_s)
+
+
+def eviction_metrics(config: ComputeConfig) -> Iterator[Metric]:
+    """The cache's limit, and what the shim has evicted."""
+    with suppress(FileNotFoundError):  # the directory was deleted under the server
+        yield from cache_metrics(config.cache_bytes, Counters(config.run_dir).read().evicted_bytes)
 
 
 def flush_metrics(run_dir: Path) -> Iterator[Metric]:

@@ -1,8 +1,8 @@
 """The page service: answers the shim's page misses from storage, as of the read point.
 
-A hole in a local file stands for a page that this server has not changed. A writer may therefore
-read it at any durable LSN since its start, and advances its read point so that storage can collect
-garbage. A reader's files diverge from the writer's, so its read point never moves.
+A hole in a local file stands for a page that this server has not written since the read point. A
+writer advances that before it evicts pages, and so that storage can collect garbage. A reader's
+files diverge from the writer's, so its read point never moves.
 """
 
 from __future__ import annotations
@@ -19,8 +19,9 @@ from boreal.engines.mysql.items import PAGE_BYTES, fork_of
 from boreal.errors import BorealError, StaleEpoch
 from boreal.observability import logs
 from boreal.observability.histogram import Durations
-from boreal.types import BlockNumber, Epoch, Lsn
+from boreal.types import BlockNumber, Epoch, Lsn, record_end_before
 from compute_node.engines.mysql.shim import PAGE_REQUEST, PAGE_STATUS
+from compute_node.shipping.read_point import await_servable
 from compute_node.sockets import listen_for
 from compute_node.storage.volume_client import Run, VolumeClient
 
@@ -72,6 +73,9 @@ class PageService:
             while True:
                 request = await reader.readexactly(PAGE_REQUEST.size)
                 file, space, first, count = PAGE_REQUEST.unpack(request)
+                if not count:
+                    writer.write(await self._advance_for_eviction(Lsn(file << 32 | space)))
+                    continue
                 began = time.monotonic()
                 try:
                     pages = await self.read(Run(fork_of(file, space), BlockNumber(first), count))
@@ -87,6 +91,17 @@ class PageService:
                 self.took.observe(time.monotonic() - began)
                 zeros = pages.count(None)
                 self.pages, self.zeros = self.pages + count - zeros, self.zeros + zeros
+
+    async def _advance_for_eviction(self, position: Lsn) -> bytes:
+        durable = record_end_before(position)
+        try:
+            if durable > self.read_point:
+                await await_servable(self._storage, durable)
+        except BorealError as error:
+            _log.warning("the cache stays above its size limit", reason=error.message)
+            return _FAILED
+        self.advance_read_point(durable)
+        return _OK
 
     async def read(self, run: Run) -> list[bytes | None]:
         """The pages as of the read point; None for a block that does not exist."""

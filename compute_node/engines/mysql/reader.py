@@ -29,7 +29,13 @@ from compute_node.engines.mysql import plugin, shim
 from compute_node.engines.mysql.bundles import DurableState
 from compute_node.engines.mysql.context import InstanceContext
 from compute_node.engines.mysql.data_directory import NewRedo
-from compute_node.engines.mysql.replication import conflicts, prewarm, replay_gate, topology_gate
+from compute_node.engines.mysql.replication import (
+    cache_limit,
+    conflicts,
+    prewarm,
+    replay_gate,
+    topology_gate,
+)
 from compute_node.engines.mysql.replication.follower import Follower, Source
 from compute_node.engines.mysql.replication.local_source import LocalSource
 from compute_node.engines.mysql.replication.progress import Mark, Progress
@@ -202,6 +208,8 @@ class Reader:
                     watch.lap("start")
                     _log.info("reader started", lsn=format_lsn(self._read_point), **watch.took_ms)
                     tasks.spawn(self._follow_source(durable), "source")
+                    if context.config.cache_bytes:
+                        tasks.spawn(cache_limit.watch(context), "cache limit")
                     await self._apply_binlog(server.mysqld)
         finally:
             self.takes_clients = False

@@ -53,12 +53,11 @@ from compute_node.engines.postgres.draining import drain, drain_subscribers
 from compute_node.engines.postgres.local_wal import LocalWal
 from compute_node.engines.postgres.major_upgrade.upgrade import MajorUpgrade
 from compute_node.engines.postgres.metrics import (
-    cache_metrics,
     page_metrics,
     replay_metrics,
     statistics_metrics,
 )
-from compute_node.engines.postgres.pages.cache import BoundedCache, RelationFiles, run_eviction
+from compute_node.engines.postgres.pages.cache import BoundedCache, Evictor, RelationFiles
 from compute_node.engines.postgres.pages.direct import DirectConnections
 from compute_node.engines.postgres.pages.prefetch_planner import PrefetchPlanner
 from compute_node.engines.postgres.pages.service import PageService
@@ -86,6 +85,7 @@ from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
 from compute_node.metrics import (
     IoCounts,
+    cache_metrics,
     follower_metrics,
     read_io_metrics,
     rpo_metrics,
@@ -495,7 +495,8 @@ class PostgresInstance(Instance):
         config = self._config
         files = RelationFiles(config.pgdata, lambda: note_file_change(config))
         self._cache = BoundedCache(files, pages.invalidations, config.cache_bytes)
-        await run_eviction(self._cache, self.postgres, self._storage, pages, self._incarnation)
+        evictor = Evictor(self.postgres, self._storage, pages.reads, self._incarnation)
+        await evictor.run(self._cache, lambda: last_write_ns(config))
 
     async def _exchange_files(self) -> NoReturn:
         """Refresh the files behind the status functions, and pick up injected faults."""

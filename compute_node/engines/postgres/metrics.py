@@ -48,20 +48,6 @@ def _blocks_in(folder: Path) -> int:
     return blocks
 
 
-def cache_metrics(limit_bytes: int, evicted_bytes: int) -> Iterator[Metric]:
-    """Metrics of the local page cache."""
-    yield gauge(
-        "boreal_cache_limit_bytes",
-        "Limit of the local page cache; 0: none.",
-        limit_bytes,
-    )
-    yield counter(
-        "boreal_cache_evicted_bytes_total",
-        "Pages evicted from the local page cache.",
-        evicted_bytes,
-    )
-
-
 def statistics_metrics(latest: DatabaseStatistics) -> Iterator[Metric]:
     """Counters from pg_stat_database and from the extension."""
     yield counters(

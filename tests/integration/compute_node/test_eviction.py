@@ -1,7 +1,7 @@
 """Eviction from files in use is invisible to PostgreSQL.
 
 Goal: only pages that storage can restore are evicted, and concurrent reads and writes stay correct.
-Method: selection and hole punching on plain files; waiting for transactions on stock PostgreSQL; a
+Method: selection and hole punching on plain files; open transactions on stock PostgreSQL; a
 reader under the shim with concurrent scans. tests/e2e/postgres/test_cache_size.py covers a writer.
 """
 
@@ -30,12 +30,17 @@ from compute_node.engines.postgres.pages.cache import (
     sync_reader,
     sync_writer,
 )
+from compute_node.engines.postgres.pages.eviction_horizon import (
+    EvictionHorizon,
+    OpenTransactions,
+    newest_lsns,
+)
 from compute_node.engines.postgres.pages.invalidations import InvalidationCounter
+from compute_node.shipping import read_point
 from compute_node.storage.client import IndexState
 from compute_node.storage.volume_client import ANY_END
 from tests.support.compute_node.shimmed import Original, ShimmedPostgres, shimmed_postgres
 from tests.support.stock_postgres import StockPostgres, stock_postgres
-from tests.support.waiting import TIMEOUT_S
 
 MB = 1024 * 1024
 
@@ -65,7 +70,7 @@ def blocks_here(path: Path) -> list[int]:
 
 
 def evict(files: RelationFiles, wanted_bytes: int = 1 << 40) -> int:
-    return files.punch(files.choose(wanted_bytes))
+    return files.punch(files.choose(wanted_bytes, EvictionHorizon()))
 
 
 def test_only_what_storage_brings_back_is_evicted(pgdata: Path) -> None:
@@ -94,7 +99,7 @@ def test_what_changed_since_it_was_chosen_stays(pgdata: Path) -> None:
     unlogged = make(pgdata, "base/5/20003", 16)
     dropped = make(pgdata, "base/5/20004", 16)
     files = RelationFiles(pgdata)
-    chosen = files.choose(1 << 40)
+    chosen = files.choose(1 << 40, EvictionHorizon())
     with path.open("r+b") as file:
         file.seek(20 * PAGE_BYTES + 77)
         file.write(b"x")
@@ -111,7 +116,7 @@ def test_what_changed_since_it_was_chosen_stays(pgdata: Path) -> None:
 def test_what_is_being_written_stays(pgdata: Path) -> None:
     path = make(pgdata, "base/5/20001", 64)
     files = RelationFiles(pgdata)
-    chosen = files.choose(1 << 40)
+    chosen = files.choose(1 << 40, EvictionHorizon())
     with path.open("r+b") as file:
         writing = struct.pack("@hhqqi4x", fcntl.F_WRLCK, 0, 40 * PAGE_BYTES, PAGE_BYTES, 0)
         fcntl.fcntl(file, 37, writing)  # F_OFD_SETLK
@@ -128,28 +133,35 @@ def test_the_hand_goes_round_all_files(pgdata: Path) -> None:
     assert [blocks_here(path) for path in paths] == [[]] * 4
     make(pgdata, "base/5/20001", 64)
     assert evict(files, 32 * PAGE_BYTES) == 32 * PAGE_BYTES
-    assert files.choose(1 << 40)
+    assert files.choose(1 << 40, EvictionHorizon())
+
+
+@dataclass
+class Reader:
+    connection: cache.Connection | None = None
+    stays: bool = True
+
+    async def horizon(self):
+        return EvictionHorizon()
+
+    async def sync_storage(self):
+        if self.connection:
+            await sync_reader(self.connection)
+        return self.stays
 
 
 async def test_a_round_shrinks_to_the_bound_and_not_further(pgdata: Path) -> None:
     make(pgdata, "base/5/20001", 2048)
     invalidations = InvalidationCounter(pgdata / "pages", Account.current())
     bounded = BoundedCache(RelationFiles(pgdata), invalidations, 8 * MB)
-    settled = 0
-
-    async def sync_storage() -> None:
-        nonlocal settled
-        settled += 1
-
-    assert not await bounded.shrink(sync_storage, lambda: False)  # e.g. it is being promoted
+    await bounded.shrink(Reader(stays=False))  # e.g. it is being promoted
     assert bounded.evicted_bytes == 0
-    while await bounded.shrink(sync_storage, lambda: True):
-        pass
+    await bounded.shrink(Reader())
     assert 7 * MB <= RelationFiles(pgdata).local_bytes() <= 8 * MB
-    count, rounds = invalidations.count(), settled
+    count = invalidations.count()
     assert count % 2 == 0
-    assert not await bounded.shrink(sync_storage, lambda: True)
-    assert (invalidations.count(), settled) == (count, rounds)
+    await bounded.shrink(Reader())
+    assert (invalidations.count(), bounded.is_over) == (count, False)
     invalidations.close()
 
 
@@ -160,7 +172,8 @@ async def test_a_round_shrinks_to_the_bound_and_not_further(pgdata: Path) -> Non
 def stock() -> Iterator[StockPostgres]:
     with stock_postgres() as server:
         server.run(
-            "CREATE TABLE items (id int)", "INSERT INTO items SELECT generate_series(1, 9000)"
+            "CREATE TABLE items (id int UNIQUE) WITH (autovacuum_enabled = off)",
+            "INSERT INTO items SELECT generate_series(1, 9000)",
         )
         yield server
 
@@ -185,63 +198,66 @@ class ReadPoint:
         self.lsn = lsn
 
 
-async def sync_storage(server: StockPostgres, storage: Indexed) -> Lsn:
-    pages = ReadPoint()
-    connection = await psycopg.AsyncConnection.connect(
-        host=str(server.socket_directory),
-        port=5432,
-        user="postgres",
-        dbname="postgres",
-        autocommit=True,
-    )
-    async with connection:
-        await sync_writer(connection, storage, pages)  # type: ignore[arg-type]
-    return pages.lsn
+@pytest.fixture
+async def connection(stock):
+    options = {"port": 5432, "user": "postgres", "dbname": "postgres", "autocommit": True}
+    host = str(stock.socket_directory)
+    async with await psycopg.AsyncConnection.connect(host=host, **options) as opened:
+        yield opened
+
+
+def held_pages(stock, horizon, relation):
+    ((path,),) = stock.run("CHECKPOINT", f"SELECT pg_relation_filepath('{relation}')")
+    content, database = (stock.data / path).read_bytes(), int(path.split("/")[1])
+    pages = (content[at : at + PAGE_BYTES] for at in range(0, len(content), PAGE_BYTES))
+    return sum(not horizon.allows(database, newest_lsns(page)) for page in pages)
 
 
 @pytest.mark.parametrize(
-    ("statement", "is_waited_for"),
+    ("statement", "heap_pages", "index_pages"),
     [
-        ("INSERT INTO items VALUES (0)", True),
-        ("LOCK TABLE items IN SHARE UPDATE EXCLUSIVE MODE", True),  # what a vacuum holds
-        ("SELECT * FROM items FOR UPDATE", True),
-        ("SELECT sum(id) FROM items", False),
-        ("SELECT 1", False),
+        ("DELETE FROM items WHERE id = 1", 2, 1),
+        ("SAVEPOINT one; SELECT FROM items WHERE id = 2 FOR UPDATE", 2, 1),
+        ("LOCK TABLE items IN SHARE UPDATE EXCLUSIVE MODE", 0, 1),  # what a vacuum holds
+        ("SELECT sum(id) FROM items", 0, 0),
     ],
 )
-async def test_only_writing_transactions_are_waited_for(
-    stock: StockPostgres, statement: str, is_waited_for: bool
-) -> None:
-    before = stock.run("SELECT pg_current_wal_insert_lsn() - '0/0'")[0][0]
+async def test_an_open_transaction_holds_only_the_pages_that_changed_since_it_began(
+    stock, connection, statement, heap_pages, index_pages
+):
+    transactions = OpenTransactions(Lsn(0))
+    await transactions.sample(connection)
     with stock.connect() as session:
-        session.execute("BEGIN")
-        session.execute(statement.encode())
-        settling = asyncio.create_task(sync_storage(stock, Indexed()))
-        done, _ = await asyncio.wait([settling], timeout=1.0 if is_waited_for else TIMEOUT_S)
-        assert bool(done) is not is_waited_for
-        session.execute("COMMIT")
-    assert await asyncio.wait_for(settling, TIMEOUT_S) >= before
-
-
-async def test_a_prepared_transaction_is_not_waited_for(stock: StockPostgres) -> None:
-    stock.run("BEGIN", "INSERT INTO items VALUES (0)", "PREPARE TRANSACTION 'one'")
-    await asyncio.wait_for(sync_storage(stock, Indexed()), TIMEOUT_S)
+        session.execute(f"BEGIN; {statement}".encode())
+        stock.run("INSERT INTO items VALUES (NULL)")
+        await transactions.sample(connection)
+        horizon = await transactions.sample(connection)
+        assert held_pages(stock, horizon, "items") == heap_pages
+        assert held_pages(stock, horizon, "items_id_key") == index_pages
+        session.execute("PREPARE TRANSACTION 'one'")
+    assert held_pages(stock, await transactions.sample(connection), "items") == 0
     stock.run("ROLLBACK PREPARED 'one'")
 
 
-async def test_the_read_point_waits_for_storage_nodes(
-    stock: StockPostgres, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    make_durable = cache.make_durable
+async def test_what_is_written_before_it_is_logged_stays(stock, connection):
+    transactions, hole = OpenTransactions(Lsn(1 << 60)), newest_lsns(bytes(PAGE_BYTES))
+    with stock.connect() as session:
+        session.execute("BEGIN; LOCK TABLE items IN SHARE MODE")  # what an index build holds
+        horizon = await transactions.sample(connection)
+    for lsn in (0, 1):
+        page = struct.pack("=II8xH", 0, lsn, PAGE_BYTES - 16).ljust(PAGE_BYTES, b"\0")
+        assert not horizon.allows(5, newest_lsns(page))
+    assert horizon.allows(5, hole)
+    assert not horizon.allows(20001, hole)  # a database that is being copied
 
-    async def shorten_the_next_wait(connection: cache.Connection) -> Lsn:
-        # Not earlier: the wait for transactions has the same timeout, and runs a query.
-        monkeypatch.setattr(cache, "_SYNC_TIMEOUT_S", 0.3)
-        return await make_durable(connection)
 
-    monkeypatch.setattr(cache, "make_durable", shorten_the_next_wait)
+async def test_the_read_point_waits_for_storage_nodes(stock, connection, monkeypatch):
+    ((before,),) = stock.run("SELECT pg_current_wal_flush_lsn() - '0/0'")
+    await sync_writer(connection, Indexed(), pages := ReadPoint(Lsn(0)))
+    assert pages.lsn >= before
+    monkeypatch.setattr(read_point, "_INDEXING_S", 0.1)
     with pytest.raises(NotNow, match="indexed"):
-        await sync_storage(stock, Indexed(nodes=2))
+        await sync_writer(connection, Indexed(nodes=2), pages)
 
 
 # --- under PostgreSQL -----------------------------------------------------------------------------
@@ -282,7 +298,7 @@ async def test_readers_notice_nothing_while_all_is_evicted_again_and_again(
         async def evict_on() -> None:
             async with await server.connect() as connection:
                 while reading:
-                    await bounded.shrink(lambda: sync_reader(connection), lambda: True)
+                    await bounded.shrink(Reader(connection))
 
         async def scan(first: int) -> None:
             scans = 0

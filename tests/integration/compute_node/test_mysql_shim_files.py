@@ -167,10 +167,9 @@ def test_a_failed_fetch_is_an_error_and_a_failed_read_ahead_is_not(volume):
         agent.unreadable.add((number_of(agent, "mysql.ibd"), 7))
         script = """
             fd = os.open("mysql.ibd", os.O_RDONLY)
-            print(*(errno_of(os.pread, fd, 16384, n * 16384) for n in range(4, 9)))
+            print(*(errno_of(os.pread, fd, 16384, n * 16384) for n in (4, 5, 6, 7, 8, 7)))
         """
-        assert run(agent, script).splitlines()[-1] == f"None None None {errno.EIO} None"
-        assert agent.holes.is_hole(number_of(agent, "mysql.ibd"), 7)
+        assert run(agent, script).splitlines()[-1] == f"None None None {errno.EIO} None {errno.EIO}"
 
 
 def test_sequential_misses_read_ahead_at_any_descriptor(volume):
@@ -230,11 +229,63 @@ def test_prefetch_and_misses_fetch_no_block_twice(volume):
         undo = number_of(agent, "undo_002")
         script = "fd = os.open('undo_001', 0); [os.pread(fd, 1, n << 14) for n in range(300)]"
         with spawn(agent, script + "; input()") as process:
-            until(lambda: not any(agent.holes.is_hole(undo, n) for n in range(300)), "the prefetch")
+            until(lambda: agent.requests, "the prefetch")
             until(lambda: agent.counts().ranges_to_prefetch == 0, "the last range")
             process.communicate("\n", TIMEOUT_S)
     blocks = [(file, first + n) for file, _, first, count in agent.requests for n in range(count)]
     assert len(blocks) == len(set(blocks))
+    assert set(blocks) >= {(undo, block) for block in range(300)}
+
+
+@pytest.mark.parametrize("writer", [True, False])
+def test_eviction_changes_no_read(volume, writer):
+    """Each thread owns some blocks. The fake agent reads exactly at the shim's read point."""
+    script = """
+        from concurrent.futures import ThreadPoolExecutor
+        old, new = os.open("mysql.ibd", os.O_RDWR), os.open("new.ibd", os.O_RDWR | os.O_CREAT)
+        spaces = {old: int.from_bytes(os.pread(old, 4, 34), "big"), new: 77}
+        os.pwrite(new, page(77), 0)
+        os.ftruncate(new, 300 << 14)
+
+        def use_pages(seed):
+            chance, known = random.Random(seed), {}
+            for turn in range(600):
+                fd, at = place = chance.choice((old, new)), chance.randrange(seed, 300, 3) << 14
+                if chance.random() < 0.3:
+                    known[place] = page(spaces[fd], text=b"%d %d" % (seed, turn))
+                    os.pwrite(fd, known[place], at)
+                found = os.pread(fd, 16384, at)
+                assert found[24:-8] == known.setdefault(place, found)[24:-8], place
+            return known
+
+        with ThreadPoolExecutor() as pool:
+            results = pool.map(use_pages, (1, 2, 3))
+            chance, logged = random.Random(0), b""
+            log = os.open("binlog.000009", os.O_RDWR | os.O_CREAT | os.O_APPEND)
+            for _ in range(100):
+                logged += (more := chance.randbytes(chance.randrange(1, 20000)))
+                os.write(log, more)
+                at = chance.randrange(len(logged))
+                assert os.pread(log, 30000, at) == logged[at : at + 30000]
+            results = list(results)
+        print("written", flush=True)
+        input()
+        assert os.pread(log, len(logged), 0) == logged
+        for known in results:
+            for (fd, at), content in known.items():
+                assert os.pread(fd, 16384, at)[24:-8] == content[24:-8]
+    """
+    limit = 1 << 20
+    with agent_of(volume, writer=writer, cache_bytes=limit) as agent, spawn(agent, script) as user:
+        assert user.stdout.readline() == "written\n", user.stdout.read()
+        if not writer:
+            limit = agent.counts().changed_bytes
+        until(lambda: agent.counts().cached_bytes <= limit, "the cache to shrink")
+        files = (agent.run_dir.parent / "data").glob("*.*")
+        assert sum(path.stat().st_blocks * 512 for path in files) < limit + (1 << 19)
+        assert agent.counts().evicted_bytes > 0
+        assert user.communicate("\n", TIMEOUT_S)[0] == ""
+        assert user.returncode == 0
 
 
 def test_a_fetch_never_overwrites_a_newer_page(volume):

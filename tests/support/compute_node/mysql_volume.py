@@ -127,7 +127,7 @@ class MemoryVolume:
 class Agent:
     """The shim's two sockets and its lease, for one run of a process on `volume`."""
 
-    def __init__(self, volume, home, *, writer, prefetch):
+    def __init__(self, volume, home, *, writer, prefetch, cache_bytes):
         self.volume, self.run_dir = volume, home / "run"
         self.handover = self.run_dir / "handover"
         self.requests = []
@@ -144,6 +144,7 @@ class Agent:
             volume.append(items.Framer(state.end, state.last_record, SYSTEM).record(redo.items()))
             self._listen("wal", self._take_wal)
         self.start = replace(volume.state(), redo_sn=redo.end_sn)
+        self._read_point = self.start.end
         self._listen("pages", self._serve_pages)
         self.lease = Lease(self.run_dir / "pages", account)
         self.environment = shim.prepare(
@@ -157,8 +158,8 @@ class Agent:
             account=account,
             handover_socket=self.handover,
             prefetch=start_reads(self.start) if prefetch else (),
+            cache_bytes=cache_bytes,
         )
-        self.holes = shim.Holes(self.run_dir, self.start)
 
     def counts(self):
         return shim.Counters(self.run_dir).read()
@@ -186,7 +187,7 @@ class Agent:
 
     def close(self):
         self.disconnect()
-        for each in (*self._sockets, self.lease, self.holes):
+        for each in (*self._sockets, self.lease):
             each.close()
 
     def _spawn(self, serve, connection):
@@ -221,9 +222,12 @@ class Agent:
     def _serve_pages(self, connection):
         while request := connection.recv(shim.PAGE_REQUEST.size, socket.MSG_WAITALL):
             file, space, first, count = request = shim.PAGE_REQUEST.unpack(request)
-            self.requests.append(request)
+            if count:
+                self.requests.append(request)
+            else:
+                self._read_point = file << 32 | space
             blocks = range(first, first + count)
-            pages = [self.volume.page(fork_of(file, space), n, self.start.end) for n in blocks]
+            pages = [self.volume.page(fork_of(file, space), n, self._read_point) for n in blocks]
             if None in pages or any((file, block) in self.unreadable for block in blocks):
                 connection.sendall(shim.PAGE_STATUS.pack(1))
             else:
@@ -247,11 +251,21 @@ class Agent:
             for block in self._differing_blocks(file, local[file.name], state.end)
         ]
 
+    def _may_be_a_hole(self, file, block, local):
+        """A block that reads as zeros is one, unless the volume has changed it since."""
+        if not ZEROS.startswith(local):
+            return False
+        fork = fork_of(file.number, file.space)
+        return (
+            len({self.volume.page(fork, block, x) for x in (self._read_point, self.volume.end)})
+            == 1
+        )
+
     def _differing_blocks(self, file, path, at):
         compared = _comparable if shim.is_tablespace(file.name) else bytes
         with path.open("rb") as content:
             for block, page in enumerate(iter(lambda: content.read(PAGE_BYTES), b"")):
-                if not self.holes.is_hole(file.number, block):
+                if not self._may_be_a_hole(file, block, page):
                     stored = self.volume.page(fork_of(file.number, file.space), block, at)
                     if not stored or compared(stored) != compared(page.ljust(PAGE_BYTES, b"\0")):
                         yield block
@@ -263,13 +277,15 @@ def _comparable(page):
 
 
 @contextmanager
-def agent_of(volume, *, writer=True, prefetch=False):
+def agent_of(volume, *, writer=True, prefetch=False, cache_bytes=0):
     """Lay out the volume in a new directory, and serve what runs with `environment`."""
     home = Path(tempfile.mkdtemp(prefix="boreal-shim-"))
     try:
         home.chmod(0o755)
         mysql_binaries().account.own(home)
-        with closing(Agent(volume, home, writer=writer, prefetch=prefetch)) as agent:
+        with closing(
+            Agent(volume, home, writer=writer, prefetch=prefetch, cache_bytes=cache_bytes)
+        ) as agent:
             yield agent
     finally:
         shutil.rmtree(home, ignore_errors=True)

@@ -13,10 +13,9 @@ mysqld exits at once when the agent closes the WAL connection or the idle one.
 from __future__ import annotations
 
 import ctypes
-import mmap
 import os
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, fields
 from enum import IntEnum
 from functools import cache
@@ -30,16 +29,18 @@ from compute_node.engines.mysql.shim.start_reads import BlockRange
 
 VDL = struct.Struct("<Q")
 PAGE_REQUEST = struct.Struct("<IIII")
-"""File, space, first block, count."""
+"""File, space, first block, count. With a count of 0, the first two are the high and low half of a
+durable LSN, to which the writer's read point is to advance.
+"""
 PAGE_STATUS = struct.Struct("<I")
 
 _LIBRARY = "boreal_mysql_shim"
 _START_VARIABLE = "BOREAL_MYSQL_SHIM"
-_START_FORMAT = 1
-_START_HEADER = struct.Struct("<IIIIQQQQ")
-_START_FILE = struct.Struct("<IIQQQ")
+_START_FORMAT = 2
+_START_HEADER = struct.Struct("<IIIIQQQQQ")
+_START_FILE = struct.Struct("<IIQQ")
 _START_RANGE = struct.Struct("<II")
-_START, _COUNTERS, _BITMAPS = "shim.start", "shim.counters", "shim.present"
+_START, _COUNTERS = "shim.start", "shim.counters"
 
 
 class _FileKind(IntEnum):
@@ -75,6 +76,11 @@ class Counts:
     fetch_failures: int
     ranges_to_prefetch: int
     """Those given to `prepare` that it has not finished."""
+    cached_bytes: int
+    """The local blocks that count toward the cache's limit."""
+    changed_bytes: int
+    """Those of them that storage is not known to have. On a reader it never has them."""
+    evicted_bytes: int
 
 
 _COUNTS = struct.Struct(f"={len(fields(Counts))}Q")
@@ -89,27 +95,6 @@ class Counters:
     def read(self) -> Counts:
         """Their current values."""
         return Counts(*_COUNTS.unpack(self._path.read_bytes()))
-
-
-class Holes:
-    """Which blocks mysqld has neither fetched nor written. `state` is the one given to `prepare`.
-
-    A hole stands for storage's block. A block never becomes a hole again.
-    """
-
-    def __init__(self, run_dir: Path, state: VolumeState) -> None:
-        self._places = {file.number: (blocks, offset) for file, blocks, offset in _layout(state)}
-        with (run_dir / _BITMAPS).open("rb") as bitmaps:
-            self._present = mmap.mmap(bitmaps.fileno(), 0, access=mmap.ACCESS_READ)
-
-    def is_hole(self, file: int, block: int) -> bool:
-        """Whether a block of the file with that number is a hole now."""
-        blocks, offset = self._places.get(file, (0, 0))
-        return block < blocks and not self._present[offset + block // 8] >> block % 8 & 1
-
-    def close(self) -> None:
-        """Unmap the bitmaps."""
-        self._present.close()
 
 
 def install(into: Path) -> Path:
@@ -144,6 +129,7 @@ def prepare(
     account: Account,
     handover_socket: Path | None = None,
     prefetch: Sequence[BlockRange] = (),
+    cache_bytes: int = 0,
 ) -> dict[str, str]:
     """Write what the shim reads at its start, and return the environment for one run of mysqld.
 
@@ -161,33 +147,25 @@ def prepare(
             state.last_record,
             system_identifier,
             state.redo_sn,
+            cache_bytes,
         )
     ]
     sockets = (page_socket, wal_socket, handover_socket)
-    paths = (data_dir, run_dir / _COUNTERS, run_dir / _BITMAPS, *sockets)
+    paths = (data_dir, run_dir / _COUNTERS, *sockets)
     start.extend(_string(path.absolute() if path else "") for path in paths)
-    bitmap_bytes = 1  # an empty file cannot be mapped
-    for file, blocks, offset in _layout(state):
-        start.append(_START_FILE.pack(file.number, file.space, file.size_bytes, blocks, offset))
+    for _, file in sorted(state.files.items()):
+        start.append(_START_FILE.pack(file.number, file.space, file.size_bytes, _hole_blocks(file)))
         start.append(_string(file.name))
-        bitmap_bytes = offset + blocks // 8 + 1
     start.extend(_START_RANGE.pack(*blocks) + _string(name) for name, *blocks in prefetch)
     _replace(run_dir / _START, b"".join(start), account)
     _replace(run_dir / _COUNTERS, bytes(_COUNTS.size), account)
-    # Written out, 8 KiB for each GiB: on a full disk, a store to a sparse mapping is SIGBUS.
-    _replace(run_dir / _BITMAPS, bytes(bitmap_bytes), account)
     return {"LD_PRELOAD": str(library), _START_VARIABLE: str((run_dir / _START).absolute())}
 
 
-def _layout(state: VolumeState) -> Iterator[tuple[VolumeFile, int, int]]:
-    """Each file, how many of its blocks start as holes, and the offset of its bitmap."""
-    offset = 0
-    for _, file in sorted(state.files.items()):
-        # Nothing but zeros was written to a tablespace that has no id yet.
-        empty = file.space == NO_SPACE and is_tablespace(file.name)
-        blocks = 0 if empty else -(-file.size_bytes // PAGE_BYTES)
-        yield file, blocks, offset
-        offset += blocks // 8 + 1
+def _hole_blocks(file: VolumeFile) -> int:
+    # Nothing but zeros was written to a tablespace that has no id yet.
+    is_empty = file.space == NO_SPACE and is_tablespace(file.name)
+    return 0 if is_empty else -(-file.size_bytes // PAGE_BYTES)
 
 
 def _string(text: Path | str) -> bytes:

@@ -17,6 +17,7 @@
  *	group_commit	how long commits wait for each other
  *	redo_capture	redo blocks to whole mini-transactions
  *	page_miss		filling holes; read-ahead
+ *	eviction		the limit of the local copies
  *	local_file		the local copy and its holes
  *	file_table		files by name and by descriptor
  *	pending_redo	each page's redo since its last flush
@@ -27,9 +28,11 @@
  */
 #include "common.h"
 
+#include "eviction.h"
 #include "file_table.h"
 #include "handover.h"
 #include "lease.h"
+#include "local_file.h"
 #include "mysqld_symbols.h"
 #include "page_client.h"
 #include "pending_redo.h"
@@ -38,20 +41,20 @@
 #include "wal.h"
 
 static const char START_VARIABLE[] = "BOREAL_MYSQL_SHIM";
-static const uint32_t START_FORMAT = 1;
+static const uint32_t START_FORMAT = 2;
 
 /* The start file is this, some paths, the files, and the ranges to prefetch. Strings end with 0. */
 struct __attribute__((packed)) start_header
 {
 	uint32_t format, files, ranges, next_file;
-	uint64_t end, last_record, system_id, redo_sn;
+	uint64_t end, last_record, system_id, redo_sn, cache_bytes;
 };
 
 /* Followed by the name. */
 struct __attribute__((packed)) start_file
 {
 	uint32_t number, space;
-	uint64_t size, lazy_blocks, bitmap_offset;
+	uint64_t size, hole_blocks;
 };
 
 /* Followed by the file's name. */
@@ -70,7 +73,7 @@ next_string(const char **cursor)
 }
 
 static void
-add_files(const char **cursor, uint32_t count, uint8_t *bitmaps)
+add_files(const char **cursor, uint32_t count)
 {
 	while (count--)
 	{
@@ -83,8 +86,7 @@ add_files(const char **cursor, uint32_t count, uint8_t *bitmaps)
 			die("the volume has the file %s, which this version keeps locally", file->name);
 		file->space = entry->space;
 		file->size = entry->size;
-		file->lazy_blocks = entry->lazy_blocks;
-		file->present = bitmaps + entry->bitmap_offset;
+		begin_with_holes(file, entry->hole_blocks);
 		if (file->space != NO_SPACE)
 			pending_add_space(file->space);
 	}
@@ -109,13 +111,11 @@ start(const char *start_path)
 	const struct start_header *header = map_file(start_path, false, &length);
 	const char *cursor = (const char *) (header + 1);
 	const char *data_directory, *page_socket, *wal_socket;
-	uint8_t *bitmaps;
 
 	if (length < sizeof *header || header->format != START_FORMAT)
 		die("%s was written by another version of Boreal", start_path);
 	data_directory = next_string(&cursor);
 	counters = map_file(next_string(&cursor), true, &length);
-	bitmaps = map_file(next_string(&cursor), true, &length);
 	page_socket = next_string(&cursor);
 	wal_socket = next_string(&cursor);
 	handover_init(next_string(&cursor));
@@ -123,12 +123,13 @@ start(const char *start_path)
 	mysqld_symbols_init();
 	lease_init(page_socket);
 	file_table_init(header->next_file);
-	add_files(&cursor, header->files, bitmaps);
+	add_files(&cursor, header->files);
 	add_ranges(&cursor, header->ranges);
 	redo_capture_init(header->redo_sn);
 	if (*wal_socket)
 		wal_init(wal_socket, header->end, header->last_record, header->system_id);
 	names_init(data_directory);
+	eviction_start(data_directory, header->cache_bytes);
 	prefetch_start(data_directory);
 }
 

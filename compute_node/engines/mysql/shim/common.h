@@ -35,7 +35,11 @@
 #define MIN(a, b) ((a) < (b) ? (a) : (b))
 #define MAX(a, b) ((a) > (b) ? (a) : (b))
 
-enum { BLOCK_BYTES = INNODB_PAGE_BYTES };
+enum {
+	BLOCK_BYTES = INNODB_PAGE_BYTES,
+	EXTENT_BLOCKS = 64,
+	HEADER_BLOCKS = 4, /* InnoDB reads so many blocks of every tablespace at its start */
+};
 
 /* Shared with the agent, which reads them as `Counts` in __init__.py. */
 struct counters
@@ -43,6 +47,7 @@ struct counters
 	uint64_t wal_end, redo_bytes, file_bytes, durable_waits, durable_wait_ns;
 	uint64_t pages_flushed, pages_logged, pending_redo_bytes;
 	uint64_t page_misses, pages_fetched, fetch_ns, fetch_failures, ranges_to_prefetch;
+	uint64_t cached_bytes, changed_bytes, evicted_bytes;
 };
 
 extern struct counters *counters;

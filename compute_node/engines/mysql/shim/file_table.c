@@ -1,5 +1,6 @@
 #include "file_table.h"
 
+#include "local_file.h"
 #include "pending_redo.h"
 #include "wal.h"
 
@@ -9,6 +10,7 @@ struct file redo_file = {.kind = FILE_REDO, .references = 1, .name = "#innodb_re
 
 static pthread_mutex_t table_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct hash_table by_name;
+static TAILQ_HEAD(, file) clock_order = TAILQ_HEAD_INITIALIZER(clock_order);
 static uint32_t next_number;
 
 /* Chunks never move, so every read and write can look here without a lock. */
@@ -72,8 +74,29 @@ file_add(uint32_t number, const char *name)
 	file->references = 1;
 	file->space = NO_SPACE;
 	pthread_mutex_init(&file->lock, NULL);
+	file->eviction_lock = (pthread_rwlock_t) PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
 	set_name(file, name);
+	TAILQ_INSERT_TAIL(&clock_order, file, clock);
 	return file;
+}
+
+struct file *
+file_at_hand(void)
+{
+	return TAILQ_FIRST(&clock_order);
+}
+
+size_t
+file_advance_hand(void)
+{
+	struct file *file = TAILQ_FIRST(&clock_order);
+
+	if (file)
+	{
+		TAILQ_REMOVE(&clock_order, file, clock);
+		TAILQ_INSERT_TAIL(&clock_order, file, clock);
+	}
+	return by_name.members;
 }
 
 static void
@@ -81,6 +104,7 @@ release(struct file *file)
 {
 	if (--file->references > 0)
 		return;
+	free_extents(file);
 	pthread_mutex_destroy(&file->lock);
 	free(file->name);
 	free(file);
@@ -106,6 +130,7 @@ static void
 detach(struct file *file)
 {
 	hash_remove(&by_name, &file->link);
+	TAILQ_REMOVE(&clock_order, file, clock);
 	pthread_mutex_lock(&file->lock);
 	file->removed = true;
 	pthread_mutex_unlock(&file->lock);

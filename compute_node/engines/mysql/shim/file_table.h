@@ -2,10 +2,13 @@
  * The volume's files, by name and by descriptor. Files are known by name, never by inode, and a
  * removed one lives until its last descriptor is closed.
  *
- * Locks are taken in this order: the file table, a file, pending redo, the WAL.
+ * Locks are taken in this order: the file table, a file's `eviction_lock`, its `lock`,
+ * pending redo, the WAL.
  */
 #pragma once
 #include "common.h"
+
+#include <sys/queue.h>
 
 #include "hash_table.h"
 #include "names.h"
@@ -17,6 +20,7 @@ struct file
 
 	/* Guarded by the file table's lock. */
 	struct hash_link link;
+	TAILQ_ENTRY(file) clock;
 	char *name;
 	int references;
 
@@ -25,8 +29,13 @@ struct file
 	bool removed; /* nothing more is logged for it */
 	uint32_t space;
 	uint64_t size;
-	uint64_t lazy_blocks; /* only blocks below this can be holes */
-	uint8_t *present;	  /* a bit for each of those, set once it is no hole */
+	struct extent_map *extents; /* see local_file.c */
+	uint64_t extent_count, cached_blocks;
+
+	/* See eviction.h. */
+	pthread_rwlock_t eviction_lock;
+	uint64_t clock_hand;   /* an extent */
+	bool is_read_directly; /* by stdio, which the shim does not see */
 
 	uint64_t written_bytes; /* as told to `pace_writeback`; atomic */
 
@@ -53,6 +62,10 @@ struct file *file_add(uint32_t number, const char *name);
 struct file *file_create(const char *name, uint64_t size);
 void file_rename(struct file *file, const char *name);
 void file_remove(struct file *file);
+
+/* These need the lock. Eviction's clock; advancing it returns the number of files. */
+struct file *file_at_hand(void);
+size_t file_advance_hand(void);
 
 /* Stands for every redo file. */
 extern struct file redo_file;

@@ -36,12 +36,17 @@ EXPORT ssize_t
 pread(int fd, void *buffer, size_t length, off_t offset)
 {
 	struct file *file = descriptor_get(fd).file;
+	ssize_t got = -1;
 
-	if (file && offset >= 0 && read_uncached(file, buffer, offset, length))
-		return length;
-	if (file && offset >= 0 && !prepare_read(file, fd, offset, length))
-		return -1;
-	return NEXT(pread)(fd, buffer, length, offset);
+	if (!file || offset < 0)
+		return NEXT(pread)(fd, buffer, length, offset);
+	pthread_rwlock_rdlock(&file->eviction_lock);
+	if (read_uncached(file, buffer, offset, length))
+		got = length;
+	else if (prepare_read(file, fd, offset, length))
+		got = NEXT(pread)(fd, buffer, length, offset);
+	pthread_rwlock_unlock(&file->eviction_lock);
+	return got;
 }
 ALIAS_64(pread);
 
@@ -49,12 +54,15 @@ EXPORT ssize_t
 read(int fd, void *buffer, size_t length)
 {
 	struct file *file = descriptor_get(fd).file;
+	ssize_t got = -1;
 
 	if (!file)
 		return hold_for_lease(fd, NEXT(read)(fd, buffer, length));
-	if (!prepare_read(file, fd, lseek(fd, 0, SEEK_CUR), length))
-		return -1;
-	return NEXT(read)(fd, buffer, length);
+	pthread_rwlock_rdlock(&file->eviction_lock);
+	if (prepare_read(file, fd, lseek(fd, 0, SEEK_CUR), length))
+		got = NEXT(read)(fd, buffer, length);
+	pthread_rwlock_unlock(&file->eviction_lock);
+	return got;
 }
 
 /* What _FORTIFY_SOURCE makes of those. */

@@ -8,9 +8,6 @@
 #include "page_miss.h"
 #include "wal.h"
 
-/* InnoDB reads so many blocks of every tablespace at its start. */
-enum { HEADER_BLOCKS = 4 };
-
 /* With the file table's lock. A file that the volume lacks is only read, unless it is empty. */
 static int
 open_unknown(const char *path, const char *name, int flags, mode_t mode)
@@ -146,7 +143,7 @@ fopen(const char *path, const char *mode)
 		refuse("writing to the volume through stdio", name);
 		return NULL;
 	}
-	if (!fill_path(path, 0, kind == FILE_TABLESPACE ? HEADER_BLOCKS * BLOCK_BYTES : INT64_MAX))
+	if (!fill_path(path, 0, kind == FILE_TABLESPACE ? HEADER_BLOCKS * BLOCK_BYTES : WHOLE_FILE))
 		return NULL;
 	return NEXT(fopen)(path, mode);
 }

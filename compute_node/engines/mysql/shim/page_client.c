@@ -53,18 +53,32 @@ return_connection(int connection, bool reusable)
 		NEXT(close)(connection);
 }
 
+static bool
+call_agent(uint32_t file, uint32_t space, uint32_t first, uint32_t count, uint8_t *into)
+{
+	const uint32_t request[] = {file, space, first, count};
+	const int connection = take_connection();
+	uint32_t status;
+	const bool answered = connection >= 0 && send_all(connection, request, sizeof request) &&
+						  receive_all(connection, &status, sizeof status) && status == 0 &&
+						  receive_all(connection, into, (size_t) count * BLOCK_BYTES);
+
+	return_connection(connection, answered);
+	return answered;
+}
+
+bool
+advance_read_point(uint64_t position)
+{
+	return call_agent(position >> 32, (uint32_t) position, 0, 0, NULL);
+}
+
 bool
 fetch_blocks(uint32_t file, uint32_t space, uint32_t first, uint32_t count, uint8_t *into)
 {
 	const int64_t began_ns = clock_ns(CLOCK_MONOTONIC);
-	const uint32_t request[] = {file, space, first, count};
-	const int connection = take_connection();
-	uint32_t status;
-	const bool fetched = connection >= 0 && send_all(connection, request, sizeof request) &&
-						 receive_all(connection, &status, sizeof status) && status == 0 &&
-						 receive_all(connection, into, (size_t) count * BLOCK_BYTES);
+	const bool fetched = call_agent(file, space, first, count, into);
 
-	return_connection(connection, fetched);
 	COUNT(page_misses, 1);
 	COUNT(fetch_ns, clock_ns(CLOCK_MONOTONIC) - began_ns);
 	if (fetched)

@@ -4,12 +4,13 @@
 #include <sys/queue.h>
 
 #include "disk_space.h"
+#include "eviction.h"
 #include "local_file.h"
 #include "page_client.h"
 #include "wal.h"
 
 enum {
-	EXTENT_BLOCKS = 64,
+	UNCACHED_PERCENT = 150, /* of the cache's limit: eviction does not keep up */
 	/* So many single misses cost about as much as fetching the whole extent. */
 	BUSY_EXTENT_BLOCKS = 8,
 };
@@ -25,6 +26,12 @@ struct fetch
 static pthread_mutex_t fetches_lock = PTHREAD_MUTEX_INITIALIZER;
 static pthread_cond_t fetch_ended = PTHREAD_COND_INITIALIZER;
 static LIST_HEAD(, fetch) fetches = LIST_HEAD_INITIALIZER(fetches);
+
+static uint64_t
+block_count(const struct file *file)
+{
+	return (__atomic_load_n(&file->size, __ATOMIC_RELAXED) + BLOCK_BYTES - 1) / BLOCK_BYTES;
+}
 
 static bool
 is_being_fetched(const struct file *file, uint64_t block)
@@ -46,7 +53,7 @@ is_busy(const struct file *file, uint64_t extent)
 {
 	int present = 0;
 
-	for (uint64_t block = extent; block < MIN(extent + EXTENT_BLOCKS, file->lazy_blocks); block++)
+	for (uint64_t block = extent; block < MIN(extent + EXTENT_BLOCKS, block_count(file)); block++)
 		present += !is_hole(file, block);
 	return present >= BUSY_EXTENT_BLOCKS;
 }
@@ -115,14 +122,7 @@ store_blocks(struct file *file, int fd, uint64_t first, uint64_t end, const uint
 	pthread_mutex_lock(&file->lock);
 	valid = !file->removed || !wal_attached();
 	for (uint64_t block = first; valid && block < end; block++, blocks += BLOCK_BYTES)
-	{
-		const uint64_t offset = block * BLOCK_BYTES;
-
-		/* Meanwhile it may have been overwritten or truncated. */
-		if (is_hole(file, block) && !is_zeros(blocks, BLOCK_BYTES))
-			write_locally(file, fd, blocks, MIN(BLOCK_BYTES, file->size - offset), offset);
-		mark_present(file, block);
-	}
+		fill_locally(file, fd, block, blocks);
 	pthread_mutex_unlock(&file->lock);
 	return valid;
 }
@@ -161,7 +161,7 @@ read_uncached(struct file *file, void *page, uint64_t offset, uint64_t length)
 	bool valid;
 
 	if (file->kind != FILE_TABLESPACE || length != BLOCK_BYTES || offset % BLOCK_BYTES != 0 ||
-		!is_hole(file, block) || has_space_for_cache() ||
+		!is_hole(file, block) || (has_space_for_cache() && is_cache_below(UNCACHED_PERCENT)) ||
 		!fetch_blocks(file->number, file->space, block, 1, page))
 		return false;
 	pthread_mutex_lock(&file->lock);
@@ -173,7 +173,7 @@ read_uncached(struct file *file, void *page, uint64_t offset, uint64_t length)
 bool
 fill_holes(struct file *file, int fd, uint64_t offset, uint64_t length)
 {
-	const uint64_t end = MIN((offset + length + BLOCK_BYTES - 1) / BLOCK_BYTES, file->lazy_blocks);
+	const uint64_t end = MIN((offset + length + BLOCK_BYTES - 1) / BLOCK_BYTES, block_count(file));
 
 	for (uint64_t block = offset / BLOCK_BYTES; length > 0 && block < end; block++)
 		if (is_hole(file, block) && !fill_hole(file, fd, block, end))
@@ -192,8 +192,16 @@ fill_path(const char *path, uint64_t offset, uint64_t length)
 {
 	const int fd = open(path, O_RDONLY | O_CLOEXEC);
 	struct file *file = descriptor_get(fd).file;
-	const bool filled = file ? fill_holes(file, fd, offset, length) : fd >= 0;
+	bool filled = fd >= 0;
 
+	if (file)
+	{
+		pthread_rwlock_rdlock(&file->eviction_lock);
+		if (length == WHOLE_FILE)
+			file->is_read_directly = true;
+		filled = fill_holes(file, fd, offset, length);
+		pthread_rwlock_unlock(&file->eviction_lock);
+	}
 	if (fd >= 0)
 		close(fd);
 	return filled;

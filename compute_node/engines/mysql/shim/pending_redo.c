@@ -58,6 +58,12 @@ find(uint32_t space, uint32_t number)
 	return link ? CONTAINER_OF(link, struct entry, link) : NULL;
 }
 
+bool
+pending_has(uint32_t space, uint32_t number)
+{
+	return find(space, number);
+}
+
 /* Frees an entry, but for its redo. */
 static struct page_redo
 remove_entry(struct entry *entry)

@@ -19,6 +19,9 @@ void pending_add(const struct redo_record *record, const uint8_t *bytes, uint32_
 /* Needs the lock. Applies a page's pending redo to `page`, and keeps it. */
 bool pending_apply(uint32_t space, uint32_t number, uint8_t *page);
 
+/* Needs the lock. Whether a page has redo since its last flush. */
+bool pending_has(uint32_t space, uint32_t number);
+
 /* Records of one page. */
 struct page_redo
 {

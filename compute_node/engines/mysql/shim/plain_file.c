@@ -28,6 +28,19 @@ log_bytes(const struct file *file, const uint8_t *bytes, size_t length, uint64_t
 	COUNT(file_bytes, length);
 }
 
+/* Takes the file's lock once these bytes are local. False, without it, if a fetch failed. */
+static bool
+lock_filled(struct file *file, int fd, uint64_t offset, uint64_t length)
+{
+	bool filled;
+
+	pthread_rwlock_rdlock(&file->eviction_lock);
+	if ((filled = fill_holes(file, fd, offset, length)))
+		pthread_mutex_lock(&file->lock);
+	pthread_rwlock_unlock(&file->eviction_lock);
+	return filled;
+}
+
 bool
 plain_write(struct file *file, int fd, const uint8_t *bytes, size_t length, uint64_t offset)
 {
@@ -36,9 +49,8 @@ plain_write(struct file *file, int fd, const uint8_t *bytes, size_t length, uint
 		hold_for_rpo(); /* a transaction that is not in the binlog is rolled back */
 		group_commit_arrive();
 	}
-	if (!fill_holes(file, fd, offset, length))
+	if (!lock_filled(file, fd, offset, length))
 		return false;
-	pthread_mutex_lock(&file->lock);
 	if (!file->removed)
 		log_bytes(file, bytes, length, offset);
 	write_locally(file, fd, bytes, length, offset);
@@ -50,9 +62,8 @@ plain_write(struct file *file, int fd, const uint8_t *bytes, size_t length, uint
 bool
 plain_resize(struct file *file, int fd, uint64_t size)
 {
-	if (size % BLOCK_BYTES && !fill_holes(file, fd, size, 1))
+	if (!lock_filled(file, fd, size, size % BLOCK_BYTES ? 1 : 0))
 		return false;
-	pthread_mutex_lock(&file->lock);
 	resize_file(file, fd, size);
 	pthread_mutex_unlock(&file->lock);
 	return true;

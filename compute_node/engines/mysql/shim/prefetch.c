@@ -1,6 +1,7 @@
 #include "prefetch.h"
 
 #include "disk_space.h"
+#include "eviction.h"
 #include "page_miss.h"
 
 enum { PREFETCH_THREADS = 4 };
@@ -36,7 +37,7 @@ run_prefetch(void *unused)
 
 		/* It may fail, for example because mysqld has removed the file by now. */
 		snprintf(path, sizeof path, "%s/%s", directory, range->name);
-		if (has_space_for_cache())
+		if (has_space_for_cache() && is_cache_below(80))
 			fill_path(path, (uint64_t) range->first * BLOCK_BYTES,
 					  (uint64_t) range->count * BLOCK_BYTES);
 		COUNT(ranges_to_prefetch, -1);

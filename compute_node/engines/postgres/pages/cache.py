@@ -7,8 +7,7 @@ temporary relations, which storage does not have; one-block files, which may be 
 values are not in the WAL; and initdb's catalogs, which every session needs. One round on a writer:
 
 1. Read some runs of blocks and keep a digest of each.
-2. Wait for all transactions that have an XID or hold a relation lock stronger than AccessShareLock.
-   These may have changed a page; vacuum and index builds are among them.
+2. Leave out the runs that an open transaction may have changed (`pages.eviction_horizon`).
 3. Take the WAL insert position S. Wait until S is durable and indexed by enough storage nodes, and
    advance the read point to S.
 4. Raise the invalidation count (`pages.invalidations`), so that no prefetched page is used.
@@ -51,40 +50,50 @@ import hashlib
 import os
 import struct
 import time
-from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import dataclass
-from functools import partial
+from collections.abc import Callable, Iterator
+from contextlib import AsyncExitStack, suppress
+from itertools import groupby
+from operator import attrgetter
 from pathlib import Path
-from typing import LiteralString
+from typing import LiteralString, NamedTuple, NoReturn, Protocol
 
 import psycopg
 
 from boreal.errors import BorealError, NotNow, StaleEpoch
 from boreal.observability import logs
+from boreal.tasks import Backoff
 from boreal.threads import in_thread
 from boreal.types import PAGE_BYTES, Fork, Lsn, RelationFork
 from compute_node.engines.postgres.pages.catalog_prefetch import FIRST_NORMAL_OID
+from compute_node.engines.postgres.pages.eviction_horizon import (
+    EvictionHorizon,
+    OpenTransactions,
+    PageLsns,
+    newest_lsns,
+)
 from compute_node.engines.postgres.pages.invalidations import InvalidationCounter
-from compute_node.engines.postgres.pages.service import PageService
 from compute_node.engines.postgres.pages.storage_reads import StorageReads
 from compute_node.engines.postgres.server.pgdata import RelationFile, relation_files, relation_path
-from compute_node.engines.postgres.server.server import Postgres, make_durable
+from compute_node.engines.postgres.server.server import Connection, Postgres, make_durable
 from compute_node.incarnation import Incarnation, IncarnationState
-from compute_node.shipping.read_point import servable
+from compute_node.shipping.read_point import await_servable
 from compute_node.storage.volume_client import VolumeClient
 
-_CHECK_S = 1.0
-_CHECK_DUTY_RATIO = 100
+_MIN_CHECK_S, _MAX_CHECK_S = 0.1, 30.0
+_CHECK_DUTY_RATIO = 10
 """The check interval is at least this many times the duration of a size check."""
-_MAX_CHECK_S = 30.0
+_FASTEST_GROWTH_BYTES_PER_S = 1 << 30
+"""The next check comes before this rate could use up the room that is left."""
+_BLOCKED_PAUSE_S = 0.5
 _FAILED_PAUSE_S = 5.0
-_LOW_WATER = 0.95
+_LOW_WATER = 0.9
 """Eviction continues down to this share of the limit."""
 _RUN_BYTES = 16 * PAGE_BYTES
-_ROUND_BYTES = 64 * 1024 * 1024
-_SYNC_TIMEOUT_S = 60.0
-_FIRST_POLL_S = 0.01
-_LAST_POLL_S = 0.5
+_ROUND_BYTES = 1 << 30
+_SKIPPED_BYTES = 128 << 20
+"""A round passes at most so many bytes that it may not evict."""
+_REPLAY_TIMEOUT_S = 60.0
+_FIRST_POLL_S, _LAST_POLL_S = 0.01, 0.5
 
 _FALLOC_FL_KEEP_SIZE = 0x01
 _FALLOC_FL_PUNCH_HOLE = 0x02
@@ -93,12 +102,6 @@ _FLOCK = struct.Struct("@hhqqi4x")  # struct flock, fcntl(2), on 64-bit Linux
 _BLOCKS_BYTES = 512
 """The unit of st_blocks on every file system (stat(2))."""
 
-_CHANGING: LiteralString = """
-    select virtualtransaction from pg_locks
-    where (locktype = 'transactionid' and mode = 'ExclusiveLock'
-           or locktype = 'relation' and mode <> 'AccessShareLock')
-      and pid is not null"""
-"""Transactions that may be changing pages. Prepared transactions have no pid, and change none."""
 _REPLAY: LiteralString = """
     select pg_last_wal_replay_lsn() - '0/0', exists (
         select from pg_stat_activity where backend_type = 'startup' and wait_event in
@@ -108,13 +111,18 @@ _log = logs.Log()
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.fallocate.argtypes = [ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64]
 
-Connection = psycopg.AsyncConnection[tuple[object, ...]]
-SyncStorage = Callable[[], Awaitable[None]]
-"""Returns once storage can serve every page as it was in the files at the time of the call."""
+
+class Role(Protocol):
+    """What a round of eviction needs of the writer or reader."""
+
+    async def horizon(self) -> EvictionHorizon:
+        """Which of the pages that were read so far may be evicted."""
+
+    async def sync_storage(self) -> bool:
+        """Wait until storage can serve those pages. False if the role has changed."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Candidate:
+class _Candidate(NamedTuple):
     """A run of blocks chosen for eviction, with its content at that time."""
 
     file: RelationFile
@@ -122,6 +130,7 @@ class _Candidate:
     offset: int
     length: int
     digest: bytes
+    lsns: PageLsns
 
 
 class RelationFiles:
@@ -134,38 +143,40 @@ class RelationFiles:
 
     def local_bytes(self) -> int:
         """The disk space of all relation files."""
-        total = 0
-        for file in relation_files(self._path):
-            try:
-                total += (self._path / file.path).stat().st_blocks * _BLOCKS_BYTES
-            except FileNotFoundError:
-                continue
-        return total
+        blocks = 0
+        for directory in (self._path / "global", *(self._path / "base").glob("[0-9]*")):
+            with suppress(FileNotFoundError), os.scandir(directory) as entries:
+                for entry in entries:
+                    with suppress(FileNotFoundError):
+                        blocks += entry.stat().st_blocks if entry.name[0].isdigit() else 0
+        return blocks * _BLOCKS_BYTES
 
-    def choose(self, wanted_bytes: int) -> list[_Candidate]:
+    def choose(self, wanted_bytes: int, horizon: EvictionHorizon) -> list[_Candidate]:
         """Advance the clock hand over runs of at least `wanted_bytes` in total, if available."""
         chosen: list[_Candidate] = []
-        have = 0
+        skipped_bytes = 0
         files = sorted(self._evictable(), key=lambda file: file.path)
         path, offset = self._hand
-        ahead = [file for file in files if file.path >= path]
-        for file in (*ahead, *(file for file in files if file.path < path)):
-            start = offset if file.path == path else 0
-            for candidate in self._runs(file, start, wanted_bytes - have):
-                chosen.append(candidate)
-                have += candidate.length
-            if have >= wanted_bytes:
-                last = chosen[-1]
-                self._hand = (last.file.path, last.offset + last.length)
-                return chosen
-        self._hand = ("", 0)
+        ahead = [(file, offset if file.path == path else 0) for file in files if file.path >= path]
+        behind = [(file, 0) for file in files if file.path <= path]
+        for number, (file, start) in enumerate((*ahead, *behind)):
+            for inode, at, content in self._runs(file, start):
+                if number >= len(ahead) and (file.path, at) >= (path, offset):
+                    return chosen
+                if horizon.allows(file.fork.database, lsns := newest_lsns(content)):
+                    chosen.append(_Candidate(file, inode, at, len(content), _digest(content), lsns))
+                    wanted_bytes -= len(content)
+                else:
+                    skipped_bytes += len(content)
+                self._hand = file.path, at + _RUN_BYTES
+                if wanted_bytes <= 0 or skipped_bytes >= _SKIPPED_BYTES:
+                    return chosen
         return chosen
 
     def punch(self, candidates: list[_Candidate]) -> int:
         """Evict the candidates that are unchanged; return the bytes freed."""
         freed = 0
-        for file in dict.fromkeys(candidate.file for candidate in candidates):
-            mine = [candidate for candidate in candidates if candidate.file == file]
+        for file, mine in groupby(candidates, key=attrgetter("file")):
             if self._is_unlogged(file.fork):
                 continue  # made unlogged by a transaction that has ended since
             try:
@@ -194,7 +205,8 @@ class RelationFiles:
     def _is_unlogged(self, fork: RelationFork) -> bool:
         return (self._path / relation_path(fork._replace(fork=Fork.INIT), 0)).exists()
 
-    def _runs(self, file: RelationFile, start: int, wanted_bytes: int) -> Iterator[_Candidate]:
+    def _runs(self, file: RelationFile, start: int) -> Iterator[tuple[int, int, bytes]]:
+        """The inode, offset and whole pages of each run with data, from `start` on."""
         try:
             descriptor = os.open(self._path / file.path, os.O_RDONLY | os.O_CLOEXEC)
         except FileNotFoundError:
@@ -204,19 +216,9 @@ class RelationFiles:
             if status.st_size <= PAGE_BYTES and file.segment == 0:
                 return
             for offset in _data_runs(descriptor, start):
-                if wanted_bytes <= 0:
-                    return
                 content = os.pread(descriptor, _RUN_BYTES, offset)
-                length = len(content) - len(content) % PAGE_BYTES
-                if length:
-                    wanted_bytes -= length
-                    yield _Candidate(
-                        file=file,
-                        inode=status.st_ino,
-                        offset=offset,
-                        length=length,
-                        digest=_digest(content[:length]),
-                    )
+                if length := len(content) - len(content) % PAGE_BYTES:
+                    yield status.st_ino, offset, content[:length]
         finally:
             os.close(descriptor)
 
@@ -234,7 +236,7 @@ def _data_runs(descriptor: int, start: int) -> Iterator[int]:
 
 
 def _digest(content: bytes) -> bytes:
-    return hashlib.blake2b(content, digest_size=16).digest()
+    return hashlib.sha1(content, usedforsecurity=False).digest()
 
 
 def _punch(descriptor: int, candidate: _Candidate) -> int:
@@ -274,65 +276,56 @@ class BoundedCache:
         self._invalidations = invalidations
         self._limit_bytes = limit_bytes
         self.evicted_bytes = 0
-        self.pause_s = _CHECK_S
-        """The pause before the next round, unless one is due at once."""
+        self.is_over = False
+        """Whether the last round found the files above the limit."""
+        self.pause_s = _MIN_CHECK_S
+        """The pause before the next round."""
 
-    async def shrink(self, sync_storage: SyncStorage, may_evict: Callable[[], bool]) -> bool:
-        """Run one round of eviction; return whether another is due at once."""
+    async def shrink(self, role: Role) -> None:
+        """Run one round of eviction."""
         began = time.monotonic()
-        over = await in_thread(self._files.local_bytes) - self._limit_bytes
-        took_s = time.monotonic() - began
-        self.pause_s = min(max(_CHECK_S, _CHECK_DUTY_RATIO * took_s), _MAX_CHECK_S)
-        if over <= 0:
-            return False
-        wanted = min(over + int((1 - _LOW_WATER) * self._limit_bytes), _ROUND_BYTES)
-        candidates = await in_thread(self._files.choose, wanted)
-        if not candidates:
-            return False
-        await sync_storage()
-        if not may_evict():
-            return False
+        room = self._limit_bytes - await in_thread(self._files.local_bytes)
+        least_s = max(_MIN_CHECK_S, _CHECK_DUTY_RATIO * (time.monotonic() - began))
+        self.pause_s = min(max(least_s, room / _FASTEST_GROWTH_BYTES_PER_S), _MAX_CHECK_S)
+        self.is_over = room < 0
+        if room > self._limit_bytes // 2:
+            return
+        horizon = await role.horizon()  # also below the limit, to learn when transactions begin
+        if self.is_over:
+            wanted = min(int((1 - _LOW_WATER) * self._limit_bytes) - room, _ROUND_BYTES)
+            freed = await self._evict(await in_thread(self._files.choose, wanted, horizon), role)
+            self.evicted_bytes += freed
+            self.pause_s = 0 if freed else max(self.pause_s, _BLOCKED_PAUSE_S)
+
+    async def _evict(self, chosen: list[_Candidate], role: Role) -> int:
+        horizon = await role.horizon()  # a transaction may have begun while they were read
+        allowed = [each for each in chosen if horizon.allows(each.file.fork.database, each.lsns)]
+        if not (allowed and await role.sync_storage()):
+            return 0
         with self._invalidations.evicting():
-            freed = await in_thread(self._files.punch, candidates)
-        self.evicted_bytes += freed
-        _log.debug("evicted", bytes=freed, over_bytes=over)
-        return freed > 0 and over > freed
+            return await in_thread(self._files.punch, allowed)
 
 
 # --- waiting until storage has the pages ---
 
 
 async def sync_writer(connection: Connection, storage: VolumeClient, reads: StorageReads) -> None:
-    """Steps 2 and 3. Raises NotNow if transactions or storage nodes take too long."""
-    waited_for = await _changing(connection)
-
-    async def ended() -> bool:
-        return not waited_for & await _changing(connection)
-
-    await _poll(ended, "a transaction that may have changed the pages to evict is still running")
+    """Step 3. Raises NotNow if the storage nodes take too long."""
     durable = await make_durable(connection)
-
-    async def indexed() -> bool:
-        return await servable(storage) >= durable
-
-    await _poll(indexed, "storage nodes have not indexed enough WAL")
+    await await_servable(storage, durable)
     reads.advance_read_point(durable)
 
 
 async def sync_reader(connection: Connection) -> None:
-    """Wait until the record that is being replayed now has been replayed."""
-    first = await _replay(connection)
-
-    async def moved() -> bool:
-        lsn, waits = await _replay(connection)
-        return waits or lsn > first[0]
-
-    await _poll(moved, "replay is stalled")
-
-
-async def _changing(connection: Connection) -> set[str]:
-    rows = await (await connection.execute(_CHANGING)).fetchall()
-    return {str(name) for (name,) in rows}
+    """Wait until the record that is being replayed now has been replayed. Raises NotNow."""
+    backoff = Backoff(_FIRST_POLL_S, _LAST_POLL_S)
+    try:
+        async with asyncio.timeout(_REPLAY_TIMEOUT_S):
+            first, _ = await _replay(connection)
+            while await _replay(connection) == (first, False):
+                await backoff.wait()
+    except TimeoutError:
+        raise NotNow("replay is stalled") from None
 
 
 async def _replay(connection: Connection) -> tuple[Lsn, bool]:
@@ -342,47 +335,70 @@ async def _replay(connection: Connection) -> tuple[Lsn, bool]:
     return Lsn(int(str(row[0]))), bool(row[1])
 
 
-async def _poll(condition: Callable[[], Awaitable[bool]], otherwise: str) -> None:
-    """Wait for the condition; on timeout raise NotNow with the message `otherwise`."""
-    pause_s = _FIRST_POLL_S
-    try:
-        async with asyncio.timeout(_SYNC_TIMEOUT_S):
-            while not await condition():
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, _LAST_POLL_S)
-    except TimeoutError:
-        raise NotNow(otherwise) from None
+class Evictor:
+    """Runs the rounds of one PostgreSQL while it is a reader or the writer. Implements `Role`."""
 
+    def __init__(
+        self,
+        postgres: Postgres,
+        storage: VolumeClient,
+        reads: StorageReads,
+        incarnation: Incarnation,
+    ) -> None:
+        self._postgres = postgres
+        self._storage = storage
+        self._reads = reads
+        self._incarnation = incarnation
+        self._state = incarnation.state
+        """As of the start of the round."""
+        self._transactions: OpenTransactions | None = None
+        self._session = AsyncExitStack()
+        self._connection: Connection | None = None
+        """Kept from round to round while PostgreSQL writes."""
 
-async def run_eviction(
-    cache: BoundedCache,
-    postgres: Postgres,
-    storage: VolumeClient,
-    pages: PageService,
-    incarnation: Incarnation,
-) -> None:
-    """Evict pages while the instance is a reader or the writer, until cancelled."""
+    async def run(self, cache: BoundedCache, last_write_ns: Callable[[], int]) -> NoReturn:
+        """Evict until cancelled. Raises StaleEpoch."""
+        checked_ns = -1
+        async with self._session:
+            while True:
+                self._state = self._incarnation.state
+                serves = self._state in {IncarnationState.READER, IncarnationState.WRITER}
+                try:
+                    written_ns = last_write_ns()
+                    if serves and (cache.is_over or written_ns != checked_ns):
+                        await cache.shrink(self)
+                        checked_ns = written_ns
+                    else:
+                        await self._disconnect()
+                        await asyncio.sleep(_MIN_CHECK_S)
+                except StaleEpoch:
+                    raise
+                except (BorealError, OSError, psycopg.Error) as error:
+                    _log.warning("the cache's size limit is not enforced", reason=str(error))
+                    await self._disconnect()
+                    await asyncio.sleep(_FAILED_PAUSE_S)
+                await asyncio.sleep(cache.pause_s)
 
-    async def sync_storage(state: IncarnationState) -> None:
-        async with postgres.connect() as connection:
-            if state is IncarnationState.WRITER:
-                await sync_writer(connection, storage, pages.reads)
-            else:
-                await sync_reader(connection)
+    async def horizon(self) -> EvictionHorizon:
+        """See `Role`."""
+        if self._state is not IncarnationState.WRITER:
+            return EvictionHorizon()
+        self._transactions = self._transactions or OpenTransactions(self._reads.first_read_point)
+        return await self._transactions.sample(await self._connected())
 
-    def stays(state: IncarnationState) -> bool:
-        return incarnation.state is state
+    async def sync_storage(self) -> bool:
+        """See `Role`."""
+        if self._state is IncarnationState.WRITER:
+            await sync_writer(await self._connected(), self._storage, self._reads)
+        else:
+            await sync_reader(await self._connected())
+        return self._incarnation.state is self._state
 
-    while True:
-        state = incarnation.state
-        again = False
-        if state in {IncarnationState.READER, IncarnationState.WRITER}:
-            try:
-                again = await cache.shrink(partial(sync_storage, state), partial(stays, state))
-            except StaleEpoch:
-                raise
-            except (BorealError, OSError, psycopg.Error) as error:
-                _log.warning("the cache stays above its size limit", reason=str(error))
-                await asyncio.sleep(_FAILED_PAUSE_S)
-        if not again:
-            await asyncio.sleep(cache.pause_s)
+    async def _connected(self) -> Connection:
+        if self._connection is None:
+            self._connection = await self._session.enter_async_context(self._postgres.connect())
+        return self._connection
+
+    async def _disconnect(self) -> None:
+        self._connection = None
+        await self._session.aclose()

@@ -103,6 +103,8 @@ class StorageReads:
         self._shared = shared
         self._source = source
         self._on_fenced = on_fenced
+        self.first_read_point = Lsn(0)
+        """The writer's, from before its first transaction. Read only."""
         self._read_point: Lsn | None = None
         self._in_flight_at: Counter[Lsn] = Counter()
         self._slots = asyncio.Semaphore(MAX_IN_FLIGHT)
@@ -117,6 +119,7 @@ class StorageReads:
         """Serve a writer whose WAL starts at or before the durable `read_point`."""
         if self._read_point is not None:
             raise Internal(f"already the writer, reading at {format_lsn(self._read_point)}")
+        self.first_read_point = read_point
         self._read_at(read_point)
         _log.info("pages are served to a writer", read_point=format_lsn(read_point))
 
