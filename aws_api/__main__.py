@@ -26,6 +26,7 @@ from aws_api.rds import master_user
 from aws_api.rds.context import Deployment, RdsContext, no_warehouse
 from aws_api.rds.migration import Migration
 from aws_api.records import FILE, FORMAT, Records
+from aws_api.records_backup import RecordsBackup
 from aws_api.regions import ports
 from aws_api.regions.peers import Peers
 from aws_api.regions.routing import Router
@@ -39,6 +40,7 @@ from boreal.errors import BadUsage, BorealError, NotNow, UnknownOutcome, Unreach
 from boreal.local import aws, cluster
 from boreal.local import warehouse as local_warehouse
 from boreal.local.fleet import ENGINE
+from boreal.local.master_key import ensure_key_of
 from boreal.local.proxies import LoopbackProxies
 from boreal.local.proxy_processes import DetachedProxies
 from boreal.names import ENVIRONMENT_PREFIX
@@ -130,6 +132,8 @@ async def _serve(config: ServerConfig, context: RdsContext) -> None:
         running = await stack.enter_async_context(
             services.running(context, config.data_dir / aws.NAME)
         )
+        backup = asyncio.create_task(services.keep_running(RecordsBackup(context).run))
+        stack.callback(backup.cancel)
         own = ports.Address(host=config.host, port=config.port, certificate=config.certificate)
         runners = [await _runner(stack, each) for each in _applications(config, context, running)]
         listeners = ports.Listeners(config.data_dir, own, context.peers, *runners)
@@ -182,6 +186,8 @@ def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:
         exposed=fleet.exposure.is_external,
         parameters=_parameters(PostgresParameters(fleet.engine_dir, fleet.postgres)),
         encrypted=lambda: fleet.encrypted or disk_encryption.is_encrypted(data_dir),
+        has_archive=lambda: bool(cluster.load(data_dir).fleet.replicator_port),
+        ensure_master_key=partial(ensure_key_of, data_dir),
         warehouse_address=partial(local_warehouse.address, data_dir),
         start_warehouse=partial(local_warehouse.ensure, data_dir),
         proxy_network=LoopbackProxies(fleet),

@@ -8,15 +8,16 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol, TypeVar
 
 from boreal.errors import BadUsage
+from boreal.local.aws import RECORDS
 
-FILE: Final = "records.sqlite"
+FILE: Final = RECORDS
 FORMAT: Final = 5
 """The file's `pragma user_version`. `rds.migration` upgrades the earlier formats."""
 
@@ -132,6 +133,8 @@ class Record(Protocol):
 
 
 _Kind = TypeVar("_Kind", bound=Record)
+Rows = Mapping[tuple[str, str], str]
+"""Stored documents by kind and name."""
 
 
 class Records:
@@ -198,9 +201,23 @@ class Records:
 
     def put(self, record: Record) -> None:
         """Insert or replace a record."""
-        self._file.execute(
+        self.put_rows({(type(record).__name__, record.name): json.dumps(asdict(record))})
+
+    @property
+    def version(self) -> tuple[int, int]:
+        """Differs after any change, also by another process."""
+        return self._file.total_changes, self._file.execute("pragma data_version").fetchone()[0]
+
+    def rows(self, kinds: Collection[str]) -> Rows:
+        """Return all documents of these kinds, as they are stored."""
+        query = "select name, body from records where kind = ?"
+        return {(x, name): body for x in kinds for name, body in self._file.execute(query, (x,))}
+
+    def put_rows(self, rows: Rows) -> None:
+        """Insert or replace documents."""
+        self._file.executemany(
             "insert or replace into records values (?, ?, ?)",
-            (type(record).__name__, record.name, json.dumps(asdict(record))),
+            ((*key, body) for key, body in rows.items()),
         )
 
     def drop(self, record: Record) -> None:

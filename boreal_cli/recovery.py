@@ -15,6 +15,7 @@ from boreal.local import cluster
 from boreal.operations.lifecycle import bring_up
 from boreal.operations.prepare import UpOptions
 from boreal.rpc.generated.recovery_pb2 import RecoverResponse
+from boreal_cli import aws_recovery
 
 _RESTART_S: Final = 10.0
 _POLL_S: Final = 0.1
@@ -30,6 +31,7 @@ def recover_fleet(place: Place, echo: Echo, *, force: bool) -> None:
         asyncio.run(_recover(place, echo, force=force))
         return
     fleet = place.fleet.directory
+    has_aws_records = aws_recovery.has_records(fleet)
     with suppress(RecoveryNeeded):  # the control plane and the storage nodes run by then
         bring_up(UpOptions(data_dir=fleet))
     result = asyncio.run(_recover(cluster.load(fleet), echo, force=force))
@@ -38,6 +40,8 @@ def recover_fleet(place: Place, echo: Echo, *, force: bool) -> None:
             echo(f"warning: {name} is not in the catalog; `boreal drop {name}` deletes its files")
         bring_up(UpOptions(data_dir=fleet))
         echo("SQL is served")
+    if not has_aws_records:
+        aws_recovery.recover_own(cluster.load(fleet), echo)
 
 
 async def _recover(place: Place, echo: Echo, *, force: bool) -> RecoverResponse:

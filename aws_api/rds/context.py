@@ -86,6 +86,10 @@ class Deployment:
     """The service's URL in SNS messages; by default the one that each Subscribe call used."""
     encrypted: Callable[[], bool] = lambda: False
     """Whether all volumes are encrypted, by the storage nodes or by their disk."""
+    has_archive: Callable[[], bool] = lambda: True
+    """False while a local fleet has never needed its replicator."""
+    ensure_master_key: Callable[[], None] = lambda: None
+    """Blocks until a local fleet has one. Raises BorealError."""
     warehouse_address: Callable[[], str] = lambda: ""
     """HOST:PORT of the warehouse; empty until a local fleet's was first started."""
     start_warehouse: Callable[[], str] = no_warehouse

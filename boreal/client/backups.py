@@ -82,6 +82,24 @@ class BackupsClient:
         with calling(CONTROL, "GrantSource"):
             await self.stub.GrantSource(source, timeout=stretched_s(_CALL_S))
 
+    async def aws_records(self) -> replicator_pb2.AwsRecordCopies:
+        """The archived copies of the AWS API's records."""
+        request = replicator_pb2.GetAwsRecordsRequest()
+        with calling(CONTROL, "GetAwsRecords"):
+            return await self.stub.GetAwsRecords(request, timeout=stretched_s(_CALL_S))
+
+    async def put_aws_records(self, copy: replicator_pb2.AwsRecords, *, has_adopted: bool) -> None:
+        """Replace the fleet's own copy."""
+        request = replicator_pb2.PutAwsRecordsRequest(own=copy, has_adopted=has_adopted)
+        with calling(CONTROL, "PutAwsRecords"):
+            await self.stub.PutAwsRecords(request, timeout=stretched_s(_CALL_S))
+
+    async def adopt_aws_records(self, archive: ArchiveAccess, fleet: str) -> None:
+        """Have the AWS API add another fleet's records at its next start."""
+        request = replicator_pb2.AdoptAwsRecordsRequest(archive=archive, fleet=fleet)
+        with calling(CONTROL, "AdoptAwsRecords"):
+            await self.stub.AdoptAwsRecords(request, timeout=stretched_s(_CALL_S))
+
     async def promote(self, cluster: str, lsn: int = 0) -> None:
         """End a physical import and have a writer assigned. NotNow until `lsn` is durable."""
         request = control_pb2.PromoteRequest(cluster=cluster, lsn=lsn)

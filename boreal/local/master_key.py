@@ -17,7 +17,7 @@ from boreal.encryption import KEY_BYTES, Keys, write_history
 from boreal.errors import BadUsage
 from boreal.files import sync_directory, sync_file, write_atomic
 from boreal.local import process_record
-from boreal.local.cluster import ClusterConfig, where_option
+from boreal.local.cluster import ClusterConfig, editing, where_option
 from boreal.local.fleet import KEY_FINGERPRINT, FleetConfig
 from boreal.names import CONTROL
 
@@ -36,6 +36,12 @@ def ensure_master_key(fleet: FleetConfig) -> None:
         make_key_file(fleet.master_key_file)
     check_master_key(fleet)
     record_master_key(fleet)
+
+
+def ensure_key_of(directory: Path) -> None:
+    """`ensure_master_key` for the fleet in a directory, under its lock."""
+    with editing(directory) as first:
+        ensure_master_key(first.fleet)
 
 
 def make_key_file(file: Path) -> None:

@@ -86,6 +86,10 @@ class Backups:
                 self._running[uid] = group.create_task(job.run(), name=task.spec.name)
         self._assigned.set()
 
+    async def await_assigned(self) -> None:
+        """Wait for the first call of `assign`."""
+        await self._assigned.wait()
+
     def _end(self, uid: str) -> None:
         job, running = self.jobs.pop(uid), self._running.pop(uid)
         running.cancel()

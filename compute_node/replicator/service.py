@@ -8,6 +8,7 @@ from typing import Any
 
 from grpc import aio
 
+from boreal.archive import aws_records
 from boreal.archive.verify import verify
 from boreal.errors import NotNow
 from boreal.rpc.generated import region_port_pb2, replicator_pb2, replicator_pb2_grpc
@@ -64,6 +65,42 @@ class ReplicatorService(replicator_pb2_grpc.ReplicatorServicer):
                 job.source = request
                 return replicator_pb2.GrantAccessResponse()
         raise NotNow("the replicator does not know of this import yet")
+
+    async def GetAwsRecords(
+        self, request: replicator_pb2.GetAwsRecordsRequest, context: _Call
+    ) -> replicator_pb2.AwsRecordCopies:
+        """Read and decrypt the fleet's copies."""
+        fleet = await self._fleet_id()
+        archive = self._context.access.own
+        return replicator_pb2.AwsRecordCopies(
+            own=await aws_records.read(archive, fleet),
+            adopted=await aws_records.read(archive, fleet, adopted=True),
+        )
+
+    async def PutAwsRecords(
+        self, request: replicator_pb2.PutAwsRecordsRequest, context: _Call
+    ) -> replicator_pb2.PutAwsRecordsResponse:
+        """Encrypt and store the fleet's own copy."""
+        fleet = await self._fleet_id()
+        await aws_records.write(self._context.access.own, fleet, request.own)
+        if request.has_adopted:
+            await aws_records.delete_adopted(self._context.access.own, fleet)
+        return replicator_pb2.PutAwsRecordsResponse()
+
+    async def AdoptAwsRecords(
+        self, request: replicator_pb2.AdoptAwsRecordsRequest, context: _Call
+    ) -> replicator_pb2.PutAwsRecordsResponse:
+        """Store another fleet's copy under this fleet's key."""
+        fleet = await self._fleet_id()
+        access = self._context.access
+        copy = await aws_records.choose(access.open(request.archive), request.fleet, fleet)
+        await aws_records.write(access.own, fleet, copy, adopted=True)
+        return replicator_pb2.PutAwsRecordsResponse()
+
+    async def _fleet_id(self) -> str:
+        """A call may start this process, and arrive before the control plane's first answer."""
+        await self._replicator.backups.await_assigned()
+        return self._context.fleet
 
     async def CallRegion(
         self, request: region_port_pb2.Envelope, context: _Call

@@ -32,7 +32,7 @@ from boreal.local import (
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import command_line
-from boreal.local.master_key import ensure_master_key
+from boreal.local.master_key import ensure_key_of, ensure_master_key
 from boreal.local.pending_change import PendingChange
 from boreal.local.ports import is_free
 from boreal.local.processes import LocalProcesses, ProcessState
@@ -166,12 +166,7 @@ class LocalRuntime(Runtime):
 
     async def ensure_master_key(self) -> bool:
         """Make the key file unless it exists. A snapshot needs it without ever being applied."""
-
-        def ensure() -> None:
-            with cluster.editing(self._fleet) as first:
-                ensure_master_key(first.fleet)
-
-        await self._in_thread(ensure)
+        await self._in_thread(partial(ensure_key_of, self._fleet))
         return True
 
     async def supervise(self, changed: Callable[[str], None]) -> None:  # noqa: ARG002

@@ -786,3 +786,138 @@ class MemberReport(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__needed_lsn) -> _WhichOneofReturnType__needed_lsn | None: ...
 
 Global___MemberReport: _TypeAlias = MemberReport  # noqa: Y015
+
+@_typing.final
+class AwsRecords(_message.Message):
+    """--- the AWS API's records ----------------------------------------------------------------------
+
+    The payload of an archived copy.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FORMAT_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
+    RECORDS_FIELD_NUMBER: _builtins.int
+    format: _builtins.int
+    """of the records (aws_api.records)"""
+    revision: _builtins.int
+    """grows with every upload"""
+    records: _builtins.bytes
+    """JSON, compressed with zlib: [[kind, name, document], ...]"""
+    def __init__(
+        self,
+        *,
+        format: _builtins.int = ...,
+        revision: _builtins.int = ...,
+        records: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "records", b"records", "revision", b"revision"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AwsRecords: _TypeAlias = AwsRecords  # noqa: Y015
+
+@_typing.final
+class GetAwsRecordsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetAwsRecordsRequest: _TypeAlias = GetAwsRecordsRequest  # noqa: Y015
+
+@_typing.final
+class AwsRecordCopies(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OWN_FIELD_NUMBER: _builtins.int
+    ADOPTED_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def own(self) -> Global___AwsRecords: ...
+    @_builtins.property
+    def adopted(self) -> Global___AwsRecords: ...
+    def __init__(
+        self,
+        *,
+        own: Global___AwsRecords | None = ...,
+        adopted: Global___AwsRecords | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["adopted", b"adopted", "own", b"own"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adopted", b"adopted", "own", b"own"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AwsRecordCopies: _TypeAlias = AwsRecordCopies  # noqa: Y015
+
+@_typing.final
+class PutAwsRecordsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OWN_FIELD_NUMBER: _builtins.int
+    HAS_ADOPTED_FIELD_NUMBER: _builtins.int
+    has_adopted: _builtins.bool
+    """it includes the adopted copy, which is deleted"""
+    @_builtins.property
+    def own(self) -> Global___AwsRecords: ...
+    def __init__(
+        self,
+        *,
+        own: Global___AwsRecords | None = ...,
+        has_adopted: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["own", b"own"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_adopted", b"has_adopted", "own", b"own"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PutAwsRecordsRequest: _TypeAlias = PutAwsRecordsRequest  # noqa: Y015
+
+@_typing.final
+class PutAwsRecordsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PutAwsRecordsResponse: _TypeAlias = PutAwsRecordsResponse  # noqa: Y015
+
+@_typing.final
+class AdoptAwsRecordsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ARCHIVE_FIELD_NUMBER: _builtins.int
+    FLEET_FIELD_NUMBER: _builtins.int
+    fleet: _builtins.str
+    """empty: the only other one whose copy the key opens"""
+    @_builtins.property
+    def archive(self) -> Global___ArchiveAccess: ...
+    def __init__(
+        self,
+        *,
+        archive: Global___ArchiveAccess | None = ...,
+        fleet: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive", "fleet", b"fleet"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AdoptAwsRecordsRequest: _TypeAlias = AdoptAwsRecordsRequest  # noqa: Y015

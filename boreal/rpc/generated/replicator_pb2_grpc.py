@@ -60,6 +60,21 @@ class ReplicatorStub:
                 request_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.SourceAccess.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.GrantAccessResponse.FromString,
                 _registered_method=True)
+        self.GetAwsRecords = channel.unary_unary(
+                '/boreal.Replicator/GetAwsRecords',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.GetAwsRecordsRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.AwsRecordCopies.FromString,
+                _registered_method=True)
+        self.PutAwsRecords = channel.unary_unary(
+                '/boreal.Replicator/PutAwsRecords',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsResponse.FromString,
+                _registered_method=True)
+        self.AdoptAwsRecords = channel.unary_unary(
+                '/boreal.Replicator/AdoptAwsRecords',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.AdoptAwsRecordsRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsResponse.FromString,
+                _registered_method=True)
         self.CallRegion = channel.unary_unary(
                 '/boreal.Replicator/CallRegion',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
@@ -114,6 +129,27 @@ class ReplicatorServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetAwsRecords(self, request, context):
+        """The copies of the AWS API's records in the fleet's archive (boreal.archive.aws_records).
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PutAwsRecords(self, request, context):
+        """Replaces the fleet's own copy. BadUsage: there is no master key to encrypt it with.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AdoptAwsRecords(self, request, context):
+        """Stores another fleet's copy in this fleet's archive, for the next start of the AWS API.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CallRegion(self, request, context):
         """RegionPort.Call of a linked region, for the control plane. It is not forwarded.
         """
@@ -155,6 +191,21 @@ def add_ReplicatorServicer_to_server(servicer, server):
                     servicer.GrantSource,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.SourceAccess.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.GrantAccessResponse.SerializeToString,
+            ),
+            'GetAwsRecords': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetAwsRecords,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.GetAwsRecordsRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.AwsRecordCopies.SerializeToString,
+            ),
+            'PutAwsRecords': grpc.unary_unary_rpc_method_handler(
+                    servicer.PutAwsRecords,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsResponse.SerializeToString,
+            ),
+            'AdoptAwsRecords': grpc.unary_unary_rpc_method_handler(
+                    servicer.AdoptAwsRecords,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.AdoptAwsRecordsRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsResponse.SerializeToString,
             ),
             'CallRegion': grpc.unary_unary_rpc_method_handler(
                     servicer.CallRegion,
@@ -302,6 +353,87 @@ class Replicator:
             '/boreal.Replicator/GrantSource',
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.SourceAccess.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.GrantAccessResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetAwsRecords(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Replicator/GetAwsRecords',
+            boreal_dot_rpc_dot_generated_dot_replicator__pb2.GetAwsRecordsRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_replicator__pb2.AwsRecordCopies.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PutAwsRecords(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Replicator/PutAwsRecords',
+            boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AdoptAwsRecords(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Replicator/AdoptAwsRecords',
+            boreal_dot_rpc_dot_generated_dot_replicator__pb2.AdoptAwsRecordsRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_replicator__pb2.PutAwsRecordsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -56,6 +56,12 @@ class ReplicatorStub:
     """Tells a physical import how to reach its source. It stays in the replicator's memory only, so
     the call is repeated after a restart. NotNow: the replicator has no task for that cluster yet.
     """
+    GetAwsRecords: _grpc.UnaryUnaryMultiCallable[_replicator_pb2.GetAwsRecordsRequest, _replicator_pb2.AwsRecordCopies]
+    """The copies of the AWS API's records in the fleet's archive (boreal.archive.aws_records)."""
+    PutAwsRecords: _grpc.UnaryUnaryMultiCallable[_replicator_pb2.PutAwsRecordsRequest, _replicator_pb2.PutAwsRecordsResponse]
+    """Replaces the fleet's own copy. BadUsage: there is no master key to encrypt it with."""
+    AdoptAwsRecords: _grpc.UnaryUnaryMultiCallable[_replicator_pb2.AdoptAwsRecordsRequest, _replicator_pb2.PutAwsRecordsResponse]
+    """Stores another fleet's copy in this fleet's archive, for the next start of the AWS API."""
     CallRegion: _grpc.UnaryUnaryMultiCallable[_region_port_pb2.Envelope, _region_port_pb2.Envelope]
     """RegionPort.Call of a linked region, for the control plane. It is not forwarded."""
     ConnectRegion: _grpc.StreamStreamMultiCallable[_region_port_pb2.TunnelFrame, _region_port_pb2.TunnelFrame]
@@ -81,6 +87,12 @@ class ReplicatorAsyncStub(ReplicatorStub):
     """Tells a physical import how to reach its source. It stays in the replicator's memory only, so
     the call is repeated after a restart. NotNow: the replicator has no task for that cluster yet.
     """
+    GetAwsRecords: _aio.UnaryUnaryMultiCallable[_replicator_pb2.GetAwsRecordsRequest, _replicator_pb2.AwsRecordCopies]  # type: ignore[assignment]
+    """The copies of the AWS API's records in the fleet's archive (boreal.archive.aws_records)."""
+    PutAwsRecords: _aio.UnaryUnaryMultiCallable[_replicator_pb2.PutAwsRecordsRequest, _replicator_pb2.PutAwsRecordsResponse]  # type: ignore[assignment]
+    """Replaces the fleet's own copy. BadUsage: there is no master key to encrypt it with."""
+    AdoptAwsRecords: _aio.UnaryUnaryMultiCallable[_replicator_pb2.AdoptAwsRecordsRequest, _replicator_pb2.PutAwsRecordsResponse]  # type: ignore[assignment]
+    """Stores another fleet's copy in this fleet's archive, for the next start of the AWS API."""
     CallRegion: _aio.UnaryUnaryMultiCallable[_region_port_pb2.Envelope, _region_port_pb2.Envelope]  # type: ignore[assignment]
     """RegionPort.Call of a linked region, for the control plane. It is not forwarded."""
     ConnectRegion: _aio.StreamStreamMultiCallable[_region_port_pb2.TunnelFrame, _region_port_pb2.TunnelFrame]  # type: ignore[assignment]
@@ -133,6 +145,30 @@ class ReplicatorServicer(metaclass=_abc_1.ABCMeta):
         """Tells a physical import how to reach its source. It stays in the replicator's memory only, so
         the call is repeated after a restart. NotNow: the replicator has no task for that cluster yet.
         """
+
+    @_abc_1.abstractmethod
+    def GetAwsRecords(
+        self,
+        request: _replicator_pb2.GetAwsRecordsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_replicator_pb2.AwsRecordCopies, _abc.Awaitable[_replicator_pb2.AwsRecordCopies]]:
+        """The copies of the AWS API's records in the fleet's archive (boreal.archive.aws_records)."""
+
+    @_abc_1.abstractmethod
+    def PutAwsRecords(
+        self,
+        request: _replicator_pb2.PutAwsRecordsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_replicator_pb2.PutAwsRecordsResponse, _abc.Awaitable[_replicator_pb2.PutAwsRecordsResponse]]:
+        """Replaces the fleet's own copy. BadUsage: there is no master key to encrypt it with."""
+
+    @_abc_1.abstractmethod
+    def AdoptAwsRecords(
+        self,
+        request: _replicator_pb2.AdoptAwsRecordsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_replicator_pb2.PutAwsRecordsResponse, _abc.Awaitable[_replicator_pb2.PutAwsRecordsResponse]]:
+        """Stores another fleet's copy in this fleet's archive, for the next start of the AWS API."""
 
     @_abc_1.abstractmethod
     def CallRegion(

@@ -1,0 +1,85 @@
+"""The part of `boreal recover` that brings back secrets, IAM records and groups from an archive.
+
+The AWS API merges the archive's copies when it starts (aws_api.records_backup).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from boreal.client.control import Place, RemoteCluster, connect
+from boreal.errors import BorealError, NotNow
+from boreal.load_aware_timeout import LoadAwareTimeout
+from boreal.local import aws, cluster
+from boreal.local.cluster import ClusterConfig
+from boreal.local.master_key import ensure_key_of
+from boreal.local.processes import LocalProcesses
+from boreal.operations.aws import serve
+from boreal.rpc.generated.replicator_pb2 import ArchiveAccess
+
+_MERGE_S: Final = 60.0
+_POLL_S: Final = 0.2
+_WHAT: Final = "the secrets, IAM records and parameter groups"
+_DONE: Final = f"recovered {_WHAT}; `boreal aws-env` prints the endpoint and the root keys"
+
+
+def has_records(fleet: Path) -> bool:
+    """Whether a local fleet's AWS API has its file. A start makes an empty one."""
+    return (fleet / aws.NAME / aws.RECORDS).exists()
+
+
+def recover_own(config: ClusterConfig, echo: Callable[[str], None]) -> None:
+    """Start a local fleet's AWS API anew, if the archive has records of it."""
+    if not config.fleet.replicator_port:
+        return
+    try:
+        revision = asyncio.run(_revision(config))
+    except BorealError as error:
+        echo(f"warning: the archive was not checked for {_WHAT}: {error.message}")
+        return
+    if revision:
+        _restart(config, revision)
+        echo(_DONE)
+
+
+def adopt(place: Place, archive: ArchiveAccess, fleet: str, echo: Callable[[str], None]) -> None:
+    """Add another fleet's records to this one's."""
+
+    async def store() -> None:
+        async with connect(place) as control:
+            await control.backups.adopt_aws_records(archive, fleet)
+
+    if isinstance(place, RemoteCluster):
+        asyncio.run(store())
+        echo(f"{_WHAT} are in this fleet's archive; restart its AWS API, which then adds them")
+        return
+    ensure_key_of(place.fleet.directory)
+    asyncio.run(store())
+    _restart(cluster.load(place.fleet.directory), 0)
+    echo(_DONE)
+
+
+async def _revision(place: Place) -> int:
+    async with connect(place) as control:
+        return (await control.backups.aws_records()).own.revision
+
+
+def _restart(config: ClusterConfig, former_revision: int) -> None:
+    """Returns once the AWS API has merged the copies, which it shows by a new one."""
+
+    async def merged() -> None:
+        timeout = LoadAwareTimeout(_MERGE_S)
+        async with connect(config) as control:
+            while not timeout.is_over():
+                copies = await control.backups.aws_records()
+                if copies.own.revision > former_revision and not copies.HasField("adopted"):
+                    return
+                await asyncio.sleep(_POLL_S)
+        raise NotNow(f"the AWS API has not taken {_WHAT} yet; `boreal logs aws` says why")
+
+    LocalProcesses(config.fleet.directory).stop(aws.NAME)
+    serve(config)
+    asyncio.run(merged())
