@@ -16,6 +16,7 @@ REMEDY: Final = "Free space on the disk, enlarge it, or drop a snapshot, a clone
 
 _MAX_HEADROOM_BYTES: Final = 512 << 20
 _MAX_RESERVE_BYTES: Final = 32 << 20
+_MAX_FREE_OF_HISTORY_BYTES: Final = 8 << 30
 _MIN_CACHE_BYTES: Final = 256 << 20
 
 
@@ -41,6 +42,14 @@ class Space:
     def reserve_bytes(self) -> int:
         """The size of a reserve file. Six of them are less than the headroom."""
         return min(_MAX_RESERVE_BYTES, self.headroom_bytes // 8)
+
+    @property
+    def room_for_history_bytes(self) -> int:
+        """What backtrack windows may still take; below 0, what they must give up.
+
+        The rest is for garbage collection, which takes space before it frees any.
+        """
+        return self.free_bytes - min(_MAX_FREE_OF_HISTORY_BYTES, self.total_bytes // 2)
 
     @property
     def is_ample(self) -> bool:

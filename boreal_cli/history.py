@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from boreal.client.control import Place, connect, of_control_plane
-from boreal.client.history import History, history_of
+from boreal.client.history import SHORTENED, History, history_of
 from boreal.operations.printable import printable
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn
@@ -34,6 +34,8 @@ def to_lines(found: History) -> list[str]:
     return [
         f"goes back to  {when}",
         f"log kept      {kept}; `boreal up --history-size` changes how much",
+        *([f"window        {timedelta(seconds=found.window_s)}"] if found.window_s else []),
+        *([f"shortened     {SHORTENED}"] if found.is_shortened else []),
     ]
 
 
@@ -55,5 +57,7 @@ def to_json(found: History, entry: CatalogEntry | None) -> dict[str, Any]:
         "oldest_lsn": format_lsn(found.oldest) if found.oldest else None,
         "oldest_at": found.oldest_at.isoformat() if found.oldest_at else None,
         "log_bytes": found.log_bytes,
+        "window_s": found.window_s or None,
+        "window_shortened": found.is_shortened,
         "backup": state_json(entry),
     }

@@ -124,6 +124,7 @@ class ClusterService:
         member, report = wire.instance(request)
         call = self._coordinator.instance_reported(member, report)
         self.storage.note_disks()
+        self.storage.note_history()
         self.storage.note_evictions(self._compute.get(member.name), request)
         before, self._compute[member.name] = self._compute.get(member.name), request
         if before and before.status.upgrade_step != request.status.upgrade_step:
@@ -334,6 +335,7 @@ class ClusterService:
             volume_ready=durable.volume is not None,
             writer=durable.writer.instance if durable.writer else "",
             storage=self.storage.status(),
+            used_volumes=self.storage.used_volumes(),
             instances=self.instances(),
             pid=os.getpid(),
             host=socket.gethostname(),

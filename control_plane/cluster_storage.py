@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from operator import is_
 
+from boreal.client.history import SHORTENED, is_shortened
 from boreal.disk_space import REMEDY, refuses_writes
 from boreal.errors import DiskFull
 from boreal.rpc.generated import control_pb2
@@ -16,6 +17,7 @@ from control_plane.cluster.event_recorder import EventRecorder, unix_ms
 from control_plane.cluster.events import Event, EventKind
 
 _DISK_EVENTS = EventKind.STORAGE_FULL, EventKind.STORAGE_AVAILABLE
+_SHORTENED_EVERY_MS = 6 * 3600 * 1000
 _AVAILABLE = "the storage nodes' disks have space again"
 _REFUSED = f"the storage nodes' disks are full, so writes are refused. {REMEDY}"
 
@@ -30,6 +32,7 @@ class ClusterStorage:
         self._members_of: tuple[object, object] = None, None
         """The group and the nodes that `_members` was derived from."""
         self._must_encrypt: bool | None = None
+        self._is_shortened = False
         self._disk_message: str | None = None
         """That of the last event about the members' disks; None until it has been looked up."""
 
@@ -71,6 +74,18 @@ class ClusterStorage:
     def copies(self) -> list[control_pb2.SegmentReport]:
         """What the members that have the cluster's volume last reported of it."""
         return [segment for segment in self._segments() if segment.promised_epoch]
+
+    def used_volumes(self) -> list[control_pb2.UsedVolume]:
+        """ClusterStatus.used_volumes."""
+        durable, used = self._coordinator.state.current, []
+        for volume, from_ms in reversed(durable.volume_history):
+            if volume not in durable.complete_volumes or volume in durable.superseded_volumes:
+                break
+            used.append(control_pb2.UsedVolume(volume_id=volume))
+            if volume != durable.volume_history[0][0]:
+                used[-1].from_unix_us = from_ms * 1000
+                used[-1].from_lsn = durable.start_of(volume) or 0
+        return used[::-1]
 
     def wal_end(self) -> Lsn:
         """The furthest position that a member reported; 0 if none did."""
@@ -120,6 +135,19 @@ class ClusterStorage:
             with suppress(DiskFull):  # the store may be on that disk; the next call tries again
                 self._coordinator.state.record(event)
                 self._disk_message = message
+
+    def note_history(self) -> None:
+        """Record an event if the members have begun to keep less than the backtrack window."""
+        before, self._is_shortened = self._is_shortened, is_shortened(self.copies())
+        if self._is_shortened and not before:
+            state, kind = self._coordinator.state, EventKind.BACKTRACK_WINDOW_SHORTENED
+            event = Event(
+                unix_ms=unix_ms(), kind=kind, instance=InstanceName(""), message=SHORTENED
+            )
+            earlier = state.events_about(kind, event.instance)
+            if all(abs(event.unix_ms - each.unix_ms) > _SHORTENED_EVERY_MS for each in earlier):
+                with suppress(DiskFull):  # that has an event of its own
+                    state.record(event)
 
     def _last_disk_message(self) -> str:
         if self._disk_message is None:

@@ -205,6 +205,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         entry = self._catalog.get(request.cluster)
         status = entry.service.status()
         status.engine = entry.spec.engine
+        status.backtrack_window_s = entry.spec.backtrack_window_s
         _add_identifiers(status.instances, entry.spec)
         return status
 

@@ -54,6 +54,7 @@ x-storage-environment: &storage-environment
   BOREAL_METRICS_PORT: "9101"
   BOREAL_PAGES_METRICS_PORT: "9102"
   BOREAL_SCRUB_INTERVAL:
+  BOREAL_BACKTRACK_LIMIT_MIB:
   # Only clusters that are created as encrypted use the key.
   BOREAL_MASTER_KEY: /etc/boreal/master.key
   BOREAL_ENCRYPT_ON_REQUEST: "true"

@@ -28,6 +28,7 @@ from boreal.tasks import TaskGroup, first_of
 from boreal.types import NodeName
 from storage_node.backpressure import Backpressure
 from storage_node.config import (
+    BACKTRACK_LIMIT_BYTES,
     BACKUP_RETENTION_BYTES,
     HISTORY_BYTES,
     RETAIN_LOG_BYTES,
@@ -40,6 +41,7 @@ from storage_node.log.append import AppendHandler
 from storage_node.log.append_stream import append_server
 from storage_node.log.branching import Branching
 from storage_node.log.catch_up import CatchUp
+from storage_node.log.compression import WalCompressor
 from storage_node.log.detach_parent import ParentDetacher
 from storage_node.log.disk_monitor import DiskMonitor, release_for_start
 from storage_node.log.epoch_enforcer import EpochEnforcer
@@ -117,8 +119,12 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
                 scrubber.report,
                 news,
             )
-            detacher = ParentDetacher(config, volumes, membership)
-            work = (heartbeat, catch_up, pages, LogTrimmer(volumes), rebuild, branching, detacher)
+            cleaners = (
+                LogTrimmer(volumes),
+                WalCompressor(volumes),
+                ParentDetacher(config, volumes, membership),
+            )
+            work = (heartbeat, catch_up, pages, rebuild, branching, *cleaners)
             guards = (
                 EpochEnforcer(volumes, membership),
                 DiskMonitor(config.data_dir, volumes, news.set),
@@ -219,6 +225,13 @@ def run(
     help="The maximum age of that window.  [default: unlimited]",
 )
 @click.option(
+    "--backtrack-limit-mib",
+    default=BACKTRACK_LIMIT_BYTES >> 20,
+    show_default=True,
+    type=click.IntRange(0),
+    help="The most WAL that a volume keeps for its cluster's BacktrackWindow, in MiB.",
+)
+@click.option(
     "--backup-retention-mib",
     default=BACKUP_RETENTION_BYTES >> 20,
     show_default=True,
@@ -266,6 +279,7 @@ def main(
     retain_log_mib: int,
     history_mib: int,
     history_seconds: int,
+    backtrack_limit_mib: int,
     backup_retention_mib: int,
     index_lag_mib: int,
     scrub_interval: int,
@@ -297,6 +311,7 @@ def main(
         retain_log_bytes=retain_log_mib << 20,
         history_bytes=history_mib << 20,
         history_s=history_seconds or math.inf,
+        backtrack_limit_bytes=backtrack_limit_mib << 20,
         backup_retention_bytes=backup_retention_mib << 20,
         scrub_interval_s=scrub_interval,
         pressure=Backpressure(soft_bytes=index_lag_mib << 20),

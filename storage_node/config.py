@@ -19,6 +19,8 @@ RETAIN_LOG_BYTES = 256 * 1024 * 1024
 HISTORY_BYTES = 512 * 1024 * 1024
 """The point-in-time restore window: WAL kept before a volume's newest bundle."""
 
+BACKTRACK_LIMIT_BYTES = 8192 * 1024 * 1024
+"""The most WAL that a volume keeps for its cluster's backtrack window."""
 BACKUP_RETENTION_BYTES = 2048 * 1024 * 1024
 """The limit of WAL retention: WAL kept because continuous backup has not archived it yet."""
 
@@ -120,6 +122,8 @@ class StorageConfig:
     """See HISTORY_BYTES."""
     history_s: float = math.inf
     """The maximum age of that history."""
+    backtrack_limit_bytes: int = BACKTRACK_LIMIT_BYTES
+    """See BACKTRACK_LIMIT_BYTES."""
     backup_retention_bytes: int = BACKUP_RETENTION_BYTES
     """See BACKUP_RETENTION_BYTES."""
     chain_records: int = CHAIN_RECORDS

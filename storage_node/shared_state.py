@@ -30,7 +30,7 @@ _DISK_FULL, _RECLAIM_LSN = range(12, 14)
 # Written by the page process:
 _INDEXED, _FAILURE_SEQUENCE, _FAILURE_BYTES, _GC_CUTOFF = range(16, 20)
 _COPIED_BYTES, _COPY_TOTAL_BYTES = range(20, 22)
-_PAGE_SUSPECTS = 24
+_PAGE_SUSPECTS, _MATERIALIZED_TO = range(24, 26)
 # Written by both:
 _SUSPECT_WAL = 28
 
@@ -231,6 +231,15 @@ class SharedState:
     @gc_cutoff.setter
     def gc_cutoff(self, lsn: Lsn) -> None:
         self._words[_GC_CUTOFF] = lsn
+
+    @property
+    def materialized_to(self) -> Lsn:
+        """The present state of the pages needs no WAL below it; 0 if unknown."""
+        return Lsn(self._words[_MATERIALIZED_TO])
+
+    @materialized_to.setter
+    def materialized_to(self, lsn: Lsn) -> None:
+        self._words[_MATERIALIZED_TO] = lsn
 
     @property
     def copied_bytes(self) -> int:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterable
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from typing import Final, NoReturn
@@ -16,6 +16,7 @@ from aws_api.cloudwatch import instance_metrics, usage
 from aws_api.cloudwatch.model import Sample
 from aws_api.cloudwatch.store import MetricStore
 from aws_api.cloudwatch.usage import Ledger
+from aws_api.rds import restore_windows
 from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import Cluster, Instance
 from aws_api.wire.errors import AwsError
@@ -148,6 +149,14 @@ class Collector:
         await self._commit(billed, changed, gone=self._ledgers.keys() - existing - changed.keys())
         self._period = period
         await self._store.put(others)
+        await self._store_backtrack_windows(
+            inventory.clusters.values() if new_period else (), time_s
+        )
+
+    async def _store_backtrack_windows(self, clusters: Iterable[Cluster], time_s: float) -> None:
+        for cluster in (each for each in clusters if each.spec.backtrack_window_s):
+            if history := await restore_windows.on_nodes(self._context, cluster):
+                await self._store.put(instance_metrics.backtrack_samples(cluster, history, time_s))
 
     async def _commit(
         self, billed: list[Sample], changed: dict[str, Ledger], gone: set[str]

@@ -12,7 +12,8 @@ from typing import Final, NamedTuple
 
 from aws_api.cloudwatch import os_counters
 from aws_api.cloudwatch.model import RDS, Rollup, Sample, StatisticSet
-from aws_api.rds.resources import SERVERLESS, Instance
+from aws_api.rds.resources import SERVERLESS, Cluster, Instance
+from aws_api.rds.restore_windows import Window
 from boreal.capacity import ACU_CPUS, ACU_MIB, MAX_ACU, STEP_ACU
 from boreal.rpc.generated.metrics_pb2 import MetricsReading
 
@@ -149,6 +150,18 @@ def paused_samples(instance: Instance, seconds: float, time_s: float) -> list[Sa
     role = "WRITER" if instance.cluster.writer == instance.spec.name else "READER"
     values = [_Value("CPUUtilization", "Percent", 0, seconds), *_capacity(0, 1, seconds)]
     return [_sample(instance, role, each, time_s) for each in values]
+
+
+def backtrack_samples(cluster: Cluster, history: Window, time_s: float) -> list[Sample]:
+    """How much of its backtrack window a cluster has. Aurora reports that for the writer."""
+    window_s = cluster.spec.backtrack_window_s
+    actual_s = min((history.end - history.start).total_seconds(), window_s)
+    values = (
+        _Value("BacktrackWindowActual", "None", actual_s / 60),  # CloudWatch has no unit Minutes
+        _Value("BacktrackWindowAlert", "Count", int(history.is_shortened and actual_s < window_s)),
+    )
+    writers = (each for each in cluster.instances if each.spec.name == cluster.writer)
+    return [_sample(writer, "WRITER", value, time_s) for writer in writers for value in values]
 
 
 def is_serverless(instance: Instance) -> bool:

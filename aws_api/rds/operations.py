@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import uuid
 from dataclasses import replace
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from aws_api.rds import describe, master_user, options, restore_windows
 from aws_api.rds.attributes import Transition, set_fields, set_options
@@ -123,11 +123,11 @@ async def backtrack(context: RdsContext, parameters: Parameters) -> Result:
         message = f"The storage nodes report no history of {cluster.name}."
         raise AwsError("InvalidDBClusterStateFault", message)
     to: datetime = parameters["BacktrackTo"]
-    oldest = history.start
+    oldest = max(history.start, history.end - timedelta(seconds=window_s))
     if parameters.get(use_earliest):
         to = max(to, oldest)
     now = context.clock()
-    if to < oldest or not 0 <= now - to.timestamp() <= window_s:
+    if to < oldest or to.timestamp() > now:
         raise AwsError(
             "InvalidParameterValue",
             f"The cluster can be backtracked to times from {oldest.isoformat()} on, within the "

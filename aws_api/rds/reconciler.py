@@ -26,6 +26,7 @@ from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState
 from boreal.wall_clock import SettledClock
 
+_BACKTRACK_WINDOW: Final = "BacktrackWindow"
 _RETRY_S: Final = 1.0
 _LONGEST_RETRY_S: Final = 30.0
 _BACKUP_CHECK_S: Final = 600.0
@@ -100,6 +101,8 @@ async def _reconcile_cluster(context: RdsContext, cluster: Cluster) -> bool:
     cluster = await major_upgrade.settle(context, cluster)
     await blue_green.exchange_options(context, cluster)
     await _apply_group(context, cluster)
+    if cluster.spec.backtrack_window_s != cluster.options.get(_BACKTRACK_WINDOW, 0):
+        cluster = await context.update(cluster, _apply_backtrack_window)
     if any(each.transition and not each.transition.since for each in cluster.instances):
         cluster = await context.update(cluster, partial(_start_transitions, now=context.clock()))
     if cluster.spec.power == ClusterSpec.PAUSED and any(i.transition for i in cluster.instances):
@@ -135,6 +138,11 @@ def _start_transitions(spec: ClusterSpec, now: float) -> None:
     for each in spec.instances:
         if (transition := fields_of(each).transition) and not transition.since:
             set_fields(each, transition=replace(transition, since=now))
+
+
+def _apply_backtrack_window(spec: ClusterSpec) -> None:
+    """The option also comes by a restore or a switchover, and from earlier releases."""
+    spec.backtrack_window_s = fields_of(spec).options.get(_BACKTRACK_WINDOW, 0)
 
 
 def _resume(spec: ClusterSpec) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
@@ -26,6 +26,8 @@ class Window:
 
     start: datetime
     end: datetime
+    is_shortened: bool = field(default=False, compare=False)
+    """Whether the storage nodes have given up a part of the backtrack window."""
 
     def __contains__(self, time: datetime) -> bool:
         return self.start <= time <= self.end
@@ -63,7 +65,8 @@ async def on_nodes(context: RdsContext, cluster: Cluster) -> Window | None:
     if cluster.spec.origin.HasField("archive"):  # earlier states may have another fleet's passwords
         oldest_ms = max(oldest_ms, cluster.spec.created_unix_ms)
     now_us = math.ceil(context.clock() * 1000) * 1000
-    return next(iter(_windows(cluster, [(oldest_ms * 1000, now_us)])), None)
+    found = _windows(cluster, [(oldest_ms * 1000, now_us)])
+    return replace(found[0], is_shortened=history.is_shortened) if found else None
 
 
 def merged(nodes: Window | None, archive: Iterable[Window]) -> list[Window]:

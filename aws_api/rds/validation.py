@@ -12,11 +12,12 @@ from aws_api.wire.errors import AwsError
 from boreal.capacity import MAX_ACU, STEP_ACU, CapacityRange
 from boreal.errors import BadUsage
 from boreal.maintenance import Window
+from boreal.names import MAX_BACKTRACK_WINDOW_S
 
 _RANGES: Final[Mapping[str, tuple[int, int]]] = {
     "BackupRetentionPeriod": (1, 35),
     "StandaloneBackupRetentionPeriod": (0, 35),
-    "BacktrackWindow": (0, 259_200),
+    "BacktrackWindow": (0, MAX_BACKTRACK_WINDOW_S),
     "Port": (1150, 65_535),
 }
 _INT: Final = 2**31 - 1

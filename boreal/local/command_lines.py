@@ -216,7 +216,8 @@ def _storage_options(config: ClusterConfig, entry: StorageEntry) -> tuple[str, .
         ),
         *_history_option(config.fleet.history_bytes),
         *((f"--history-seconds={config.fleet.history_s}",) if config.fleet.history_s else ()),
-        *_backup_option(config.fleet.backup_wal_bytes),
+        *_limit_option("--backup-retention-mib", config.fleet.backup_wal_bytes),
+        *_limit_option("--backtrack-limit-mib", config.fleet.backtrack_wal_bytes),
         *_option("scrub-interval", config.fleet.scrub_interval_s),
         *_key_files(config),
         *(() if config.fleet.encrypted else ("--encrypt-on-request",)),
@@ -242,8 +243,8 @@ def _history_option(history_bytes: int | None) -> tuple[str, ...]:
     return () if history_bytes is None else (f"--history-mib={-(-history_bytes // 2**20)}",)
 
 
-def _backup_option(wal_bytes: int) -> tuple[str, ...]:
-    return (f"--backup-retention-mib={wal_bytes // 2**20}",) if wal_bytes else ()
+def _limit_option(name: str, wal_bytes: int) -> tuple[str, ...]:
+    return (f"{name}={wal_bytes // 2**20}",) if wal_bytes else ()
 
 
 def _cluster_option(config: ClusterConfig) -> tuple[str, ...]:

@@ -86,6 +86,8 @@ class FleetConfig:
     """WAL that each storage node keeps for point-in-time restore; None: the nodes' default."""
     history_s: int = 0
     """The maximum age of that WAL; 0: no limit."""
+    backtrack_wal_bytes: int = 0
+    """The most WAL that a node keeps for a backtrack window; 0: the nodes' default."""
     cache_bytes: int | None = None
     """Bound on the pages a compute node keeps locally; 0: none; None: the default."""
     insecure: bool = False

@@ -61,6 +61,7 @@ _LIBRARIES = (
 _AS_ASKED = (
     "history_bytes",
     "history_s",
+    "backtrack_wal_bytes",
     "cache_bytes",
     "insecure",
     "archive_url",
@@ -93,6 +94,8 @@ class UpOptions:
     """WAL retained for point-in-time restore and backtrack."""
     history_s: int | None = None
     """The maximum age of that WAL; 0 for no limit."""
+    backtrack_wal_bytes: int | None = None
+    """The most WAL that a storage node keeps for a backtrack window."""
     cache_bytes: int | None = None
     """Bound on an instance's local pages, 0 for none."""
     settings: Mapping[str, str] = field(default_factory=dict)

@@ -115,6 +115,13 @@ archive_option = click.option(
     "now on.  [default: unlimited, or as before]",
 )
 @click.option(
+    "--backtrack-wal-limit",
+    type=Size(least_bytes=1024 * 1024, may_be_unlimited=False),
+    metavar="SIZE",
+    help="The most WAL that a storage node keeps for a cluster's BacktrackWindow. For nodes "
+    "started from now on.  [default: 8GB, or as before]",
+)
+@click.option(
     "--cache-size",
     type=Size(least_bytes=16 * 1024 * 1024),
     metavar="SIZE",
@@ -224,6 +231,7 @@ def up(
     retain_log_mib: int | None,
     history_size: int | None,
     window: int | None,
+    backtrack_wal_limit: int | None,
     cache_size: int | None,
     page_copies: str | None,
     storage_nodes: int | None,
@@ -279,6 +287,7 @@ def up(
         retain_log_mib=retain_log_mib,
         history_bytes=history_size,
         history_s=window,
+        backtrack_wal_bytes=backtrack_wal_limit,
         cache_bytes=cache_size,
         page_copies=int(page_copies) if page_copies else None,
         storage_nodes=storage_nodes,

@@ -15,6 +15,7 @@ from boreal.maintenance import Window
 from boreal.names import (
     CUSTOM_ENDPOINTS,
     LAST_TIER,
+    MAX_BACKTRACK_WINDOW_S,
     MAX_INSTANCES,
     MAX_RETENTION_DAYS,
     check_engine,
@@ -205,6 +206,8 @@ def completed(
             f"a retention period is from 1 to {MAX_RETENTION_DAYS} days, or 0 for no backup, "
             f"not {spec.backup_retention_days}"
         )
+    if spec.backtrack_window_s > MAX_BACKTRACK_WINDOW_S:
+        raise BadUsage(f"a backtrack window is at most {MAX_BACKTRACK_WINDOW_S} seconds")
     if len(spec.owner) > _MAX_OWNER:
         raise BadUsage(f"an owner has at most {_MAX_OWNER} characters")
     if spec.ByteSize() > MAX_SPEC_BYTES:

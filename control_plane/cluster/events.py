@@ -64,6 +64,7 @@ class EventKind(Enum):
     STORAGE_EVICTED = "storage evicted"
     STORAGE_REPLACEMENT_STARTED = "storage replacement started"
     STORAGE_REPLACEMENT_COMPLETED = "storage replacement completed"
+    BACKTRACK_WINDOW_SHORTENED = "backtrack window shortened"
     STORAGE_FULL = "storage full"
     STORAGE_AVAILABLE = "storage available"
     BLUE_GREEN_AVAILABLE = "blue green available"

@@ -93,6 +93,8 @@ _STEPS: Final = (
     "CREATE TABLE drain (one INTEGER PRIMARY KEY CHECK (one = 1)) STRICT;",
     # No table changes, but a blue/green deployment has `not_compared` and `counterparts`.
     "",
+    # Likewise: specs have a backtrack window.
+    "",
 )
 """From each version to the next. A new store runs them too, so that all stores are alike."""
 _VERSION = _FIRST_VERSION + len(_STEPS)

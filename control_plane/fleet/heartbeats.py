@@ -13,6 +13,7 @@ from boreal.waiting import until_beat_s
 from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.fleet.admission import Admission
+from control_plane.fleet.backtrack_windows import BacktrackWindows
 from control_plane.fleet.decoding import assemble
 from control_plane.fleet.driver import FleetDriver
 from control_plane.fleet.nodes import StorageNodes
@@ -40,6 +41,7 @@ class StorageHeartbeats:
         self._admission = Admission(nodes, driver)
         self._changed = changed
         self._backup_lsn = backup_lsn
+        self._windows = BacktrackWindows(catalog)
         self._retention: tuple[Mapping[str, int], StorageHeartbeatResponse] | None = None
         """The last result of `backup_lsn`, and its message form."""
 
@@ -67,6 +69,7 @@ class StorageHeartbeats:
                     await self._changed.wait()
         answer = self._assignments.answer(name, request.groups_version)
         answer.MergeFrom(self._wal_retention())
+        answer.backtrack_window_s.update(self._windows.by_volume())
         report.coming.update(branch.volume_id for branch in answer.branches)
         return answer
 

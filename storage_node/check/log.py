@@ -14,8 +14,9 @@ from boreal.errors import CorruptData, CorruptWal, IngestStopped
 from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.check.report import Report
+from storage_node.log.compressed_file import CompressedPages, is_compressed
 from storage_node.log.encrypted_file import ENCRYPTED_PAGE_BYTES, EncryptedPages
-from storage_node.log.segment_file import Sidecar, Tail, page_is_intact, sidecar_path
+from storage_node.log.segment_file import SEGMENT_PAGES, Sidecar, Tail, page_is_intact, sidecar_path
 from storage_node.log.state_file import StoredState
 from storage_node.log.tail import ProvenTail, SegmentImage, prove_tail
 from storage_node.log.volume_log import find_segments, timeline_at
@@ -72,7 +73,9 @@ def check_log(
             records.interrupt(Lsn(at + WAL_SEGMENT_BYTES))
             continue
         segment = _Segment(path, Lsn(at), lineage, log_format, report)
-        if cipher.encrypted:
+        if is_compressed(path):
+            filled = segment.check_compressed(records, cipher)
+        elif cipher.encrypted:
             filled = segment.check_encrypted(records, cipher)
         else:
             filled = segment.check(records, tail if at > last - 2 * WAL_SEGMENT_BYTES else None)
@@ -93,7 +96,7 @@ def _prove(segments: Mapping[Lsn, Path], last: Lsn, log_format: LogFormat) -> Pr
     images = []
     for at in (Lsn(last - WAL_SEGMENT_BYTES), last):
         path = segments.get(at)
-        if path is None:
+        if path is None or is_compressed(path):
             continue
         try:
             sidecar = Sidecar(sidecar_path(path.parent, at), at, writable=False)
@@ -151,24 +154,34 @@ class _Segment:
                 self._report.damage(error.message)
                 records.interrupt(Lsn(self._start + WAL_SEGMENT_BYTES))
                 return WAL_SEGMENT_BYTES
-            full = tail.filled_bytes // PAGE_BYTES
-            for number in range(full + (1 if tail.rest else 0)):
-                lsn = Lsn(self._start + number * PAGE_BYTES)
-                try:
-                    page = pages.pages(number, 1)[0] if number < full else tail.rest
-                except CorruptWal as error:
-                    page, what = b"", f"is damaged: {error.message}"
-                else:
-                    what = self._displacement(page, lsn)
-                self._report.count("WAL pages", size_bytes=ENCRYPTED_PAGE_BYTES)
-                if what:
-                    self._report.damage(
-                        f"the WAL page at {format_lsn(lsn)} ({self._path.name}) {what}"
-                    )
-                    records.interrupt(Lsn(lsn + PAGE_BYTES))
-                else:
-                    records.feed(page)
+            self._check_decoded(records, pages, tail.filled_bytes // PAGE_BYTES, tail.rest)
         return tail.filled_bytes
+
+    def check_compressed(self, records: _Records, cipher: VolumeCipher) -> int:
+        """`check` for a compressed file."""
+        with self._path.open("rb") as file:
+            pages = CompressedPages(file.fileno(), self._start, cipher)
+            self._check_decoded(records, pages, SEGMENT_PAGES, b"")
+        return WAL_SEGMENT_BYTES
+
+    def _check_decoded(
+        self, records: _Records, pages: EncryptedPages | CompressedPages, full: int, rest: bytes
+    ) -> None:
+        page_bytes = min(self._path.stat().st_size // SEGMENT_PAGES, ENCRYPTED_PAGE_BYTES)
+        for number in range(full + bool(rest)):
+            lsn = Lsn(self._start + number * PAGE_BYTES)
+            try:
+                page = pages.pages(number, 1)[0] if number < full else rest
+            except CorruptWal as error:
+                page, what = b"", f"is damaged: {error.message}"
+            else:
+                what = self._displacement(page, lsn)
+            self._report.count("WAL pages", size_bytes=page_bytes)
+            if what:
+                self._report.damage(f"the WAL page at {format_lsn(lsn)} ({self._path.name}) {what}")
+                records.interrupt(Lsn(lsn + PAGE_BYTES))
+            else:
+                records.feed(page)
 
     def _check_pages(self, crcs: Sequence[int], tail: Tail, records: _Records) -> int:
         filled = min(tail.filled_bytes, WAL_SEGMENT_BYTES)

@@ -32,14 +32,19 @@ from boreal.errors import CorruptData, MalformedRequest, NoBundle, OversizeReque
 from boreal.rpc.generated import storage_pb2
 from boreal.types import KEPT_BUNDLES, Lsn, format_lsn
 from storage_node.disk import is_damage, sync_directory, write_durably
+from storage_node.log.retention import (
+    THINNED_BYTES,
+    BacktrackWindow,
+    bundles_for_backup,
+    bundles_for_window,
+    bundles_to_keep,
+    count_within_age,
+)
 
 MAX_CONTENT_BYTES = 64 * 1024 * 1024
 """A content is held in memory while it is stored or read. Larger files are sent in pieces."""
-THINNED_BYTES = 64 * 1024 * 1024
-"""Older bundles are thinned to one per this much WAL, which bounds the replay of a restore."""
 _FREE_BYTES = 2 * 1024**3
 """With less room on the disk, and less than a tenth of it, nothing is kept for a backup."""
-_CLOCK_JUMP_S = 600
 _HASH_BYTES = 32
 _CRC_BYTES = 4
 _MANIFEST = re.compile(r"[0-9A-F]{16}-[0-9A-F]{16}")
@@ -84,6 +89,13 @@ class BundleStore:
         """Besides the newest few, keep the bundles for this much WAL before the last one."""
         self.history_s = math.inf
         """The maximum age of those, except for the one needed to restore to that age."""
+        self.window = BacktrackWindow()
+        """Also keep the bundles for this."""
+        self._shortened_marker = self._manifests / "shortened"
+        self.is_shortened = self._shortened_marker.exists()
+        """Whether a state within the window was given up for its limit. Read only."""
+        self._applied: tuple[BacktrackWindow, int] | None = None
+        """The window of the last expiry, and the WAL between the bundles that it kept."""
         self.reclaim_lsn = Lsn(0)
         """Unless 0: give up the history, one time, when the newest few bundles are past this."""
         self.backup_lsn: Lsn | None = None
@@ -148,7 +160,23 @@ class BundleStore:
             body = manifest.SerializeToString(deterministic=True)
             name = f"{manifest.end_lsn:016X}-{manifest.epoch:016X}"
             write_durably(self._manifests / name, self._checked(body, name))
-            self._collect()
+            if kept := self._expire():
+                self._delete_unlisted(kept)
+
+    @property
+    def is_expiry_due(self) -> bool:
+        """Whether the window has shrunk since the last bundle."""
+        if self._applied is None:
+            return self.window.seconds < math.inf
+        before, kept_bytes = self._applied
+        limit_bytes = max(self.window.limit_bytes, 0) + THINNED_BYTES
+        is_tighter = limit_bytes < min(kept_bytes, before.limit_bytes)
+        return is_tighter or self.window.seconds < before.seconds
+
+    def expire(self) -> None:
+        """Give up old bundles without a new one. Their contents go with the next bundle."""
+        with self._changing:
+            self._expire()
 
     def manifest(self, max_end_lsn: Lsn) -> storage_pb2.BundleManifest:
         """The newest bundle that ends at or below `max_end_lsn` (0: no bound).
@@ -284,28 +312,47 @@ class BundleStore:
         ]
         return [(end, path) for end, _, path in sorted(found, reverse=True)]
 
-    def _collect(self) -> None:
-        """Delete old manifests, then the contents that no remaining manifest lists."""
-        found = self._newest_first()
-        ends = [end for end, _ in found]
+    def _expire(self) -> list[storage_pb2.BundleManifest]:
+        """Delete old manifests, and return the others; none if one of those is damaged."""
+        found, window = self._newest_first(), self.window
+        self._applied = window, 0
+        if not (ends := [end for end, _ in found]):
+            return []
         for_history, for_backup = bundles_to_keep(ends, self.history_bytes), self._for_backup(ends)
         if 0 < self.reclaim_lsn <= min(ends[:KEPT_BUNDLES]):
             for_history, self.reclaim_lsn = set(ends[:KEPT_BUNDLES]), Lsn(0)
-        wanted = for_history | for_backup
-        try:
-            read = [self.read_manifest(path) for end, path in found if end in wanted]
-        except CorruptData:
-            self._oldest = _NOTHING
-            return  # a damaged manifest could list any content, so delete nothing
+            window = window._replace(limit_bytes=0)
+        affordable = {end for end in ends if end > ends[0] - window.limit_bytes and window.seconds}
+        read = []
+        for end, path in found:
+            try:
+                read.append(self.read_manifest(path))
+            except CorruptData:
+                if end in for_history | for_backup | affordable:
+                    self._oldest = _NOTHING
+                    return []  # a damaged manifest could list any content, so delete nothing
         history = [manifest for manifest in read if manifest.end_lsn in for_history]
         history = history[: count_within_age([_taken(each) for each in history], self.history_s)]
-        wanted = for_backup | {manifest.end_lsn for manifest in history}
+        for_window = bundles_for_window({x.end_lsn: _taken(x) for x in read}, window.seconds)
+        wanted = for_backup | (for_window & affordable) | {each.end_lsn for each in history}
         kept = [manifest for manifest in read if manifest.end_lsn in wanted]
+        if window.seconds < math.inf:
+            is_short = window.seconds > max(_taken(kept[0]) - _taken(kept[-1]), 0)
+            self._set_shortened(value=is_short and (self.is_shortened or ends[-1] not in wanted))
         for end, path in found:
             if end not in wanted:
                 path.unlink()
         sync_directory(self._manifests)
-        self._oldest = _oldest(kept)
+        self._oldest, self._applied = _oldest(kept), (window, ends[0] - kept[-1].end_lsn)
+        return kept
+
+    def _set_shortened(self, *, value: bool) -> None:
+        if value != self.is_shortened:
+            self.is_shortened = value
+            with suppress(OSError):  # it is only for reports, and must not keep a disk full
+                self._shortened_marker.touch() if value else self._shortened_marker.unlink()
+
+    def _delete_unlisted(self, kept: Iterable[storage_pb2.BundleManifest]) -> None:
         digests = {file.sha256 for manifest in kept for file in manifest.files if file.sha256}
         named = {self._cipher.name(digest) for digest in digests}
         for path in self._contents.iterdir():
@@ -363,46 +410,6 @@ def end_and_epoch(manifest_file: Path) -> tuple[int, int]:
     """The end LSN and the writer's epoch of a bundle, from the name of its manifest."""
     end, epoch = manifest_file.name.split("-")
     return int(end, 16), int(epoch, 16)
-
-
-def bundles_to_keep(ends: Sequence[int], history_bytes: int) -> set[int]:
-    """Choose the bundles to keep from their end LSNs, newest first and not empty. Pure.
-
-    A restore starts from a bundle, so the history needs one at or before its beginning.
-    """
-    return _thinned(ends, _newest_up_to(ends, ends[0] - history_bytes))
-
-
-def _newest_up_to(ends: Sequence[int], lsn: int) -> int:
-    return next((end for end in ends if end <= lsn), ends[-1])
-
-
-def _thinned(ends: Sequence[int], oldest: int) -> set[int]:
-    first_of = {end // THINNED_BYTES: end for end in ends if end >= oldest}
-    return {*ends[:KEPT_BUNDLES], *first_of.values()}
-
-
-def bundles_for_backup(ends: Sequence[int], backup_lsn: int, limit_bytes: int) -> set[int]:
-    """The bundles that keep the WAL and the pages from `backup_lsn` on, within the limit. Pure.
-
-    The GC horizon stays at or below the redo LSN of every kept bundle.
-    """
-    return _thinned(ends, max(_newest_up_to(ends, backup_lsn), ends[0] - limit_bytes))
-
-
-def count_within_age(taken: Sequence[float], history_s: float) -> int:
-    """How many bundles, given their times newest first, a restore by `history_s` needs. Pure.
-
-    A long pause at the window's start may be a jump of the clock, so the window before it stays.
-    """
-
-    def count_from(newest_s: float) -> int:
-        return max(n for n, each in enumerate(taken, 1) if each >= newest_s - history_s)
-
-    within = count_from(taken[0])
-    if within < len(taken) and taken[within - 1] - taken[within] > _CLOCK_JUMP_S:
-        within = count_from(taken[within])
-    return max(KEPT_BUNDLES, within + 1)
 
 
 def _taken(manifest: storage_pb2.BundleManifest) -> float:

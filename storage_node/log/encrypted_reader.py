@@ -16,11 +16,12 @@ from typing import Final
 from boreal.encryption import VolumeCipher
 from boreal.engines.interface import LogFormat, Record
 from boreal.engines.native_redo import SegmentFiles
-from boreal.errors import CorruptData, CorruptWal
+from boreal.errors import CorruptWal
 from boreal.syscalls import memfd_create
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.config import VolumeLayout
 from storage_node.disk import Pread
+from storage_node.log.compressed_file import CompressedPages, has_magic
 from storage_node.log.encrypted_file import EncryptedPages
 from storage_node.log.log_reader import LogReader, ReadSegment
 from storage_node.log.segment_file import SEGMENT_PAGES
@@ -49,16 +50,13 @@ class _EncryptedSegment:
     """An encrypted segment file open for reading, and its decrypted copy for C."""
 
     def __init__(
-        self, path: Path, start: Lsn, cipher: VolumeCipher, shared: SharedState, pread: Pread
+        self, file: int, start: Lsn, cipher: VolumeCipher, shared: SharedState, pread: Pread
     ) -> None:
         self.start = start
         self._shared = shared
-        self._file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            self._encrypted = EncryptedPages(self._file, start, cipher, pread)
-        except (CorruptData, OSError):
-            os.close(self._file)
-            raise
+        self.file = file
+        kind = CompressedPages if has_magic(file) else EncryptedPages
+        self._encrypted = kind(file, start, cipher, pread)
         self.descriptor = -1
         """The memfd, once there is one."""
         self._memory: mmap.mmap | None = None
@@ -108,7 +106,7 @@ class _EncryptedSegment:
     def close(self) -> None:
         """Close the file."""
         self.forget()
-        os.close(self._file)
+        os.close(self.file)
 
     def _bring_page(self, memory: mmap.mmap, number: int) -> None:
         (page,) = self.pages(number, 1)
@@ -118,6 +116,8 @@ class _EncryptedSegment:
 
     def _last(self, number: int, wanted_bytes: int) -> bytes:
         """The first `wanted_bytes` of a page that was partial a moment ago."""
+        if isinstance(self._encrypted, CompressedPages):
+            return self._encrypted.pages(number, 1)[0][: max(wanted_bytes, 0)]
         for _ in range(_ATTEMPTS if wanted_bytes > 0 else 0):
             for tail in self._encrypted.tails():
                 if tail.filled_bytes // PAGE_BYTES > number:
@@ -168,5 +168,5 @@ class EncryptedLogReader(LogReader):
             return None
         return SegmentFiles(segment.start, segment.descriptor)
 
-    def _opened(self, path: Path, start: Lsn) -> ReadSegment:
-        return _EncryptedSegment(path, start, self._cipher, self._shared, self._pread)
+    def _segment_of(self, file: int, start: Lsn) -> ReadSegment:
+        return _EncryptedSegment(file, start, self._cipher, self._shared, self._pread)

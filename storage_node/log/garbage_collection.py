@@ -46,6 +46,11 @@ class LogTrimmer:
     async def _trim(self, volume: VolumeId, segment: Segment) -> None:
         before = segment.state.start
         try:
+            segment.bundles.window = self._volumes.window_of(volume, segment)
+            if segment.bundles.is_expiry_due and not segment.joining:
+                await asyncio.to_thread(segment.bundles.expire)  # no writer may bring a bundle
+                if segment.closed:
+                    return
             segment.raise_gc_horizon()
             files = segment.trim()
             if not files:
@@ -64,4 +69,5 @@ class LogTrimmer:
                 await asyncio.to_thread(sync_directory, segment.layout.log)
         except (BorealError, OSError) as error:
             # What could not be deleted is deleted at the next open.
-            _log.error("garbage collection cannot delete WAL", volume=volume, exc_info=error)
+            if not segment.closed:
+                _log.error("garbage collection cannot delete WAL", volume=volume, exc_info=error)

@@ -126,6 +126,7 @@ class Heartbeat:
                 self._told_scrub = report.scrub
             self._membership.learn(self._config.name, answer, sent_at)
             self._volumes.retain_for_backups(dict(answer.backup_lsn))
+            self._volumes.retain_for_backtracks(dict(answer.backtrack_window_s))
             self._changed(heard=True, why="it answered")
             await asyncio.sleep(sent_at + _SHORTEST_INTERVAL_SECONDS - time.monotonic())
 
@@ -185,6 +186,7 @@ class Heartbeat:
                 ack_delay_us=round(segment.ack_delay_s(self._config.pressure, 1) * 1e6),
                 history_lsn=segment.bundles.oldest.end,
                 history_unix_ms=round(segment.bundles.oldest.unix_s * 1000),
+                history_shortened=segment.bundles.is_shortened,
                 must_encrypt=segment.metadata.must_encrypt or encrypts_all,
                 membership_epoch=segment.state.membership_epoch,
                 copy=_progress(segment) if segment.joining else None,

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import os
+import tempfile
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
+from boreal.disk_space import Space
+from boreal.encryption import NO_CIPHER
 from boreal.engines.interface import LogFormat, Record
 from boreal.engines.native_redo import SegmentFiles
 from boreal.errors import BelowLogStart, BeyondLog, CorruptData, CorruptWal
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn, wal_segment_start
 from storage_node.config import VolumeLayout
 from storage_node.disk import Pread, is_damage
+from storage_node.log.compressed_file import CompressedPages, has_magic
 from storage_node.log.segment_file import SEGMENT_PAGES, Sidecar, page_is_intact, sidecar_path
 from storage_node.log.volume_log import find_segments
 from storage_node.shared_state import SharedState
@@ -23,13 +28,18 @@ _OPEN_SEGMENTS = 80
 _BULK_PAGES = 8
 """Longer reads bypass the cache, because they are not repeated."""
 _READ_ATTEMPTS = 3
+_EXPAND_AFTER_RECORDS = 256
+"""Redo of so many single records of a compressed file costs about as much as expanding it."""
+_EXPANDED_AT_ONCE = 128
 
 
 class ReadSegment(Protocol):
     """A segment file open for reading."""
 
     start: Lsn
+    file: int
     descriptor: int
+    """Of the plain WAL, for reads of single records; -1 if there is none."""
 
     def pages(self, first: int, count: int) -> list[bytes]:
         """Verified pages, the last one as far as it is filled. CorruptWal names the bad one."""
@@ -41,15 +51,11 @@ class ReadSegment(Protocol):
 class _ReadSegment:
     """A segment file open for reading, with its checksums."""
 
-    def __init__(self, path: Path, start: Lsn, pread: Pread) -> None:
+    def __init__(self, file: int, directory: Path, start: Lsn, pread: Pread) -> None:
         self.start = start
+        self.file = self.descriptor = file
         self._pread = pread
-        self.sidecar = Sidecar(sidecar_path(path.parent, start), start, writable=False)
-        try:
-            self.descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        except OSError:
-            self.sidecar.close()
-            raise
+        self.sidecar = Sidecar(sidecar_path(directory, start), start, writable=False)
 
     def pages(self, first: int, count: int) -> list[bytes]:
         """Verified pages, the last one as far as it is filled. CorruptWal names the bad one."""
@@ -74,6 +80,38 @@ class _ReadSegment:
     def close(self) -> None:
         os.close(self.descriptor)
         self.sidecar.close()
+
+
+class _CompressedSegment:
+    """A compressed file open for reading. For much redo it is expanded into a temporary file."""
+
+    def __init__(self, file: int, directory: Path, start: Lsn, pread: Pread) -> None:
+        self.start = start
+        self.file = file
+        self.descriptor = -1
+        self._directory = directory
+        self._compressed = CompressedPages(file, start, NO_CIPHER, pread)
+        self._records = 0
+
+    def pages(self, first: int, count: int) -> list[bytes]:
+        return self._compressed.pages(first, count)
+
+    def note_redo(self) -> bool:
+        """Count a record that C could not read; return whether it can from now on."""
+        self._records += 1
+        with suppress(CorruptWal, OSError):  # Python goes on reading single pages
+            if self._records == _EXPAND_AFTER_RECORDS and Space.of(self._directory).is_ample:
+                with tempfile.TemporaryFile(dir=self._directory) as plain:
+                    for first in range(0, SEGMENT_PAGES, _EXPANDED_AT_ONCE):
+                        plain.write(b"".join(self.pages(first, _EXPANDED_AT_ONCE)))
+                    plain.flush()
+                    self.descriptor = os.dup(plain.fileno())
+        return self.descriptor >= 0
+
+    def close(self) -> None:
+        os.close(self.file)
+        if self.descriptor >= 0:
+            os.close(self.descriptor)
 
 
 class LogReader:
@@ -152,7 +190,7 @@ class LogReader:
         if self._start != self._shared.start:
             self.release_dropped()
         segment = self._segments.get(wal_segment_start(start))
-        if segment is not None:
+        if segment is not None and segment.descriptor >= 0:
             length = PAGE_BYTES - start % PAGE_BYTES
             data = os.pread(segment.descriptor, length, start - segment.start)
             if (record := self._format.whole_record(data, start)) is not None:
@@ -169,9 +207,13 @@ class LogReader:
         if generation != self._generation:
             self._forget(generation)
         try:
-            self._segment(starts[0])
+            opened = self._segment(starts[0])
         except (CorruptData, OSError):
             return None
+        if opened.descriptor < 0 and isinstance(opened, _CompressedSegment):
+            if not opened.note_redo():
+                return None
+            self._files = None
         if self._files is None:
             first, last = min(self._segments), max(self._segments)
             descriptors = [-1] * ((last - first) // WAL_SEGMENT_BYTES + 1)
@@ -187,6 +229,14 @@ class LogReader:
             self._start, self._files = start, None
             for at in [at for at in self._segments if at < start]:
                 self._segments.pop(at).close()
+
+    def release_replaced(self, *, expanded: bool = False) -> None:
+        """Close the files that compression has replaced; with `expanded`, temporary ones too."""
+        for at, segment in list(self._segments.items()):
+            is_temporary = expanded and isinstance(segment, _CompressedSegment)
+            if is_temporary or not os.fstat(segment.file).st_nlink:
+                self._segments.pop(at).close()
+                self._files = None
 
     def close(self) -> None:
         """Close the files."""
@@ -252,7 +302,16 @@ class LogReader:
         return pages
 
     def _opened(self, path: Path, start: Lsn) -> ReadSegment:
-        return _ReadSegment(path, start, self._pread)
+        file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            return self._segment_of(file, start)
+        except BaseException:
+            os.close(file)
+            raise
+
+    def _segment_of(self, file: int, start: Lsn) -> ReadSegment:
+        kind = _CompressedSegment if has_magic(file) else _ReadSegment
+        return kind(file, self._directory, start, self._pread)
 
     def _segment(self, lsn: int) -> ReadSegment:
         start = wal_segment_start(lsn)

@@ -94,8 +94,6 @@ class Segment:
         """Whether a joining copy has its pages and bundles, and only follows the WAL."""
         self.discard_checks = 0
         """How many checks for discarding it are under way (storage_node.log.discard)."""
-        if stored.outdated:  # before the page process stores anything
-            write_durably(layout.state, self._encode_state(self.metadata, self._state))
         self.known_end = max(self._log.end, lineage.last.start)
         """The highest LSN that the volume's WAL is known to reach."""
         self._stranded_below = Lsn(0)
@@ -112,9 +110,11 @@ class Segment:
             self.shared = SharedState(layout.shared)
         except (FileNotFoundError, CorruptData):
             self.shared = SharedState.create(layout.shared)
-        # The shared file is not synced and may be stale, so the GC positions start from zero.
-        self.shared.pgmrpl = self.shared.gc_horizon = self.shared.gc_cutoff = Lsn(0)
-        self.shared.reclaim_lsn = Lsn(0)
+        # The shared file is not synced and may be stale, so the GC positions start over.
+        self.shared.gc_horizon = self.shared.gc_cutoff = self.shared.reclaim_lsn = Lsn(0)
+        self.shared.pgmrpl = stored.pgmrpl
+        if stored.outdated:  # before the page process stores anything
+            write_durably(layout.state, self._encode_state(self.metadata, self._state))
         self.shared.generation = (self.shared.generation | 1) + 1
         if not self.metadata.pages:
             self.shared.indexed = Lsn(_MAX_START)  # no index: never apply backpressure
@@ -161,6 +161,10 @@ class Segment:
     def open_reader(self) -> LogReader:
         """Open another reader of the WAL, for use in another thread. The caller closes it."""
         return open_log(self.layout, self.log_format, self.cipher)
+
+    def wal_file(self, start: Lsn) -> Path | None:
+        """See `VolumeLog.path_of`."""
+        return self._log.path_of(start)
 
     # --- the append thread ---------------------------------------------------------------------
 
@@ -569,7 +573,11 @@ class Segment:
         self._publish()
 
     def _encode_state(self, metadata: VolumeMetadata, state: SegmentState) -> bytes:
-        return encode_state(metadata, state, joining=self.joining, encrypted=self.cipher.encrypted)
+        # It must stay a record end that this node holds.
+        pgmrpl = self.shared.pgmrpl if self.shared.pgmrpl <= state.vdl else 0
+        return encode_state(
+            metadata, state, joining=self.joining, encrypted=self.cipher.encrypted, pgmrpl=pgmrpl
+        )
 
     def _publish(self) -> None:
         shared, state = self.shared, self.state

@@ -70,6 +70,8 @@ class StoredState(NamedTuple):
     lineage: Lineage
     kept_from: Lsn
     vdl: Lsn
+    pgmrpl: Lsn
+    """A past one, or 0. With it, a volume that has no writer can still give up its history."""
     membership_epoch: int
     joining: bool
     """Whether the copy is still being rebuilt."""
@@ -80,7 +82,12 @@ class StoredState(NamedTuple):
 
 
 def encode_state(
-    metadata: VolumeMetadata, state: SegmentState, *, joining: bool, encrypted: bool
+    metadata: VolumeMetadata,
+    state: SegmentState,
+    *,
+    joining: bool,
+    encrypted: bool,
+    pgmrpl: int = 0,
 ) -> bytes:
     """Serialize a state file."""
     fields = {
@@ -94,6 +101,7 @@ def encode_state(
         "joining": joining,
         "base": metadata.base,
         "pages": metadata.pages,
+        **({"pgmrpl": pgmrpl} if pgmrpl else {}),
         **({"encrypted": True} if metadata.must_encrypt else {}),
     }
     content: object = {"format": _ENCRYPTED_FORMAT, "sealed": fields} if encrypted else fields
@@ -136,6 +144,7 @@ def read_state(path: Path) -> StoredState:
             lineage=Lineage.of(fields["lineage"]),
             kept_from=Lsn(fields["kept_from"]),
             vdl=Lsn(fields["vdl"]),
+            pgmrpl=Lsn(fields.get("pgmrpl", 0)),
             membership_epoch=fields.get("membership_epoch", 0),
             joining=fields.get("joining", False),
             encrypted=encrypted,

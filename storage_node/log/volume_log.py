@@ -1,13 +1,15 @@
 """A volume's WAL on disk, and its single writer. storage_node.log.log_reader reads it.
 
 It is a directory of segment files (storage_node.log.segment_file) that `pg_waldump` can read. As in
-PostgreSQL, a file is named after the newest timeline that begins before its end.
+PostgreSQL, a file is named after the newest timeline that begins before its end. Files that are
+only history may be compressed (storage_node.log.compression).
 """
 
 from __future__ import annotations
 
 import re
 import shutil
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -26,8 +28,10 @@ from boreal.types import (
     wal_segment_start,
 )
 from storage_node.disk import sync_directory
+from storage_node.log.compressed_file import SCRATCH_FILE, CompressedPages, is_compressed
 from storage_node.log.encrypted_file import EncryptedSegmentFile
 from storage_node.log.segment_file import (
+    SEGMENT_PAGES,
     SegmentFile,
     segment_suffix,
     sidecar_path,
@@ -157,6 +161,7 @@ class VolumeLog:
         self._lineage = lineage
         _remove_below(directory, start)
         shutil.rmtree(directory / REPAIR_DIRECTORY, ignore_errors=True)
+        (directory / SCRATCH_FILE).unlink(missing_ok=True)
         self._paths = find_segments(directory)
         self._cipher = cipher
         self._files: dict[Lsn, LogFile] = {}
@@ -167,6 +172,8 @@ class VolumeLog:
         self.end = self.written = start
         self._truncating = False
         """True while a truncation that the disk failed is unfinished."""
+        for at in list(self._paths)[-2:]:  # a branch may end in its parent's history
+            self._expand(at)
         if self._paths and cipher.encrypted:
             self._find_end()
         elif self._paths:
@@ -212,6 +219,10 @@ class VolumeLog:
             return None
         file = self._files.get(wal_segment_start(self.end))
         return file if isinstance(file, SegmentFile) else None
+
+    def path_of(self, start: Lsn) -> Path | None:
+        """The file of the segment at `start`, if it is kept."""
+        return self._paths.get(start)
 
     def grown(self, end: Lsn) -> None:
         """Record that the C fast path durably extended `last_file` to `end`."""
@@ -321,6 +332,7 @@ class VolumeLog:
     def _writable(self, start: Lsn) -> LogFile:
         file = self._files.get(start)
         if file is None:
+            self._expand(start)
             path = self._paths.get(start)
             if path is None:
                 timeline = timeline_of(self._lineage, start)
@@ -332,6 +344,23 @@ class VolumeLog:
                 file = SegmentFile.open(path, start)
             self._files[start] = file
         return file
+
+    def _expand(self, start: Lsn) -> None:
+        """Durably make a compressed file writable again. CorruptWal, OSError."""
+        path, scratch = self._paths.get(start), self._directory / REPAIR_DIRECTORY
+        if path is None or not is_compressed(path):
+            return
+        with path.open("rb") as stored:
+            pages = CompressedPages(stored.fileno(), start, self._cipher).pages(0, SEGMENT_PAGES)
+        scratch.mkdir(exist_ok=True)
+        with closing(create_file(scratch, Timeline(1), start, self._cipher)) as file:
+            file.write(b"".join(pages))
+            file.sync()
+            file.publish()
+            file.finish()
+        self.replace(start, file.path)
+        with suppress(OSError):  # a repair is using it
+            scratch.rmdir()
 
     def _find_end(self) -> None:
         """Find the end of an encrypted WAL: in the first file that is not full.

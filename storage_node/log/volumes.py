@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import shutil
 import uuid
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -23,6 +24,7 @@ from boreal.quorum import Lineage, SegmentState
 from boreal.types import Epoch, Lsn, VolumeId
 from storage_node.config import StorageConfig
 from storage_node.disk import is_damage, raising_disk_full, sync_directory
+from storage_node.log.retention import BacktrackWindow
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
 
@@ -55,6 +57,8 @@ class Volumes:
         """Called before a volume is removed; it must not block."""
         self._backup_lsn: Mapping[str, int] | None = None
         """None until the control plane has answered: any volume may have a backup."""
+        self._backtrack_window_s: Mapping[str, int] | None = None
+        """As in StorageHeartbeatResponse; likewise None at first."""
         config.volumes_dir.mkdir(parents=True, exist_ok=True)
         self.disk_full = self.space.is_full()
         """Whether only the disk's headroom is left. Read only."""
@@ -70,6 +74,7 @@ class Volumes:
         segment.bundles.history_s = self._config.history_s
         segment.bundles.backup_bytes = self._config.backup_retention_bytes
         segment.bundles.backup_lsn = self._retained_from(volume)
+        segment.bundles.window = self.window_of(volume, segment)
         segment.shared.disk_full = self.disk_full
         self._segments[volume] = segment
         self._active.add(volume)
@@ -97,12 +102,27 @@ class Volumes:
         """Have the next heartbeat report every volume."""
         self.changes += 1
 
+    def retain_for_backtracks(self, window_s: Mapping[str, int]) -> None:
+        """Set the backtrack windows of all volumes."""
+        if window_s != self._backtrack_window_s:
+            self._backtrack_window_s = window_s
+            for volume, segment in self:
+                segment.bundles.window = self.window_of(volume, segment)
+
     def retain_for_backups(self, backup_lsn: Mapping[str, int]) -> None:
         """Set the WAL retention of all volumes (StorageHeartbeatResponse.backup_lsn)."""
         if backup_lsn != self._backup_lsn:
             self._backup_lsn = backup_lsn
             for volume, segment in self:
                 segment.bundles.backup_lsn = self._retained_from(volume)
+
+    def window_of(self, volume: VolumeId, segment: Segment) -> BacktrackWindow:
+        """A volume's backtrack window, with the room that there is for it now. OSError."""
+        windows, state = self._backtrack_window_s, segment.state
+        if not (seconds := math.inf if windows is None else windows.get(volume)):
+            return BacktrackWindow()
+        room_bytes = state.scl - state.start + self.space.room_for_history_bytes
+        return BacktrackWindow(seconds, min(self._config.backtrack_limit_bytes, room_bytes))
 
     def _retained_from(self, volume: VolumeId) -> Lsn | None:
         lsn = 0 if self._backup_lsn is None else self._backup_lsn.get(volume)

@@ -249,7 +249,9 @@ class Compaction:
                 await self._shorten_chains()
                 self._shorten_chains_at = time.monotonic() + BUSY_PAUSE_S
             collected = await self._collect_garbage()
-            return await self._idle_materializer.run() or collected or swept
+            materialized = await self._idle_materializer.run()
+            self._shared.materialized_to = self._index.materialized_to
+            return materialized or collected or swept
 
     async def _sweep(self) -> bool:
         """Take some steps if a sweep is due; return whether more may follow at once."""

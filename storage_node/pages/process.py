@@ -35,7 +35,7 @@ from boreal.rpc.generated import storage_pb2_grpc
 from boreal.rpc.options import take_identity
 from boreal.tasks import TaskGroup
 from boreal.types import NodeName
-from boreal.waiting import ends_within, process_end
+from boreal.waiting import ends_within, process_end, until_beat_s
 from storage_node.config import StorageConfig
 from storage_node.pages.direct import DirectServer, Tickets
 from storage_node.pages.metrics import disk_metrics, page_metrics
@@ -44,6 +44,7 @@ from storage_node.pages.service import PageService
 from storage_node.pages.volumes import PageVolumes
 
 _STOP_S = 5.0
+_RELEASE_S = 10.0
 _GRACE_S = 0.5
 _COLLECT_AFTER = 50_000
 """The threshold of Python's cycle collector. The long-lived objects here have no cycles, and the
@@ -208,10 +209,12 @@ async def serve(config: StorageConfig, wake_ups: int) -> None:
             )
         )
         listener = tasks.create_task(_wake(volumes, awake))
+        releaser = tasks.create_task(_release_files(volumes, awake))
         async with direct.serving(config.host, config.page_frames_port):
             await finished.wait()
         loop.remove_reader(wake_ups)
         listener.cancel()
+        releaser.cancel()
         await stream.stop()
         await stop_server(server, _GRACE_S)
         await volumes.close()
@@ -222,6 +225,14 @@ async def _wake(volumes: PageVolumes, awake: asyncio.Event) -> None:
         awake.clear()
         await volumes.wake()
         await awake.wait()
+
+
+async def _release_files(volumes: PageVolumes, awake: asyncio.Event) -> None:
+    while True:
+        await asyncio.sleep(until_beat_s(_RELEASE_S))
+        for volume in volumes:
+            volume.release_files()
+        awake.set()
 
 
 def _work(config: StorageConfig, wake_ups: int) -> None:

@@ -15,6 +15,7 @@ from typing import Final
 
 from boreal.types import BlockNumber, Lsn, PageKey, RelationFork
 from storage_node.index.entries import PAGE_KEY_BYTES, page_key, page_of_key
+from storage_node.log.state_file import Base
 from storage_node.pages.copying import changes
 from storage_node.pages.peer_pages import base_of
 from storage_node.pages.reader_points import is_leased
@@ -88,7 +89,8 @@ async def _shares_base(step: Step) -> bool:
     base = step.volume.base
     if base is None or base.foreign or step.volume.store.imported is not None:
         return False
-    return base in (await step.peers.poll(base_of, base)).values()
+    answers: dict[str, Base | None] = await step.peers.poll(base_of, base)
+    return base in answers.values()
 
 
 def _slice(

@@ -140,6 +140,7 @@ class PageVolume:
         self.store = PageStore(layout.pages, self._engine.pages, self._cipher)
         self._log = open_log(layout, self._engine.log, self._cipher)
         self._woken_at: tuple[int, ...] = ()
+        self._gc_horizon = Lsn(0)
         self._materialization: Materialization | None = None
         self._imported = asyncio.Event()
         self.base = stored.metadata.base
@@ -256,11 +257,20 @@ class PageVolume:
         """The WAL has grown, or may have."""
         shared = self.shared
         stands = shared.scl, shared.vdl, shared.generation, shared.reclaim_lsn
+        if self._materialization is not None and shared.gc_horizon != self._gc_horizon:
+            self._gc_horizon = shared.gc_horizon  # history also expires without a writer
+            self._materialization.compaction.wake()
         if self._materialization is not None and stands != self._woken_at:
             self._woken_at = stands
             self._materialization.ingest.wake()
             if shared.disk_full:
                 self._materialization.compaction.wake()
+
+    def release_files(self) -> None:
+        """Close the WAL files that only take disk space. Call it regularly."""
+        made = self._materialization
+        self._log.release_dropped()
+        self._log.release_replaced(expanded=not (made and made.compaction.exclusive.locked()))
 
     def has_reached(self, lsn: Lsn) -> bool:
         """Whether `wait_for` would return at once."""

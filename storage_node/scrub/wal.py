@@ -21,6 +21,7 @@ from boreal.types import (
     wal_segment_start,
 )
 from storage_node.disk import Pread, is_damage, matches_cache
+from storage_node.log.compressed_file import has_magic
 from storage_node.log.encrypted_file import EncryptedPages
 from storage_node.log.membership import Membership
 from storage_node.log.peers import Peers
@@ -159,6 +160,8 @@ def _verify(file: WalFile, pread: Pread) -> bytes:
         digest = digest_wal(segment, file.start, file.end, pread)
         if segment.cipher.encrypted:
             with find_segments(segment.layout.log)[file.start].open("rb", buffering=0) as opened:
+                if has_magic(opened.fileno()):  # a compressed file has no tail
+                    return digest
                 tail, _ = EncryptedPages(
                     opened.fileno(), file.start, segment.cipher, pread
                 ).newest()

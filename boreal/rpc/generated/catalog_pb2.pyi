@@ -537,6 +537,7 @@ class ClusterSpec(_message.Message):
     ENDPOINTS_FIELD_NUMBER: _builtins.int
     DELETION_PROTECTION_FIELD_NUMBER: _builtins.int
     BACKUP_RETENTION_DAYS_FIELD_NUMBER: _builtins.int
+    BACKTRACK_WINDOW_S_FIELD_NUMBER: _builtins.int
     TAGS_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_FIELD_NUMBER: _builtins.int
@@ -589,6 +590,8 @@ class ClusterSpec(_message.Message):
     """Continuous backup: 1 to 35; 0: none. A snapshot is archived, until it is deleted, if this is
     not 0: the control plane copies its source's value, or sets 1 if the fleet has an archive URL.
     """
+    backtrack_window_s: _builtins.int
+    """The storage nodes keep so much history, up to their limit. At most 72 hours."""
     owner: _builtins.str
     """the object that manages it, such as a Kubernetes resource; 200 characters"""
     maintenance_window: _builtins.str
@@ -685,6 +688,7 @@ class ClusterSpec(_message.Message):
         endpoints: _abc.Mapping[_builtins.str, Global___CustomEndpoint] | None = ...,
         deletion_protection: _builtins.bool = ...,
         backup_retention_days: _builtins.int = ...,
+        backtrack_window_s: _builtins.int = ...,
         tags: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         owner: _builtins.str = ...,
         attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
@@ -704,7 +708,7 @@ class ClusterSpec(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "incoming", b"incoming", "origin", b"origin", "quotas", b"quotas", "upgrade", b"upgrade"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backup_retention_days", b"backup_retention_days", "blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "fleet_installation", b"fleet_installation", "former_majors", b"former_majors", "generation", b"generation", "green_of", b"green_of", "incoming", b"incoming", "instances", b"instances", "integrations", b"integrations", "maintenance_window", b"maintenance_window", "major", b"major", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backtrack_window_s", b"backtrack_window_s", "backup_retention_days", b"backup_retention_days", "blue_green", b"blue_green", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet", b"fleet", "fleet_installation", b"fleet_installation", "former_majors", b"former_majors", "generation", b"generation", "green_of", b"green_of", "incoming", b"incoming", "instances", b"instances", "integrations", b"integrations", "maintenance_window", b"maintenance_window", "major", b"major", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "quotas", b"quotas", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

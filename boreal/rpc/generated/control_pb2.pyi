@@ -116,6 +116,7 @@ class SegmentReport(_message.Message):
     MUST_ENCRYPT_FIELD_NUMBER: _builtins.int
     MEMBERSHIP_EPOCH_FIELD_NUMBER: _builtins.int
     COPY_FIELD_NUMBER: _builtins.int
+    HISTORY_SHORTENED_FIELD_NUMBER: _builtins.int
     volume_id: _builtins.str
     promised_epoch: _builtins.int
     """0: this copy is lost or broken, and refuses all requests"""
@@ -134,6 +135,8 @@ class SegmentReport(_message.Message):
     """The volume or its parent was created so, or this node encrypts all. Copies in other regions must."""
     membership_epoch: _builtins.int
     """the one that it has stored"""
+    history_shortened: _builtins.bool
+    """it gave up a part of the backtrack window, for lack of room"""
     @_builtins.property
     def copy(self) -> _fleet_pb2.CopyProgress:
         """set while the copy is being made"""
@@ -154,10 +157,11 @@ class SegmentReport(_message.Message):
         must_encrypt: _builtins.bool = ...,
         membership_epoch: _builtins.int = ...,
         copy: _fleet_pb2.CopyProgress | None = ...,
+        history_shortened: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["copy", b"copy"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_delay_us", b"ack_delay_us", "copy", b"copy", "failure", b"failure", "history_lsn", b"history_lsn", "history_unix_ms", b"history_unix_ms", "indexed_lsn", b"indexed_lsn", "membership_epoch", b"membership_epoch", "must_encrypt", b"must_encrypt", "promised_epoch", b"promised_epoch", "scl", b"scl", "start_lsn", b"start_lsn", "vdl", b"vdl", "volume_id", b"volume_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_delay_us", b"ack_delay_us", "copy", b"copy", "failure", b"failure", "history_lsn", b"history_lsn", "history_shortened", b"history_shortened", "history_unix_ms", b"history_unix_ms", "indexed_lsn", b"indexed_lsn", "membership_epoch", b"membership_epoch", "must_encrypt", b"must_encrypt", "promised_epoch", b"promised_epoch", "scl", b"scl", "start_lsn", b"start_lsn", "vdl", b"vdl", "volume_id", b"volume_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -288,6 +292,26 @@ class StorageHeartbeatResponse(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class BacktrackWindowSEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     MEMBERS_FIELD_NUMBER: _builtins.int
     VOLUME_IDS_FIELD_NUMBER: _builtins.int
     BRANCHES_FIELD_NUMBER: _builtins.int
@@ -297,6 +321,7 @@ class StorageHeartbeatResponse(_message.Message):
     GROUPS_FIELD_NUMBER: _builtins.int
     GROUPS_VERSION_FIELD_NUMBER: _builtins.int
     SCRUB_REQUEST_FIELD_NUMBER: _builtins.int
+    BACKTRACK_WINDOW_S_FIELD_NUMBER: _builtins.int
     remembers: _builtins.bool
     """the next report may leave out what is as before"""
     groups_version: _builtins.str
@@ -330,6 +355,12 @@ class StorageHeartbeatResponse(_message.Message):
         request's. A volume of no group is on all of `members`.
         """
 
+    @_builtins.property
+    def backtrack_window_s(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """Of each volume, keep the states of so many seconds before its last bundle, as far as the node's
+        limit and its free space allow.
+        """
+
     def __init__(
         self,
         *,
@@ -342,10 +373,11 @@ class StorageHeartbeatResponse(_message.Message):
         groups: _abc.Iterable[_fleet_pb2.ProtectionGroup] | None = ...,
         groups_version: _builtins.str = ...,
         scrub_request: _builtins.int = ...,
+        backtrack_window_s: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup_lsn", b"backup_lsn", "branches", b"branches", "given_up", b"given_up", "groups", b"groups", "groups_version", b"groups_version", "members", b"members", "remembers", b"remembers", "scrub_request", b"scrub_request", "volume_ids", b"volume_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backtrack_window_s", b"backtrack_window_s", "backup_lsn", b"backup_lsn", "branches", b"branches", "given_up", b"given_up", "groups", b"groups", "groups_version", b"groups_version", "members", b"members", "remembers", b"remembers", "scrub_request", b"scrub_request", "volume_ids", b"volume_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1168,6 +1200,8 @@ class ClusterStatus(_message.Message):
     PID_FIELD_NUMBER: _builtins.int
     HOST_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
+    BACKTRACK_WINDOW_S_FIELD_NUMBER: _builtins.int
+    USED_VOLUMES_FIELD_NUMBER: _builtins.int
     volume_ready: _builtins.bool
     writer: _builtins.str
     """the instance assigned last; empty when there was none"""
@@ -1176,12 +1210,18 @@ class ClusterStatus(_message.Message):
     """that of this control plane: of several, the one that leads"""
     engine: _builtins.str
     """ClusterSpec.engine"""
+    backtrack_window_s: _builtins.int
+    """likewise"""
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     @_builtins.property
     def storage(self) -> _containers.RepeatedCompositeFieldContainer[Global___StorageNodeStatus]: ...
     @_builtins.property
     def instances(self) -> _containers.RepeatedCompositeFieldContainer[Global___InstanceStatus]: ...
+    @_builtins.property
+    def used_volumes(self) -> _containers.RepeatedCompositeFieldContainer[Global___UsedVolume]:
+        """Those that a backtrack can go back through, oldest first. The last is the present one."""
+
     def __init__(
         self,
         *,
@@ -1193,10 +1233,12 @@ class ClusterStatus(_message.Message):
         pid: _builtins.int = ...,
         host: _builtins.str = ...,
         engine: _builtins.str = ...,
+        backtrack_window_s: _builtins.int = ...,
+        used_volumes: _abc.Iterable[Global___UsedVolume] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["engine", b"engine", "host", b"host", "instances", b"instances", "pid", b"pid", "storage", b"storage", "volume", b"volume", "volume_ready", b"volume_ready", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backtrack_window_s", b"backtrack_window_s", "engine", b"engine", "host", b"host", "instances", b"instances", "pid", b"pid", "storage", b"storage", "used_volumes", b"used_volumes", "volume", b"volume", "volume_ready", b"volume_ready", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1801,6 +1843,7 @@ class Event(_message.Message):
         BLUE_GREEN_SWITCHOVER_STARTED: Event._Kind.ValueType  # 42
         BLUE_GREEN_SWITCHOVER_COMPLETED: Event._Kind.ValueType  # 43
         BLUE_GREEN_SWITCHOVER_FAILED: Event._Kind.ValueType  # 44
+        BACKTRACK_WINDOW_SHORTENED: Event._Kind.ValueType  # 45
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     KIND_UNSPECIFIED: Event.Kind.ValueType  # 0
@@ -1856,6 +1899,7 @@ class Event(_message.Message):
     BLUE_GREEN_SWITCHOVER_STARTED: Event.Kind.ValueType  # 42
     BLUE_GREEN_SWITCHOVER_COMPLETED: Event.Kind.ValueType  # 43
     BLUE_GREEN_SWITCHOVER_FAILED: Event.Kind.ValueType  # 44
+    BACKTRACK_WINDOW_SHORTENED: Event.Kind.ValueType  # 45
 
     ID_FIELD_NUMBER: _builtins.int
     UNIX_MS_FIELD_NUMBER: _builtins.int

@@ -61,6 +61,18 @@ def test_a_state_counts_once_four_nodes_have_it(
     assert ("no state" in to_lines(found)[0]) == (oldest == 0)
 
 
+@pytest.mark.parametrize(("present_reach", "oldest"), [(40, 5), (50, 5), (120, 120)])
+def test_the_history_goes_on_before_a_backtrack_unless_there_is_a_gap(present_reach, oldest):
+    known = status(*[present_reach] * 6)
+    known.storage.extend(status(*[5] * 6, volume="former").storage)
+    known.used_volumes.add(volume_id="former")
+    known.used_volumes.add(volume_id="v", from_lsn=50, from_unix_us=(_AT_MS + 100_000) * 1000)
+    found = history_of(known)
+    assert (found.oldest, found.oldest_unix_ms) == (oldest, _AT_MS + oldest * 1000)
+    del known.used_volumes[0]
+    assert history_of(known).oldest_unix_ms == _AT_MS + max(present_reach, 100) * 1000
+
+
 async def test_people_and_programs_are_told(config: ClusterConfig) -> None:
     control = Control()
     control.status = status(5, 5, 5, 5, 5, 5)

@@ -333,6 +333,27 @@ async def test_two_outvote_the_third(tmp_path: Path) -> None:
         await group.assert_whole()
 
 
+async def test_a_snapshots_pages_are_compared_with_its_parent_and_not_again(tmp_path: Path) -> None:
+    async with grouped(tmp_path, 24, horizons=(0, 0, 0)) as group:
+        state, last = group.history.states[5], group.history.states[-1]
+        for node in group.node, *group.peers:
+            await node.branch(BRANCH, state.lsn)
+            await node.collect_garbage(last.lsn)
+        page = min(x for x, then in state.pages.items() if then and then != last.pages.get(x))
+        wrong = image_row(page_key(page), state.lsn, b"?" * PAGE_BYTES, ENGINE.pages)
+        await group.node.volume.materialization.index.store([wrong])
+        branch = group.node.volumes.opened(BRANCH)
+        assert wrong_pages(branch, state)[0] == [page]
+        assert wrong_pages(group.node.volume, last)[0] == []
+
+        assert (await group.scrub()).unrepaired == []
+        assert wrong_pages(branch, state) == ([], [])
+        assert (await group.scrub(BRANCH)).damages == []
+        assert branch.compared_pages == 0
+        await scrub(group.node.address, [], BRANCH)  # no peer is known to share its base
+        assert branch.compared_pages == sum(state.sizes.values())
+
+
 async def test_a_page_that_a_copy_left_out_is_repaired(tmp_path: Path) -> None:
     async with grouped(tmp_path, 24) as group:
         last, index = group.history.states[-1], group.node.volume.materialization.index

@@ -16,11 +16,9 @@ from boreal.rpc.generated import storage_pb2
 from boreal.types import KEPT_BUNDLES, Lsn
 from storage_node.log.bundles import (
     MAX_CONTENT_BYTES,
-    THINNED_BYTES,
     BundleStore,
-    bundles_to_keep,
-    count_within_age,
 )
+from storage_node.log.retention import THINNED_BYTES, bundles_to_keep, count_within_age
 
 
 @pytest.fixture(params=[NO_CIPHER, VolumeCipher(bytes(32))], ids=["plain", "encrypted"])

@@ -125,3 +125,9 @@ def test_a_direct_read_takes_any_range(tmp_path: Path) -> None:
         for offset, length in ((0, 0), (0, 4096), (4000, 200), (9000, 5000), (20_000, 1)):
             assert pread_direct(file.fileno(), length, offset) == data[offset : offset + length]
         assert file.read(3) == data[:3]
+
+
+def test_a_scheduled_pass_speeds_up_to_its_cap_by_the_middle_of_the_interval():
+    progress = Progress(began_unix_s=1000)
+    shares = [progress.duty_cycle(1000 + age_s, 100) for age_s in (-5, 0, 25, 50, 900)]
+    assert shares == [0.01, 0.01, 0.05, 0.1, 0.1]

@@ -314,8 +314,8 @@ def test_format_4_gets_membership_epoch_0_and_a_newer_format_is_refused(segment:
     migrated.enforce(2)
     assert read_state(path).membership_epoch == 3
     migrated.close()
-    write(6)
-    with pytest.raises(NewerFormat, match="volume format 6"):
+    write(7)
+    with pytest.raises(NewerFormat, match="volume format 7"):
         read_state(path)
 
 

@@ -101,6 +101,11 @@ class MysqlVerification(Verification):
                     second if first is Verdict.DIFFERENT else first
                     for first, second in zip(verdicts, again, strict=True)
                 ]
+            # A read beside an eviction may have seen half of a block.
+            now = await asyncio.to_thread(self._read, file, piece.first, piece.blocks)
+            for index, (before, after) in enumerate(zip(local, now, strict=True)):
+                if before != after and compare.ZEROS.startswith(after):
+                    verdicts[index] = Verdict.NOT_LOCAL
         self._verdicts[piece.target.fork, piece.first] = Counter(verdicts)
         return [
             PageFault(

@@ -1,0 +1,65 @@
+"""Which bundles a volume keeps. Pure.
+
+The GC horizon stays at or below every kept bundle, so these rules decide how much history there is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from boreal.types import KEPT_BUNDLES
+
+THINNED_BYTES = 64 * 1024 * 1024
+"""Older bundles are thinned to one per this much WAL, which bounds the replay of a restore."""
+_CLOCK_JUMP_S = 600
+
+
+class BacktrackWindow(NamedTuple):
+    """The history that a cluster has asked for, and the WAL that the node has room for."""
+
+    seconds: float = 0
+    limit_bytes: int = 0
+
+
+def bundles_for_window(taken: Mapping[int, float], window_s: float) -> set[int]:
+    """The bundles that a backtrack window needs, given their times by end LSN, newest first."""
+    ends = list(taken)[: count_within_age(list(taken.values()), window_s)]
+    return _thinned(ends, ends[-1]) if window_s else set()
+
+
+def bundles_to_keep(ends: Sequence[int], history_bytes: int) -> set[int]:
+    """Choose the bundles to keep from their end LSNs, newest first and not empty.
+
+    A restore starts from a bundle, so the history needs one at or before its beginning.
+    """
+    return _thinned(ends, _newest_up_to(ends, ends[0] - history_bytes))
+
+
+def _newest_up_to(ends: Sequence[int], lsn: int) -> int:
+    return next((end for end in ends if end <= lsn), ends[-1])
+
+
+def _thinned(ends: Sequence[int], oldest: int) -> set[int]:
+    first_of = {end // THINNED_BYTES: end for end in ends if end >= oldest}
+    return {*ends[:KEPT_BUNDLES], *first_of.values()}
+
+
+def bundles_for_backup(ends: Sequence[int], backup_lsn: int, limit_bytes: int) -> set[int]:
+    """The bundles that keep the WAL and the pages from `backup_lsn` on, within the limit."""
+    return _thinned(ends, max(_newest_up_to(ends, backup_lsn), ends[0] - limit_bytes))
+
+
+def count_within_age(taken: Sequence[float], history_s: float) -> int:
+    """How many bundles, given their times newest first, a restore by `history_s` needs.
+
+    A long pause at the window's start may be a jump of the clock, so the window before it stays.
+    """
+
+    def count_from(newest_s: float) -> int:
+        return max(n for n, each in enumerate(taken, 1) if each >= newest_s - history_s)
+
+    within = count_from(taken[0])
+    if within < len(taken) and taken[within - 1] - taken[within] > _CLOCK_JUMP_S:
+        within = count_from(taken[within])
+    return max(KEPT_BUNDLES, within + 1)
