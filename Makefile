@@ -61,7 +61,7 @@ DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connec
 .PHONY: install setup constraints lock-engines up down global-up global-down long chaos lab lab-mysql simulate differential oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: _install-core _install-dependencies _install-package _install-bytecode _install-engine _start-extras
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
-.PHONY: compose-global-up compose-global-down
+.PHONY: large-volume compose-global-up compose-global-down
 
 # A failed download is not fatal here: `make check` and `boreal up --postgres DIR` work without it.
 install: _install-core  ## install into .venv, build the C libraries, download PostgreSQL
@@ -212,6 +212,10 @@ differential: ENGINE_VERSIONS = 16.13 18.6 8.4.0
 differential: setup $(if $(filter local no,$(AGAINST) $(BUILD)),,image)  ## random operations against a stock server (SEEDS=1-3 ENGINE=mysql AGAINST=compose ARGS=--help)
 	@$(ON_KUBELETS) $(BIN)/python -m tests.differential --seeds=$(SEEDS) --against=$(AGAINST) \
 		--engine=$(or $(ENGINE),postgres) $(ARGS)
+
+large-volume: setup  ## caches, space and background work at a size, with thin pages (GIB=100)
+	@BOREAL_TEST_VOLUME_GIB=$(or $(GIB),1) $(BIN)/python -m pytest -m '' -svx \
+		tests/e2e/fleet/test_large_volume.py $(ARGS)
 
 oracle: setup      ## redo against PostgreSQL, many seeds of random SQL (SEEDS=1,2,3 POSTGRES=18.6)
 	@BOREAL_REDO_POSTGRES=$(or $(POSTGRES),bundled) BOREAL_REDO_SEEDS=$(SEEDS) $(BIN)/python -m pytest $(ORACLE) -q

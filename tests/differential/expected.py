@@ -69,7 +69,7 @@ REFUSALS = (
 )
 
 EMPTY_UNLOGGED_TABLES = frozenset(
-    {"clone", "snapshot", "restore", "backtrack", "archive-restore"}
+    {"clone", "snapshot", "restore", "backtrack", "archive-restore", "sweep"}
     | {"stock-import", "rds-migration", "region-switchover"}
 )
 """These carry only what the WAL has. A kill empties unlogged tables too, as on stock."""

@@ -44,12 +44,12 @@ pytestmark = [
 ]
 
 
-def release_wheel(scratch):
+def release_wheel(scratch, release):
     """The release's wheel, which is built once and then kept in Boreal's cache."""
-    cache = cached_download(f"release-{RELEASE}")
+    cache = cached_download(f"release-{release}")
     if not any(cache.glob("boreal-*.whl")):
         archive, source = scratch / "source.tar", scratch / "source"
-        archived = git("archive", f"--output={archive}", RELEASE)
+        archived = git("archive", f"--output={archive}", release)
         assert archived.returncode == 0, f"try `git fetch --unshallow`: {archived.stderr}"
         source.mkdir()
         subprocess.run(["tar", "-xf", archive, "-C", source], check=True)
@@ -59,9 +59,9 @@ def release_wheel(scratch):
     return wheel
 
 
-def install_release(directory):
+def install_release(directory, release=RELEASE):
     """Return the release's `boreal`. It shares this checkout's third-party packages."""
-    wheel = release_wheel(directory)
+    wheel = release_wheel(directory, release)
     venv.create(directory, symlinks=True)
     python = f"--python={directory / 'bin' / 'python'}"
     uv("pip", "install", python, "--no-deps", "--no-cache", "--compile-bytecode", wheel)

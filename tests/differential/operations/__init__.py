@@ -35,6 +35,7 @@ _OPERATIONS = (
     Operation("rotate-key", fleet.rotate_key, **_LOCAL_COMMAND),
     Operation("recover", fleet.recover, interruptible=False, **_LOCAL_COMMAND),
     Operation("down-up", fleet.stop_and_start, interruptible=False, **_LOCAL_COMMAND),
+    Operation("sweep", fleet.sweep, **_LOCAL_COMMAND),
     Operation("clone", history.clone, copies=True),
     Operation("snapshot", history.restore_snapshot, copies=True),
     Operation("restore", history.restore_to_time, copies=True),

@@ -2,6 +2,12 @@
 
 import shutil
 
+from boreal.engines import MYSQL
+from boreal.local.cluster import directory_of
+from tests.e2e import space
+from tests.e2e.local import LocalCluster
+from tests.e2e.mysql.cluster import MysqlCluster
+
 
 def replace_node(run):
     node = run.chance.choice(run.cluster.json("status")["storage"])["name"]
@@ -37,10 +43,37 @@ def recover(run):
     run.attempt(action, lasts_s=0)
 
 
-def stop_and_start(run):
-    def action():
-        run.fleet.boreal("down")
-        run.fleet.boreal("up")
-        run.fleet.await_services()
+def _restart(fleet, *options):
+    fleet.boreal("down")
+    fleet.boreal("up", *options)
+    fleet.await_services()
 
-    run.attempt(action, lasts_s=0)
+
+def stop_and_start(run):
+    run.attempt(lambda: _restart(run.fleet), lasts_s=0)
+
+
+def sweep(run):
+    """Garbage collection passes two snapshots. One is dropped, and the other is then restored."""
+    fleet, source = run.fleet, run.cluster
+    source.release()  # an integration's slot or a secondary would hold the WAL
+    _restart(fleet, "--history-size=0", "--retain-log-mib=16")
+    source.boreal("wait")
+    kind = MysqlCluster if run.engine == MYSQL else LocalCluster
+    local = kind(directory_of(fleet.directory, source.name))
+    dropped, kept = run.new_name(), run.new_name()
+    fleet.boreal("snapshot", dropped, f"--from={source.name}")
+    run.statements()
+    fleet.boreal("snapshot", kept, f"--from={source.name}")
+    run.statements_to_undo()
+    space.collect_garbage(local)
+
+    def action():
+        fleet.drop(dropped)
+        copy = run.new_cluster()
+        fleet.boreal("restore", copy.name, f"--snapshot={kept}", "--pause-after=never")
+        return copy
+
+    run.attempt(action, lasts_s=3, keeps=None)
+    space.await_sweeps(local)
+    _restart(fleet, "--history-size=512MB", "--retain-log-mib=256")
