@@ -71,6 +71,7 @@ def restore_to_time(run):
 def backtrack(run):
     cluster = run.cluster
     if run.step.aws:
+        cluster.leave_global_cluster()  # Its members are refused a window.
         cluster.aws("modify_db_cluster", BacktrackWindow=3600, ApplyImmediately=True)
     before = run.statements_to_undo()
 
