@@ -54,6 +54,8 @@ class Incarnation:
         """`on_change` is called after each transition and must not block."""
         self._on_change = on_change
         self.identity = uuid.uuid4().hex
+        self.password_fleet = ""
+        """See ComputeStatus of compute.proto."""
         self._state = IncarnationState.WAITING
         self._since = time.monotonic()
 

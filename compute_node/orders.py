@@ -136,6 +136,11 @@ class Orders:
         while not is_awaited(self.cluster.blue_green):
             await self._cluster_changed.wait()
 
+    async def await_other_fleet(self, known: str) -> None:
+        """Return once `cluster.fleet` differs."""
+        while self.cluster.fleet == known:
+            await self._cluster_changed.wait()
+
     def give(self, order: Order) -> None:
         """Set the current order."""
         if order != self.current:

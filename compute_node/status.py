@@ -17,6 +17,7 @@ def base_status(config: ComputeConfig, incarnation: Incarnation) -> compute_pb2.
         incarnation=incarnation.identity,
         state=compute_pb2.ComputeState.Value(incarnation.state.name),
         tier=config.tier,
+        password_fleet=incarnation.password_fleet,
         handover=str(config.handover_socket or ""),
     )
 

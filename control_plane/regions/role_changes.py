@@ -31,6 +31,7 @@ CATCH_UP_S: Final = 10.0
 _READER_S: Final = 120.0
 _HANDOVER_S: Final = 60.0
 _WRITER_S: Final = 120.0
+_PASSWORD_S: Final = 3.0
 _POLL_S: Final = 0.1
 _GOES_ON: Final = "it goes on by itself, and `boreal global status` will tell how it ends"
 
@@ -186,7 +187,7 @@ class RoleChanges:
             member.commit(transitions.remove_member(member.membership, leaving, member.facts()))
         return [views.cluster_state(member)]
 
-    def leave(self, call: MemberCall) -> list[GlobalClusterState]:
+    async def leave(self, call: MemberCall) -> list[GlobalClusterState]:
         """Make this region's member a cluster of its own. BadUsage: the primary goes last."""
         member = self._members.find(call.record.uid, call.region)
         if member is not None:
@@ -204,7 +205,13 @@ class RoleChanges:
             if not last.read_replicas:
                 self._links.keep_empty(last)  # first: `Directory.settle` does the rest
         member.commit(transitions.detach(membership, last, member.facts(), "it was detached"))
+        if membership.is_primary and membership.fleet:  # the caller may log in at once
+            await _until(member, lambda: not _has_password(member, membership.fleet), _PASSWORD_S)
         return [GlobalClusterState(record=last)] if membership.is_primary else []
+
+
+def _has_password(member: Member, fleet: str) -> bool:
+    return any(each.status.password_fleet == fleet for each in member.entry.service.instances())
 
 
 def _lag_reason(member: Member, target: str) -> str:

@@ -312,7 +312,7 @@ class RegionsService(regions_pb2_grpc.RegionsServicer):
             case "remove":
                 return RegionReply(clusters=changes.remove(request.remove))
             case "leave":
-                return RegionReply(clusters=changes.leave(request.leave))
+                return RegionReply(clusters=await changes.leave(request.leave))
             case "switchover":
                 return RegionReply(change=await changes.switchover(request.switchover))
             case "prepare":

@@ -161,8 +161,7 @@ def detach(old: Membership, last: GlobalCluster, facts: Facts, why: str) -> Step
         new = replace(new, cluster_id=facts.new_uid)
     if not old.is_primary:
         new = replace(new, floor=term_start(_own_term(old, facts)))
-    elif not is_last or old.fleet:
-        # Only a writer that starts applies another identity, or this fleet's master password.
+    elif not is_last:  # only a writer that starts applies another identity
         new = replace(new, floor=max(old.floor, facts.allocated))
         message += "; its writer restarts"
     if old.fleet:

@@ -21,7 +21,7 @@ pytestmark = [
     pytest.mark.timeout(1500),
 ]
 
-NOISE = "(select string_agg(md5(random()::text || id), '') from generate_series(1, 20))"
+NOISE = "(select string_agg(md5(random()::text || id || n), '') from generate_series(1, 20) n)"
 SUM = "select count(*), sum(hashtext(body)) from kept"
 
 

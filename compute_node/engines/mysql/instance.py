@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -26,6 +27,7 @@ from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines import Instance, InstanceSpec
 from compute_node.engines.injected_faults import Crash, Fault, ReplicaFailure
+from compute_node.engines.master_password import follow_fleet
 from compute_node.engines.mysql.bundles import Restore
 from compute_node.engines.mysql.context import InstanceContext, Server
 from compute_node.engines.mysql.metrics import (
@@ -383,7 +385,8 @@ class MysqlInstance(Instance):
         async with self.context.running(writer.start, writer.redo, writer.receiving) as server:
             spawn(self._import.guard(server.mysqld, self.context.binaries.account), "replay gate")
             password = self.context.config.master_password
-            await master_password.adopt(server.mysqld, self._orders.cluster, password)
+            adopt = partial(master_password.adopt, server.mysqld, password=password)
+            await follow_fleet(adopt, self._orders, self._incarnation, spawn)
             await writer.publisher.admit_readers(server.mysqld)
             await self._import.recover(server.mysqld)
             watch.lap("start")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 import psycopg
 
@@ -14,6 +15,7 @@ from boreal.quorum import RecoveryPlan
 from boreal.tasks import Spawn, Stopwatch
 from boreal.types import Epoch, format_lsn
 from compute_node.cluster_view import ClusterView
+from compute_node.engines.master_password import follow_fleet
 from compute_node.engines.postgres.bundles.slot_restore import load_slots
 from compute_node.engines.postgres.bundles.unlogged_transfer import restore_unlogged
 from compute_node.engines.postgres.context import InstanceContext
@@ -80,7 +82,9 @@ async def promote(
     )
     await subscriptions.release(context.postgres, context.config.pgdata, orders.cluster)
     await catalog.migrate(context.postgres)
-    await master_password.adopt(context.postgres, orders.cluster, context.config.master_password)
+    password = context.config.master_password
+    adopt = partial(master_password.adopt, context.postgres, password=password)
+    await follow_fleet(adopt, orders, context.incarnation, spawn)
     watch.lap("catalog")
     writer.update(view())
     context.admit_clients()

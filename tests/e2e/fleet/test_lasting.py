@@ -104,7 +104,7 @@ def resources(cluster):
 
 
 def test_disk_memory_and_open_files_level_off():
-    noise = "(select string_agg(md5(random()::text || id), '') from generate_series(1, 30))"
+    noise = "(select string_agg(md5(random()::text || id || n), '') from generate_series(1, 30) n)"
     with local_cluster(*NO_HISTORY) as cluster:
         cluster.query(
             "create table t as select id, 0 as day, '' as body from generate_series(1, 6000) id"

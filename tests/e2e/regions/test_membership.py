@@ -119,12 +119,14 @@ def test_a_headless_secondary_takes_over_with_the_settings_and_is_left_alone(mak
     for member in (first, second):
         until(lambda m=member: events(m, Event.GLOBAL_SWITCHOVER_COMPLETED), "the event")
 
+    second.query("create unlogged table cached as select 1")
     # Each one becomes a cluster of its own, with its own fleet's password.
     for member, row in ((first, 2), (second, 3)):
         second.control(lambda control, m=member: control.regions.detach(pair.name, m.region))
         await_own_password(member)
         member.query(f"insert into kept values ({row})")
         assert member.query("table kept order by id") == [(1,), (row,)]
+    assert second.query("table cached") == [(1,)]
 
 
 @pytest.mark.expects("restart")

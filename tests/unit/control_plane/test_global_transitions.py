@@ -115,6 +115,14 @@ def test_a_detached_secondary_outranks_its_replicator_and_forgets_the_password(m
     assert "secret" not in repr(old)
 
 
+def test_the_last_member_keeps_its_writer_though_its_password_changes(model):
+    east = model.regions[EAST]
+    old = replace(east.membership, fleet="west", master_password="secret")
+    facts = replace(model.facts(east), allocated=old.floor + 1)
+    new = transitions.detach(old, GlobalCluster(term=old.term), facts, "asked").membership
+    assert (new.floor, new.fleet) == (old.floor, "")
+
+
 def test_read_replicas_cannot_take_over_and_end_with_the_last_one(model):
     east, west = model.regions[EAST], model.regions[WEST]
     for each in (east, west):

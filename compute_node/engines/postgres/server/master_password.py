@@ -29,7 +29,7 @@ _log = logs.Log()
 
 
 async def adopt(server: AdminSessions, cluster: ClusterIdentity, password: str) -> None:
-    """Set `password` if the catalogs are another fleet's. For a writer before it admits clients."""
+    """Set `password` if the catalogs are another fleet's."""
     session = await server.session()
     recorded = await catalog.recorded(session, _FLEET_ID)
     if not cluster.fleet or recorded == cluster.fleet:
@@ -45,8 +45,8 @@ async def adopt(server: AdminSessions, cluster: ClusterIdentity, password: str) 
     except psycopg.errors.LockNotAvailable:
         # Clients must be admitted all the same: only they can end that transaction.
         _log.error(
-            "the master user keeps its former password: a prepared transaction has changed that "
-            "role. Commit it or roll it back (pg_prepared_xacts), then restart the writer"
+            "the master user keeps its former password: an open or prepared transaction has "
+            "changed that role. End it (see pg_prepared_xacts), then restart the writer"
         )
         return
     _log.info("the database came from elsewhere; the master user has this fleet's password now")
