@@ -203,7 +203,7 @@ class Run(ExitStack):
             is_comparable = not refusal or keeps not in {Keeps.NONE, Keeps.LAST}
             if keeps and is_comparable and self.writer is not self.oracle:
                 client.replay(self.writer, self.oracle, Keeps.ALL if refusal else keeps)
-                reconnecting(self._accept_differences)
+                reconnecting(self.accept_differences)
             if not refusal:
                 return
             if is_comparable:
@@ -252,7 +252,7 @@ class Run(ExitStack):
     def compare(self):
         self.log("comparing")
         self._await_instances()
-        reconnecting(self._accept_differences)
+        reconnecting(self.accept_differences)
         revision = self._next_revision()
         expected = comparison.read_contents(self.oracle)
         self._compare_server("the writer", self.writer, expected)
@@ -289,7 +289,7 @@ class Run(ExitStack):
         expected = (expected or comparison.read_contents(self.oracle)) | self._assigned
         comparison.assert_same_contents(where, expected, reconnecting(read))
 
-    def _accept_differences(self):
+    def accept_differences(self):
         """Counters may have skipped values, and unlogged tables may have been emptied."""
         comparison.advance_counters(self.oracle, self.writer)
         if self.engine == POSTGRES:

@@ -4,6 +4,7 @@ import shutil
 
 from boreal.engines import MYSQL
 from boreal.local.cluster import directory_of
+from tests.differential.sessions import reconnecting
 from tests.e2e import space
 from tests.e2e.local import LocalCluster
 from tests.e2e.mysql.cluster import MysqlCluster
@@ -59,6 +60,7 @@ def sweep(run):
     source.release()  # an integration's slot or a secondary would hold the WAL
     _restart(fleet, "--history-size=0", "--retain-log-mib=16")
     source.boreal("wait")
+    reconnecting(run.accept_differences)
     kind = MysqlCluster if run.engine == MYSQL else LocalCluster
     local = kind(directory_of(fleet.directory, source.name))
     dropped, kept = run.new_name(), run.new_name()
