@@ -66,4 +66,4 @@ def test_leaked_space_comes_back_also_after_kills(tmp_path):
         assert new.query(SUM) == rows
         new.boreal("verify")
         new.boreal("down")
-        new.boreal("verify", "--offline")
+        new.boreal("verify", "--offline", "sn-7")

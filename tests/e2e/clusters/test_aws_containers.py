@@ -19,11 +19,19 @@ from psycopg import sql
 from aws_api.records import Records
 from aws_api.secrets import store
 from boreal.names import MASTER_USER
+from tests.e2e.local import local_cluster
 from tests.e2e.rds import available, described
 from tests.support.aws_account import Account
 from tests.support.command import BOREAL
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, until
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    """Not the shared one, whose own AWS API would recover this one's records from the archive."""
+    with local_cluster("--postgres=bundled") as running:
+        yield running
 
 
 @pytest.fixture(scope="module")
