@@ -51,6 +51,7 @@ def test_the_first_cluster_pauses_and_stops(running: Running) -> None:
     whole(cluster)
 
 
+@pytest.mark.long
 def test_a_clone_pauses_and_resumes(cluster: ComposedCluster) -> None:
     cluster.boreal("clone", "idle", "--pause-after=1")
     await_containers(cluster, "idle-endpoints")

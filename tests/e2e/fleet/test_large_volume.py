@@ -86,7 +86,8 @@ def on_a_node(cluster, name):
 @pytest.fixture(scope="module")
 def cluster():
     sizes = (f"--cache-size={CACHE_MIB}MB", f"--retain-log-mib={RETAINED_MIB}", "--history-size=0")
-    with local_cluster("--encrypt", "--postgres=bundled", *sizes) as running:
+    buffers = f"--setting=shared_buffers={CACHE_MIB // 2}MB"  # or a scan would not reach storage
+    with local_cluster("--encrypt", "--postgres=bundled", buffers, *sizes) as running:
         with timed(f"load of {GIB} GiB"):
             for table in range(10):
                 options = "with (fillfactor = 10, autovacuum_enabled = off)"
@@ -185,6 +186,10 @@ def test_a_replaced_node_frees_dropped_tables_as_its_peers_do(cluster, table_byt
     until(is_level, "the new node to free its initial pages", PATIENCE_S)
     print("MiB of page files:", {k: v // MIB for k, v in page_file_bytes(cluster).items()})
     assert checksum(cluster, "t4") == SUM
+
+
+@pytest.mark.long  # in short: tests/integration/storage_node/test_sweep.py
+def test_all_copies_agree_after_the_sweeps(cluster):
     with timed("verify"):
         cluster.boreal("verify", timeout_s=PATIENCE_S)
 
@@ -207,8 +212,9 @@ def test_snapshots_add_little_to_a_scrub(cluster):
     assert 4 * TABLE_PAGES < alone < with_snapshots < 2 * alone
 
 
+@pytest.mark.long  # in short: tests/integration/compute_node/test_mysql_shim_files.py
 def test_mysql_stays_within_its_cache(cluster):
-    """Eight times the cache is loaded at full size; in CI, three times."""
+    """Eight times the cache is loaded at full size; otherwise three times."""
     cache_mib, loaded_mib = (512, 4096) if GIB >= 100 else (16, 48)
     cluster.up(f"--cache-size={cache_mib}MB")
     expect("restart", matching="fill its cache")
