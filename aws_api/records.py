@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol, TypeVar
 
 from boreal.errors import BadUsage
-from boreal.local.aws import RECORDS
+from boreal.names import AWS_RECORDS_FILE
 
-FILE: Final = RECORDS
+FILE: Final = AWS_RECORDS_FILE
 FORMAT: Final = 5
 """The file's `pragma user_version`. `rds.migration` upgrades the earlier formats."""
 

@@ -70,6 +70,7 @@ DEFAULT_RETENTION_DAYS: Final = 7
 """The backup retention period in a fleet with an archive URL."""
 MAX_RETENTION_DAYS: Final = 35
 MAX_BACKTRACK_WINDOW_S: Final = 72 * 3600
+AWS_RECORDS_FILE: Final = "records.sqlite"
 ALLOW_UNENCRYPTED_TAG: Final = "boreal:allow-unencrypted"
 """With the value `true`, an integration may copy an encrypted cluster to an unencrypted target."""
 CACHE_RECORD: Final = "cache-record"

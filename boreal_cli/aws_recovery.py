@@ -17,6 +17,7 @@ from boreal.local import aws, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.master_key import ensure_key_of
 from boreal.local.processes import LocalProcesses
+from boreal.names import AWS_RECORDS_FILE
 from boreal.operations.aws import serve
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess
 
@@ -28,7 +29,7 @@ _DONE: Final = f"recovered {_WHAT}; `boreal aws-env` prints the endpoint and the
 
 def has_records(fleet: Path) -> bool:
     """Whether a local fleet's AWS API has its file. A start makes an empty one."""
-    return (fleet / aws.NAME / aws.RECORDS).exists()
+    return (fleet / aws.NAME / AWS_RECORDS_FILE).exists()
 
 
 def recover_own(config: ClusterConfig, echo: Callable[[str], None]) -> None:
