@@ -123,7 +123,8 @@ def vacuum_until_all_visible(writer, table):
     """The reader's feedback may hold it back for a moment."""
 
     def all_visible():
-        writer.execute(f"vacuum {table}")
+        # By default, dead items on under 2 % of the pages stay, as on one that was pinned before.
+        writer.execute(f"vacuum (index_cleanup on) {table}")
         return value(
             writer, f"select relallvisible = relpages from pg_class where relname = '{table}'"
         )
