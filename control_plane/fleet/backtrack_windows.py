@@ -9,6 +9,7 @@ from typing import Final
 
 from boreal.wall_clock import SettledClock
 from control_plane.catalog.store import Catalog
+from control_plane.change_signal import ChangeSignal
 
 _CLOCK_READ_S: Final = 60.0
 
@@ -16,8 +17,11 @@ _CLOCK_READ_S: Final = 60.0
 class BacktrackWindows:
     """A former volume has the window until the cluster left it longer ago than that."""
 
-    def __init__(self, catalog: Catalog) -> None:
+    def __init__(self, catalog: Catalog, changed: ChangeSignal) -> None:
         self._catalog = catalog
+        self._changed = changed
+        self._windows: Mapping[str, int] = {}
+        self._computed_for: tuple[int, float] | None = None
         self._clock = SettledClock()
         self._settled_s = 0.0
         self._read_at = -math.inf
@@ -26,6 +30,11 @@ class BacktrackWindows:
         """StorageHeartbeatResponse.backtrack_window_s."""
         if (now := time.monotonic()) > self._read_at + _CLOCK_READ_S:
             self._settled_s, self._read_at = self._clock(), now
+        if (state := (self._changed.count, self._settled_s)) != self._computed_for:
+            self._windows, self._computed_for = self._compute(), state
+        return self._windows
+
+    def _compute(self) -> Mapping[str, int]:
         windows: dict[str, int] = {}
         for entry in self._catalog:
             if window_s := entry.spec.backtrack_window_s:

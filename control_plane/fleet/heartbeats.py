@@ -41,7 +41,7 @@ class StorageHeartbeats:
         self._admission = Admission(nodes, driver)
         self._changed = changed
         self._backup_lsn = backup_lsn
-        self._windows = BacktrackWindows(catalog)
+        self._windows = BacktrackWindows(catalog, changed)
         self._retention: tuple[Mapping[str, int], StorageHeartbeatResponse] | None = None
         """The last result of `backup_lsn`, and its message form."""
 
