@@ -64,7 +64,7 @@ def observed(
     folder = tmp_path_factory.mktemp("prometheus")
     with prometheus(folder, cluster.directory / _TARGETS) as running:
         until(
-            lambda: running.values("sum(up) == 16"),
+            lambda: running.values(f"sum(up) == {len(_targets(cluster))}"),
             "a scrape of each of the processes",
         )
         _work(cluster)
@@ -102,6 +102,11 @@ def _script(cluster: LocalCluster) -> Path:
 def _targets(cluster: LocalCluster) -> list[dict[str, Any]]:
     found: list[dict[str, Any]] = json.loads((cluster.directory / _TARGETS).read_text())
     return found
+
+
+def _services(status):
+    """The shared fleet has a replicator once another module has stored a secret or a role."""
+    return [status["control"], status["endpoints"], *filter(None, [status["replicator"]])]
 
 
 def _scrape(address: str, accept: str = _OPENMETRICS) -> str:
@@ -149,9 +154,8 @@ def test_every_process_speaks_openmetrics(cluster: LocalCluster) -> None:
     families = _families(cluster)
     nodes = [(f"sn-{n}", kind) for n in range(1, 7) for kind in ("storage", "pages")]
     instances = [(name, "compute") for name in cluster.instances]
-    assert set(families) == {
-        ("control", "control"), ("endpoints", "endpoints"), *nodes, *instances
-    }  # fmt: skip
+    services = [(row["name"], row["name"]) for row in _services(cluster.status())]
+    assert set(families) == {*services, *nodes, *instances}
     wrong = [
         f"{family.name} of {who}: {what}"
         for who, found in families.items()
@@ -173,7 +177,7 @@ def test_promtool_finds_nothing_to_say_of_the_metrics(cluster: LocalCluster) -> 
 
 def test_status_tells_where_metrics_are(cluster: LocalCluster) -> None:
     status = cluster.status()
-    told = {status["control"]["metrics"], status["endpoints"]["metrics"]}
+    told = {row["metrics"] for row in _services(status)}
     for row in (*status["storage"], *status["compute"]):
         told |= {row["metrics"], row.get("pages_metrics", row["metrics"])}
     assert told == {target["targets"][0] for target in _targets(cluster)}
