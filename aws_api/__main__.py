@@ -132,7 +132,8 @@ async def _serve(config: ServerConfig, context: RdsContext) -> None:
         running = await stack.enter_async_context(
             services.running(context, config.data_dir / aws.NAME)
         )
-        backup = asyncio.create_task(services.keep_running(RecordsBackup(context).run))
+        owner = "" if config.is_local else str(config.data_dir.absolute())
+        backup = asyncio.create_task(services.keep_running(RecordsBackup(context, owner).run))
         stack.callback(backup.cancel)
         own = ports.Address(host=config.host, port=config.port, certificate=config.certificate)
         runners = [await _runner(stack, each) for each in _applications(config, context, running)]

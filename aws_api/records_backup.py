@@ -3,6 +3,9 @@
 Invariant: the file stores a revision before the archive gets it, and nothing is uploaded before the
 archive's copy was read. So a copy with a higher revision proves that the file is new or an older
 one, and is merged into it. An older copy changes nothing.
+
+A second AWS API of the fleet has a new file too. Its directory tells it from the copy's owner, and
+it neither takes nor replaces that copy.
 """
 
 from __future__ import annotations
@@ -15,9 +18,9 @@ from typing import Final, NoReturn
 
 from aws_api.rds.context import RdsContext
 from aws_api.records import FORMAT, Rows
-from boreal.errors import BorealError, NewerFormat
+from boreal.errors import BadUsage, BorealError, NewerFormat
 from boreal.observability import logs
-from boreal.rpc.generated.replicator_pb2 import AwsRecords
+from boreal.rpc.generated.replicator_pb2 import AwsRecordCopies, AwsRecords
 from boreal.tasks import Backoff
 from boreal.threads import in_thread
 from boreal.waiting import until_beat_s
@@ -70,8 +73,10 @@ def adopted(copy: Rows, now: Rows) -> Rows:
 class RecordsBackup:
     """Create it before the first call is served."""
 
-    def __init__(self, context: RdsContext) -> None:
+    def __init__(self, context: RdsContext, owner: str) -> None:
+        """`owner`: see AwsRecords in proto/replicator.proto."""
         self._context = context
+        self._owner = owner
         self._records = context.records
         self._at_start: Rows | None = self._records.rows(_KINDS)
         """None once the archive's copy was read."""
@@ -104,10 +109,13 @@ class RecordsBackup:
         if self._needs_copy and (rows := self._records.rows(_KINDS)) != self._archived:
             if self._archived is None:
                 await in_thread(deployment.ensure_master_key)
+                await self._read_copies()  # another API may have stored one since the merge
             self._records.put(revision := BackupRevision(number=self._revision + 1))
             listed = json.dumps([(*key, body) for key, body in rows.items()])
             packed = await in_thread(zlib.compress, listed.encode())
-            copy = AwsRecords(format=FORMAT, revision=revision.number, records=packed)
+            copy = AwsRecords(
+                format=FORMAT, revision=revision.number, records=packed, owner=self._owner
+            )
             await self._context.control.backups.put_aws_records(copy, has_adopted=self._has_adopted)
             self._archived, self._has_adopted = rows, False
 
@@ -119,8 +127,17 @@ class RecordsBackup:
     def _needs_copy(self) -> bool:
         return bool(self._revision or self._has_adopted or self._records.rows(_USERS_KINDS))
 
+    async def _read_copies(self) -> AwsRecordCopies:
+        copies = await self._context.control.backups.aws_records()
+        if copies.own.revision > self._revision and copies.own.owner != self._owner:
+            raise BadUsage(
+                "the archive has the records of another AWS API of this fleet, whose --data-dir is "
+                f"{copies.own.owner or 'that of the fleet'}. To take its place, use that path"
+            )
+        return copies
+
     async def _merge(self, at_start: Rows) -> None:
-        copies, records = await self._context.control.backups.aws_records(), self._records
+        copies, records = await self._read_copies(), self._records
         with records.transaction():
             if copies.own.revision > self._revision:
                 records.put_rows(recovered(_rows(copies.own), at_start, records.rows(_KINDS)))

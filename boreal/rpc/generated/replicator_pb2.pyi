@@ -799,22 +799,26 @@ class AwsRecords(_message.Message):
     FORMAT_FIELD_NUMBER: _builtins.int
     REVISION_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
     format: _builtins.int
     """of the records (aws_api.records)"""
     revision: _builtins.int
     """grows with every upload"""
     records: _builtins.bytes
     """JSON, compressed with zlib: [[kind, name, document], ...]"""
+    owner: _builtins.str
+    """the AWS API's --data-dir; empty for a local fleet's own"""
     def __init__(
         self,
         *,
         format: _builtins.int = ...,
         revision: _builtins.int = ...,
         records: _builtins.bytes = ...,
+        owner: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "records", b"records", "revision", b"revision"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "owner", b"owner", "records", b"records", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

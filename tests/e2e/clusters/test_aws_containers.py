@@ -29,7 +29,7 @@ from tests.support.waiting import TIMEOUT_S, until
 
 @pytest.fixture(scope="module")
 def cluster():
-    """Not the shared one, whose own AWS API would recover this one's records from the archive."""
+    """Not the shared one, whose own AWS API would find the archive's copy taken by this one."""
     with local_cluster("--postgres=bundled") as running:
         yield running
 

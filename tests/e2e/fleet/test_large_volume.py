@@ -200,8 +200,8 @@ def test_snapshots_add_little_to_a_scrub(cluster):
 
     def compared():
         before = on_a_node(cluster, "compared_total")
-        with timed("scrub"):
-            cluster.boreal("storage scrub", timeout_s=PATIENCE_S)
+        with timed("scrub of one node"):
+            cluster.boreal("storage scrub", "sn-1", timeout_s=PATIENCE_S)
         return on_a_node(cluster, "compared_total") - before
 
     alone = compared()

@@ -23,9 +23,9 @@ from boreal.rpc.generated.replicator_pb2 import AwsRecordCopies
 
 
 class Fleet:
-    def __init__(self, home, name, key=bytes(32)):
+    def __init__(self, home, name, key=bytes(32), owner=""):
         (home / "archive").mkdir(exist_ok=True)
-        self.name, self.file = name, home / name
+        self.name, self.owner, self.file = name, owner, home / (owner or name)
         self.archive = Archive(Store((home / "archive").as_uri()), Keys(key=key))
 
     async def aws_records(self):
@@ -47,7 +47,7 @@ class Fleet:
                 deployment=Deployment(password="", parameters={}),
                 changed=asyncio.Event(),
             )
-            backup = RecordsBackup(context)
+            backup = RecordsBackup(context, self.owner)
             yield records
             asyncio.run(backup.synchronize())
 
@@ -83,6 +83,18 @@ def test_an_older_archive_brings_nothing_back(tmp_path):
     assert fleet.secrets_after() == {}
     fleet.file.unlink()
     assert fleet.secrets_after() == {}
+
+
+def test_a_second_api_neither_takes_nor_replaces_the_copy(tmp_path):
+    first, second = Fleet(tmp_path, "one"), Fleet(tmp_path, "one", owner="elsewhere")
+    first.secrets_after(a="1")
+    with pytest.raises(BadUsage, match="another AWS API"):
+        second.secrets_after(b="2")
+    assert [each.name for each in second.every(Secret)] == ["b"]
+    first.file.unlink()
+    assert first.secrets_after() == {"a": "1"}
+    first.file.replace(second.file)  # a directory that moves keeps its copy
+    assert second.secrets_after(c="3") == {"a": "1", "c": "3"}
 
 
 def test_nothing_is_stored_or_replaced_without_the_key(tmp_path):
