@@ -13,6 +13,7 @@ import os
 import struct
 import tempfile
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -163,6 +164,17 @@ async def test_a_round_shrinks_to_the_bound_and_not_further(pgdata: Path) -> Non
     await bounded.shrink(Reader())
     assert (invalidations.count(), bounded.is_over) == (count, False)
     invalidations.close()
+
+
+@pytest.mark.parametrize(("name", "lags"), [("20001", True), ("1259", False)])
+async def test_backpressure_lasts_only_while_eviction_can_catch_up(pgdata, name, lags):
+    make(pgdata, f"base/5/{name}", 3000)
+    with closing(InvalidationCounter(pgdata / "pages", Account.current())) as invalidations:
+        bounded = BoundedCache(RelationFiles(pgdata), invalidations, 4 * MB)
+        await bounded.shrink(Reader())
+        assert invalidations.eviction_lags == lags
+        await bounded.shrink(Reader())
+        assert not invalidations.eviction_lags
 
 
 # --- waiting until all is in the WAL --------------------------------------------------------------

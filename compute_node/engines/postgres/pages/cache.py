@@ -39,6 +39,7 @@ it replays the record, and misses the block like any other process.
 
 The limit is soft: pages arrive between rounds, and dirty or possibly uncommitted ones stay. Victims
 are chosen by a clock hand over all files, not by use, because pages in use are in shared buffers.
+A bulk load can outrun eviction. It gets backpressure, but only while there is enough to evict.
 """
 
 from __future__ import annotations
@@ -46,7 +47,6 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import fcntl
-import hashlib
 import os
 import struct
 import time
@@ -58,6 +58,7 @@ from pathlib import Path
 from typing import LiteralString, NamedTuple, NoReturn, Protocol
 
 import psycopg
+from cryptography.hazmat.primitives.poly1305 import Poly1305
 
 from boreal.errors import BorealError, NotNow, StaleEpoch
 from boreal.observability import logs
@@ -88,6 +89,8 @@ _BLOCKED_PAUSE_S = 0.5
 _FAILED_PAUSE_S = 5.0
 _LOW_WATER = 0.9
 """Eviction continues down to this share of the limit."""
+_LAG_SHARE, _MIN_LAG_BYTES = 0.1, 16 << 20
+"""Eviction lags if the files exceed the limit by both."""
 _RUN_BYTES = 16 * PAGE_BYTES
 _ROUND_BYTES = 1 << 30
 _SKIPPED_BYTES = 128 << 20
@@ -106,6 +109,8 @@ _REPLAY: LiteralString = """
     select pg_last_wal_replay_lsn() - '0/0', exists (
         select from pg_stat_activity where backend_type = 'startup' and wait_event in
             ('RecoveryWalStream', 'RecoveryWalAll', 'RecoveryRetrieveRetryInterval'))"""
+
+_DIGEST_KEY = os.urandom(32)
 
 _log = logs.Log()
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -236,7 +241,8 @@ def _data_runs(descriptor: int, start: int) -> Iterator[int]:
 
 
 def _digest(content: bytes) -> bytes:
-    return hashlib.sha1(content, usedforsecurity=False).digest()
+    """A universal hash, several times as fast as SHA-1. One key will do: no digest is revealed."""
+    return Poly1305.generate_tag(_DIGEST_KEY, content)
 
 
 def _punch(descriptor: int, candidate: _Candidate) -> int:
@@ -288,14 +294,23 @@ class BoundedCache:
         least_s = max(_MIN_CHECK_S, _CHECK_DUTY_RATIO * (time.monotonic() - began))
         self.pause_s = min(max(least_s, room / _FASTEST_GROWTH_BYTES_PER_S), _MAX_CHECK_S)
         self.is_over = room < 0
+        if not (lags := -room > max(_LAG_SHARE * self._limit_bytes, _MIN_LAG_BYTES)):
+            self.end_backpressure()
         if room > self._limit_bytes // 2:
             return
         horizon = await role.horizon()  # also below the limit, to learn when transactions begin
         if self.is_over:
             wanted = min(int((1 - _LOW_WATER) * self._limit_bytes) - room, _ROUND_BYTES)
-            freed = await self._evict(await in_thread(self._files.choose, wanted, horizon), role)
+            chosen = await in_thread(self._files.choose, wanted, horizon)
+            can_catch_up = 2 * sum(each.length for each in chosen) > wanted
+            self._invalidations.eviction_lags = lags and can_catch_up
+            freed = await self._evict(chosen, role)
             self.evicted_bytes += freed
             self.pause_s = 0 if freed else max(self.pause_s, _BLOCKED_PAUSE_S)
+
+    def end_backpressure(self) -> None:
+        """Call it when no round follows at once."""
+        self._invalidations.eviction_lags = False
 
     async def _evict(self, chosen: list[_Candidate], role: Role) -> int:
         horizon = await role.horizon()  # a transaction may have begun while they were read
@@ -359,7 +374,8 @@ class Evictor:
     async def run(self, cache: BoundedCache, last_write_ns: Callable[[], int]) -> NoReturn:
         """Evict until cancelled. Raises StaleEpoch."""
         checked_ns = -1
-        async with self._session:
+        async with self._session, AsyncExitStack() as on_exit:
+            on_exit.callback(cache.end_backpressure)
             while True:
                 self._state = self._incarnation.state
                 serves = self._state in {IncarnationState.READER, IncarnationState.WRITER}
@@ -369,12 +385,14 @@ class Evictor:
                         await cache.shrink(self)
                         checked_ns = written_ns
                     else:
+                        cache.end_backpressure()
                         await self._disconnect()
                         await asyncio.sleep(_MIN_CHECK_S)
                 except StaleEpoch:
                     raise
                 except (BorealError, OSError, psycopg.Error) as error:
                     _log.warning("the cache's size limit is not enforced", reason=str(error))
+                    cache.end_backpressure()
                     await self._disconnect()
                     await asyncio.sleep(_FAILED_PAUSE_S)
                 await asyncio.sleep(cache.pause_s)

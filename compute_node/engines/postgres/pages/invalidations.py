@@ -3,7 +3,7 @@
 It lives in a file that the agent and all PostgreSQL processes map (shim/invalidation.h):
 - Evictions are counted by the agent, before it punches the first hole. The count is odd meanwhile.
 - Truncations and unlinks are counted by the shim, before PostgreSQL can reuse a block.
-- A generation for each slot of `shared_prefetch_cache` follows.
+- A generation for each slot of `shared_prefetch_cache` follows, and the flag for backpressure.
 
 A prefetcher reads the sum of both counts before its request, and discards the pages if the sum has
 changed when they are needed. Both only grow, so the sum changes whenever one does.
@@ -22,7 +22,8 @@ from boreal.accounts import Account
 _SUFFIX = ".losses"
 _EVICTIONS, _TRUNCATIONS, _GENERATIONS = 0, 1, 2
 CACHE_SLOTS = 8
-_BYTES = (_GENERATIONS + CACHE_SLOTS) * 8
+_EVICTION_LAGS = _GENERATIONS + CACHE_SLOTS
+_BYTES = (_EVICTION_LAGS + 1) * 8
 
 
 def ended_evicting(socket: Path) -> bool:
@@ -50,6 +51,7 @@ class InvalidationCounter:
         if not is_new:
             # Move to a new even number, which invalidates everything fetched before.
             self._words[_EVICTIONS] += 2 + self._words[_EVICTIONS] % 2
+            self.eviction_lags = False
 
     def count(self) -> int:
         """Evictions plus truncations."""
@@ -63,6 +65,15 @@ class InvalidationCounter:
             yield
         finally:
             self._words[_EVICTIONS] += 1
+
+    @property
+    def eviction_lags(self) -> bool:
+        """While this is set, the shim delays writes and does not cache fetched pages."""
+        return bool(self._words[_EVICTION_LAGS])
+
+    @eviction_lags.setter
+    def eviction_lags(self, lags: bool) -> None:
+        self._words[_EVICTION_LAGS] = lags
 
     def next_generation(self, slot: int) -> None:
         """Announce a new file in this slot of the shared prefetch cache."""

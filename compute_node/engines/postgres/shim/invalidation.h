@@ -14,6 +14,7 @@ extern struct invalidations
 	uint64_t evictions;	  /* raised by the agent; odd while it punches holes */
 	uint64_t truncations; /* raised by the shim after each truncation and unlink */
 	uint64_t cache_generations[SHARED_CACHE_SLOTS]; /* see shared_prefetch_cache.c */
+	uint64_t eviction_lags; /* set by the agent: the files grow faster than it evicts */
 } *invalidations;
 
 /* The state that a page request is based on. */

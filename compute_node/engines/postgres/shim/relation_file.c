@@ -12,7 +12,7 @@
 #include "pg_symbols.h"
 #include "prefetch_hints.h"
 
-enum { MAX_FILES = 65536 };
+enum { MAX_FILES = 65536, BACKPRESSURE_US = 2000 };
 enum { DEFAULTTABLESPACE_OID = 1663, GLOBALTABLESPACE_OID = 1664 };
 enum { VISIBILITYMAP_FORKNUM = 2, INIT_FORKNUM = 3 };
 
@@ -131,6 +131,12 @@ is_shared_buffer(const void *address)
 }
 
 static bool
+eviction_lags(void)
+{
+	return eviction_enabled && __atomic_load_n(&invalidations->eviction_lags, __ATOMIC_RELAXED);
+}
+
+static bool
 may_cache(void)
 {
 	enum { PAGES_PER_CHECK = 64 };
@@ -139,7 +145,7 @@ may_cache(void)
 
 	if (pages++ % PAGES_PER_CHECK == 0)
 		allowed = has_space_for_cache();
-	return allowed;
+	return allowed && !eviction_lags();
 }
 
 /* Failure is harmless, but a partial page would later be taken for a whole one. */
@@ -237,6 +243,9 @@ relation_write(int fd, const void *buffer, size_t length, off_t offset)
 {
 	ssize_t written;
 
+	/* Backpressure. It acts like a slow disk: eviction may need a lock that the caller holds. */
+	if (eviction_lags())
+		usleep(BACKPRESSURE_US);
 	if (eviction_enabled && !lock_range(fd, F_WRLCK, offset, length))
 		return -1;
 	advance_max_lsn();
