@@ -16,10 +16,11 @@ from tests.support.waiting import TIMEOUT_S, until
 MIB = 1 << 20
 
 
-def page_metrics(cluster, name, volume=None):
-    """A metric of each page process, added up over its volumes. Waits for one that is starting."""
+def node_metrics(cluster, name, volume=None):
+    """A metric of each storage node, added up over its volumes. Waits for one that is starting."""
 
-    def read(port):
+    def read(node):
+        port = node.pages_metrics_port if name.startswith("boreal_pages_") else node.metrics_port
         with suppress(OSError), urlopen(f"http://127.0.0.1:{port}/metrics") as answer:
             families = text_string_to_metric_families(answer.read().decode())
             samples = (sample for family in families for sample in family.samples)
@@ -28,7 +29,7 @@ def page_metrics(cluster, name, volume=None):
             ]
 
     nodes = configs.load(cluster.config.fleet.directory).fleet.storage
-    return {x.name: sum(until(lambda x=x: read(x.pages_metrics_port), name)) for x in nodes}
+    return {x.name: sum(until(lambda x=x: read(x), name)) for x in nodes}
 
 
 def durable_lsn(cluster):
@@ -56,18 +57,23 @@ def collect_garbage(cluster, step_mib=4, timeout_s=TIMEOUT_S):
     cluster.take_bundle()
     lsn, volume = durable_lsn(cluster), cluster.status()["volume"]["id"]
 
+    def lowest(name):
+        return min(node_metrics(cluster, name, volume).values())
+
     def has_passed():
-        write_wal(cluster, step_mib)
-        with suppress(NotNow):
-            cluster.take_bundle()
-        return min(page_metrics(cluster, "boreal_pages_retired_bytes", volume).values()) > lsn
+        # WAL keeps a pass at full speed, but during a long backlog it would fill the disk.
+        if lowest("boreal_segment_floor_bytes") < lsn + 512 * MIB:
+            write_wal(cluster, step_mib)
+            with suppress(NotNow):
+                cluster.take_bundle()
+        return lowest("boreal_pages_retired_bytes") > lsn
 
     until(has_passed, "garbage collection", timeout_s)
 
 
 def await_sweeps(cluster, timeout_s=TIMEOUT_S):
     def are_done():
-        return not any(page_metrics(cluster, "boreal_pages_sweeping").values())
+        return not any(node_metrics(cluster, "boreal_pages_sweeping").values())
 
     until(are_done, "the sweeps", timeout_s)
 

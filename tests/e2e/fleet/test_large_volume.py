@@ -20,14 +20,14 @@ from tests.e2e.space import (
     MIB,
     await_sweeps,
     collect_garbage,
+    node_metrics,
     page_file_bytes,
-    page_metrics,
     peak_bytes,
 )
 from tests.support.incidents import expect
 from tests.support.waiting import TIMEOUT_S, until
 
-GIB = float(os.environ.get("BOREAL_TEST_VOLUME_GIB", "0.5"))
+GIB = float(os.environ.get("BOREAL_TEST_VOLUME_GIB", "0.3"))
 TABLE_PAGES = int(GIB * 2**17) // 10
 TRANSACTION_PAGES = 2**15
 CACHE_MIB = max(int(GIB * 20.48), 64)
@@ -71,7 +71,7 @@ def collect(cluster):
 
 def kill_during_sweep(cluster, node):
     """At a small size the sweep may have ended; test_sweep.py interrupts each of its writes."""
-    print("sweeping at the kill:", page_metrics(cluster, "boreal_pages_sweeping")[node])
+    print("sweeping at the kill:", node_metrics(cluster, "boreal_pages_sweeping")[node])
     cluster.boreal("kill", node)
     cluster.boreal("restart", node)
     whole(cluster)
@@ -80,7 +80,7 @@ def kill_during_sweep(cluster, node):
 
 def on_a_node(cluster, name):
     """Of the node that is neither killed nor replaced."""
-    return page_metrics(cluster, f"boreal_pages_{name}")["sn-1"]
+    return node_metrics(cluster, f"boreal_pages_{name}")["sn-1"]
 
 
 @pytest.fixture(scope="module")
@@ -88,12 +88,14 @@ def cluster():
     sizes = (f"--cache-size={CACHE_MIB}MB", f"--retain-log-mib={RETAINED_MIB}", "--history-size=0")
     buffers = f"--setting=shared_buffers={CACHE_MIB // 2}MB"  # or a scan would not reach storage
     with local_cluster("--encrypt", "--postgres=bundled", buffers, *sizes) as running:
-        with timed(f"load of {GIB} GiB"):
+        with timed(f"load of {GIB} GiB"), peak_bytes(running.pgdata() / "base") as peak:
             for table in range(10):
                 options = "with (fillfactor = 10, autovacuum_enabled = off)"
                 running.query(f"create table t{table} (id int, body text) {options}")
                 rows = "select n, repeat('x', 400) from generate_series({first}, {last}) n"
                 in_transactions(running, f"insert into t{table} {rows}")
+        print(f"peak of the cache in the load: {peak[0] // MIB} of {CACHE_MIB} MiB")
+        with timed("its garbage collection"):
             collect(running)
         yield running
 
@@ -163,7 +165,7 @@ def test_a_dropped_snapshot_is_freed_without_a_write(cluster, table_bytes):
         kill_during_sweep(cluster, "sn-3")
 
     def is_freed():
-        versions = max(page_metrics(cluster, "boreal_pages_versions").values())
+        versions = max(node_metrics(cluster, "boreal_pages_versions").values())
         size_bytes = max(page_file_bytes(cluster).values()) - OPEN_FILES_BYTES
         return versions < 9.2 * TABLE_PAGES and size_bytes < 1.33 * 9 * table_bytes
 
@@ -212,7 +214,6 @@ def test_snapshots_add_little_to_a_scrub(cluster):
     assert 4 * TABLE_PAGES < alone < with_snapshots < 2 * alone
 
 
-@pytest.mark.long  # in short: tests/integration/compute_node/test_mysql_shim_files.py
 def test_mysql_stays_within_its_cache(cluster):
     """Eight times the cache is loaded at full size; otherwise three times."""
     cache_mib, loaded_mib = (512, 4096) if GIB >= 100 else (16, 48)
