@@ -96,12 +96,13 @@ class InstanceContext:
         wal: WalListener | None = None,
         *,
         prefetch: Sequence[BlockRange] = (),
+        upgrade: bool = False,
     ) -> AsyncIterator[Server]:
         """Start a server on the given state; it is killed when the context ends.
 
         Without `wal` it is a reader, whose writes stay in its local files. A writer's clients are
         held back until its lease is renewed. The body is cancelled, and the cause raised, if the
-        server exits or freezes or a page cannot be read.
+        server exits or freezes or a page cannot be read. For `upgrade`, see `server_upgrade`.
         """
         config, account, writer = self.config, self.binaries.account, wal is not None
         path, state = data_directory(config), replace(durable.state, redo_sn=redo.end_sn)
@@ -139,8 +140,9 @@ class InstanceContext:
             stack.callback(logins.close)
             configured = replace(config, settings=self.settings.options())
             overrides = self.settings.overrides()
+            options = (*overrides, ("upgrade", "AUTO" if upgrade else "MINIMAL"))
             mysqld = Mysqld(
-                configured, self.binaries, environment, writer=writer, overrides=overrides
+                configured, self.binaries, environment, writer=writer, overrides=options
             )
             stack.push_async_callback(mysqld.kill)
             tasks = await stack.enter_async_context(task_group())

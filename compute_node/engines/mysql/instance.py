@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
@@ -50,6 +50,7 @@ from compute_node.engines.mysql.server.clients import (
 from compute_node.engines.mysql.server.configuration import handover_socket
 from compute_node.engines.mysql.server.sampler import sampling
 from compute_node.engines.mysql.server.user_settings import UserSettings
+from compute_node.engines.mysql.server_upgrade import upgraded_server
 from compute_node.engines.mysql.verify.run import verify
 from compute_node.engines.mysql.writer import Writer
 from compute_node.incarnation import IncarnationState
@@ -382,7 +383,9 @@ class MysqlInstance(Instance):
         watch.lap("restore")
         writer = self._writer = Writer(self.context, plan, durable)
         spawn(writer.shipper.run(), "shipper")
-        async with self.context.running(writer.start, writer.redo, writer.receiving) as server:
+        async with AsyncExitStack() as stack:
+            stack.callback(writer.regions.close)
+            server = await stack.enter_async_context(upgraded_server(self.context, writer))
             spawn(self._import.guard(server.mysqld, self.context.binaries.account), "replay gate")
             password = self.context.config.master_password
             adopt = partial(master_password.adopt, server.mysqld, password=password)

@@ -13,7 +13,7 @@ from typing import NoReturn, cast
 from boreal.engines.mysql.items import Framer
 from boreal.engines.mysql.volume_state import Replayer, VolumeState
 from boreal.engines.postgres.wal.boundaries import RecordEnds
-from boreal.errors import Internal, StaleEpoch
+from boreal.errors import Internal, ProcessFailed, StaleEpoch
 from boreal.frames import MAX_APPEND_BYTES
 from boreal.quorum import RecoveryPlan
 from boreal.tasks import TaskGroup
@@ -37,6 +37,7 @@ from compute_node.sockets import listen_for
 
 _BEAT_S = 0.25
 """The interval of lease renewals and GC horizons. The lease lasts much longer."""
+_DURABLE_POLL_S = 0.01
 _VDL = struct.Struct("<Q")
 
 
@@ -71,13 +72,29 @@ class Writer:
             collect=self._collect_bundle,
             on_stored=self._horizons.bundle_stored,
         )
+        self._prepare_start(durable)
+
+    def _prepare_start(self, durable: DurableState) -> None:
         self.redo = NewRedo.after(durable.state)
-        framer = Framer(plan.end, durable.state.last_record, durable.system_identifier)
+        framer = Framer(durable.state.end, durable.state.last_record, durable.system_identifier)
         self._push(framer.record(self.redo.items()))
         self.start = replace(
             durable, state=replace(durable.state, end=framer.at, last_record=framer.previous)
         )
         """What the server starts from: its WAL follows the record that was just added."""
+
+    async def prepare_restart(self) -> None:
+        """Set `start` and `redo` for another server, after one has ended before `serve`.
+
+        Raises ProcessFailed if its WAL ends within a record, which only a new epoch can truncate.
+        """
+        self._connection = None
+        while self.shipper.vdl < self.shipper.end:
+            await asyncio.sleep(_DURABLE_POLL_S)
+        state = self.durable_state()
+        if state.end != self.shipper.end:
+            raise ProcessFailed("MySQL ended while it was sending a WAL record")
+        self._prepare_start(replace(self.start, state=state, read_point=state.end))
 
     @property
     def pgmrpl(self) -> Lsn:
@@ -98,7 +115,6 @@ class Writer:
         try:
             yield
         finally:
-            self.regions.close()
             listener.close()
             if self._connection is not None:
                 self._connection.close()

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from boreal.client.upgrades import UNDER_WAY, title
-from boreal.engines import majors
+from boreal.engines import MYSQL, majors
 from boreal.engines.versions import check_major, is_version, release_of
 from boreal.errors import BadUsage
 from boreal.maintenance import Window
@@ -44,7 +44,9 @@ def keep_records(spec: ClusterSpec, before: ClusterSpec) -> None:
 def inherit_build(spec: ClusterSpec, source: ClusterSpec) -> None:
     """Give a clone or a snapshot the build of its source, in place."""
     if source.HasField("build"):
-        spec.build.CopyFrom(source.build)
+        # A writer may be upgrading MySQL's system tables, which only its version can finish.
+        is_midway = source.engine == MYSQL and source.upgrade.stage == Upgrade.APPLYING
+        spec.build.CopyFrom(source.upgrade.target if is_midway else source.build)
         spec.fleet_installation = source.fleet_installation
         spec.failed_builds.extend(source.failed_builds)
 

@@ -232,3 +232,21 @@ def test_a_package_update_withdraws_the_scheduled_upgrade_that_it_overtakes(vers
     spec = transitions.request(cluster(), NEW, 0, at_once=False).spec
     choice.note_replaced(spec, EngineBuild(engine="postgres", version=version, source=OLD.source))
     assert (spec.build.version, spec.upgrade.stage) == (version, stage)
+
+
+@pytest.mark.parametrize(
+    ("engine", "stage", "expected"),
+    [
+        ("mysql", Upgrade.APPLYING, "target"),
+        ("mysql", Upgrade.ROLLING_BACK, "former"),
+        ("postgres", Upgrade.APPLYING, "former"),
+    ],
+)
+def test_a_clone_gets_the_build_that_can_finish_an_upgrade_of_its_volume(engine, stage, expected):
+    upgrade = Upgrade(stage=stage, target={"source": "target"})
+    source, clone = (
+        ClusterSpec(engine=engine, build={"source": "former"}, upgrade=upgrade),
+        ClusterSpec(),
+    )
+    choice.inherit_build(clone, source)
+    assert clone.build.source == expected

@@ -1,4 +1,4 @@
-/* aurora_version(), the functions that return the agent's status files, and its malloc_trim(). */
+/* aurora_version(), the functions that return the agent's status files, and the agent's own. */
 #include "agent.h"
 #include "plugin.h"
 
@@ -107,7 +107,7 @@ global_status(Call *call, Arguments *arguments, char *short_result, unsigned lon
 }
 
 static bool
-begin_release(Call *call, Arguments *arguments, char *error)
+begin_reserved(Call *call, Arguments *arguments, char *error)
 {
 	if (!is_client(current_session()))
 		return begin(call, arguments, error, 1);
@@ -126,12 +126,25 @@ release_memory(Call *call, Arguments *arguments, char *short_result, unsigned lo
 	return call->buffer;
 }
 
+/* Whether another minor version made the system tables (server_upgrade.py). */
+static char *
+upgrade_pending(Call *call, Arguments *arguments, char *short_result, unsigned long *length,
+				unsigned char *is_null, unsigned char *failed)
+{
+	(void) arguments, (void) short_result, (void) is_null, (void) failed;
+	*call->buffer = no_server_upgrade_required() ? '0' : '1';
+	*length = 1;
+	return call->buffer;
+}
+
 bool
 register_functions(void)
 {
 	return !register_function("aurora_version", STRING_RESULT, version, begin_version, end) &&
-		   !register_function("aurora_release_memory", STRING_RESULT, release_memory, begin_release,
-							  end) &&
+		   !register_function("aurora_release_memory", STRING_RESULT, release_memory,
+							  begin_reserved, end) &&
+		   !register_function("aurora_upgrade_pending", STRING_RESULT, upgrade_pending,
+							  begin_reserved, end) &&
 		   !register_function("aurora_replica_status_json", STRING_RESULT, status, begin_status,
 							  end) &&
 		   !register_function("aurora_topology_json", STRING_RESULT, topology, begin_status, end) &&
@@ -147,6 +160,7 @@ unregister_functions(void)
 	unregister_function("aurora_version", &was_present);
 	unregister_function("aurora_release_memory", &was_present);
 	unregister_function("aurora_replica_status_json", &was_present);
+	unregister_function("aurora_upgrade_pending", &was_present);
 	unregister_function("aurora_topology_json", &was_present);
 	unregister_function("aurora_global_db_status_json", &was_present);
 }

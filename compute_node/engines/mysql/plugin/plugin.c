@@ -2,7 +2,7 @@
  * Boreal's plugins for MySQL: `aurora`, `AWSAuthenticationPlugin` and `boreal_agent`.
  *
  *	plugin.c			their declarations; @@aurora_version, @@aurora_server_id, @@innodb_read_only
- *	functions.c			aurora_version(), the rows of Aurora's status tables, and malloc_trim()
+ *	functions.c			aurora_version(), the rows of Aurora's status tables, and the agent's own
  *	rewrite.c			edits a query before it is parsed
  *	guard.c				refuses what the volume cannot store, and what no privilege prevents
  *	replay.c			an applier replays only what its agent allows, under the source's settings

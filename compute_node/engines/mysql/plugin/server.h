@@ -350,6 +350,10 @@ InplaceCheck innobase_check_inplace __asm__(
 InplaceCheck innopart_check_inplace __asm__(
 	"_ZN11ha_innopart32check_if_supported_inplace_alterEP5TABLEP18Alter_inplace_info");
 
+/* --- the system tables ----------------------------------------------------------------------- */
+
+bool no_server_upgrade_required(void) __asm__("_ZN2dd7upgrade26no_server_upgrade_requiredEv");
+
 /* --- InnoDB's purge -------------------------------------------------------------------------- */
 
 enum { PURGE_RUNNING = 1, PURGE_STOPPED = 2 };

@@ -18,7 +18,7 @@ from compute_node.engines.mysql.server.session import Row, Session
 
 _TRANSACTIONS_S = 1.0
 """The grace period for running transactions."""
-_POLL_S = 0.11
+TRANSACTIONS_POLL_S = 0.11
 """InnoDB refreshes INNODB_TRX only if nobody has read it for 0.1 s."""
 _GONE_POLL_S = 0.01
 
@@ -49,14 +49,14 @@ async def end_sessions(mysqld: Mysqld) -> int:
     New transactions must be held back already.
     """
     deadline = time.monotonic() + _TRANSACTIONS_S
-    while (stale_s := mysqld.transactions_read_at + _POLL_S - time.monotonic()) > 0:
+    while (stale_s := mysqld.transactions_read_at + TRANSACTIONS_POLL_S - time.monotonic()) > 0:
         await asyncio.sleep(stale_s)
     while True:
         await kill_sessions(mysqld.session, await mysqld.session.execute(_IDLE_CLIENTS))
         left = await mysqld.session.execute(CLIENTS + " AND command <> 'Killed'")
         if not left or time.monotonic() > deadline:
             return len(left)
-        await asyncio.sleep(_POLL_S)
+        await asyncio.sleep(TRANSACTIONS_POLL_S)
 
 
 async def end_transactions(mysqld: Mysqld) -> None:
