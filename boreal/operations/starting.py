@@ -454,8 +454,8 @@ class Start:
             raise self._failure(status.instance, f"cannot keep its {title} running")
 
     def _failure(self, name: str, what: str) -> ProcessFailed:
-        failure = self._processes.failure(name, what)
-        where = where_option(self._config.data_dir)
+        home = self._config.home_of(name)
+        failure, where = LocalProcesses(home).failure(name, what), where_option(home)
         return ProcessFailed(
             f"{failure.message}\nWhat else runs was left running. See it all with `boreal logs"
             f"{where} {name}`; then `boreal up{where}` tries again, and `boreal down{where}` stops "
