@@ -392,6 +392,7 @@ class Start:
     async def _node_reports(self, remote: ControlClient, name: str, pid: int) -> bool:
         async def reported() -> bool | None:
             self._check_alive(name)
+            self._check_alive(CONTROL)
             status = await if_reachable(remote.cluster_status())
             for each in status.storage if status else ():
                 if each.node.name == name:
