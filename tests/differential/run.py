@@ -28,6 +28,8 @@ _SCRIPTS, _SCRIPTS_MEANWHILE = 40, 15
 _MIGRATING_SHARE = {POSTGRES: 0.15, MYSQL: 0.7}
 """PostgreSQL's logical replication carries no DDL, so those steps are refused at first."""
 _REPETITIONS = 3
+_REMEDIES = 4
+"""Statements may undo one between an operation's two calls, and again after it starts over."""
 _PROXY_LOGIN_S = 30
 
 
@@ -235,7 +237,7 @@ class Run(ExitStack):
             repetitions, disturbance = repetitions - 1, nullcontext()
 
     def _remedy(self, refusal):
-        assert self.refusals.count(refusal) < 2, f"the remedy does not help: {refusal}"
+        assert self.refusals.count(refusal) < _REMEDIES, f"the remedy does not help: {refusal}"
         self.refusals.append(refusal)
         match refusal.remedy:
             case Remedy.START_OVER:
