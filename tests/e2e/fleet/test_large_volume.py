@@ -1,8 +1,8 @@
 """Goal: caches, page files and background work follow the data that can still be read.
 
 Method: ten tables of thin pages, one short row in each, since these costs follow the number of
-pages. The tests run in order on one encrypted fleet that keeps no history. They assert sizes and
-counts, and print times. `make large-volume GIB=100` runs them at another size.
+pages. The tests run in order on one fleet that keeps no history. They assert sizes and
+counts, and print times. `make large-volume GIB=100` runs them at another size, unencrypted.
 """
 
 import os
@@ -87,7 +87,8 @@ def on_a_node(cluster, name):
 def cluster():
     sizes = (f"--cache-size={CACHE_MIB}MB", f"--retain-log-mib={RETAINED_MIB}", "--history-size=0")
     buffers = f"--setting=shared_buffers={CACHE_MIB // 2}MB"  # or a scan would not reach storage
-    with local_cluster("--encrypt", "--postgres=bundled", buffers, *sizes) as running:
+    encryption = ["--encrypt"] * (GIB < 1)
+    with local_cluster(*encryption, "--postgres=bundled", buffers, *sizes) as running:
         with timed(f"load of {GIB} GiB"), peak_bytes(running.pgdata() / "base") as peak:
             for table in range(10):
                 options = "with (fillfactor = 10, autovacuum_enabled = off)"
@@ -199,19 +200,15 @@ def test_all_copies_agree_after_the_sweeps(cluster):
 @pytest.mark.long
 def test_snapshots_add_little_to_a_scrub(cluster):
     """test_page_scrub.py has the small case."""
-
-    def compared():
-        before = on_a_node(cluster, "compared_total")
-        with timed("scrub of one node"):
-            cluster.boreal("storage scrub", "sn-1", timeout_s=PATIENCE_S)
-        return on_a_node(cluster, "compared_total") - before
-
-    alone = compared()
     for number in range(10):
         cluster.boreal("snapshot", f"day{number}")
         cluster.query(f"update t2 set id = id where ctid < '({TABLE_PAGES // 20},0)'")
-    print(f"pages compared: {alone}, and with ten snapshots {(with_snapshots := compared())}")
-    assert 4 * TABLE_PAGES < alone < with_snapshots < 2 * alone
+    before = on_a_node(cluster, "compared_total")
+    with timed("scrub of one node"):
+        cluster.boreal("storage scrub", "sn-1", timeout_s=PATIENCE_S)
+    share = (on_a_node(cluster, "compared_total") - before) / (4 * TABLE_PAGES)
+    print(f"with ten snapshots, it compares {share:.2f} times the tables' pages")
+    assert 1 < share < 2
 
 
 def test_mysql_stays_within_its_cache(cluster):

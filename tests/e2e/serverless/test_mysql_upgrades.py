@@ -6,12 +6,15 @@ way has a reader and a writer of different versions, and a start that rebuilds t
 
 from __future__ import annotations
 
+import pymysql
 import pytest
 
 from boreal.engines.mysql.installation import BUNDLED_VERSION, obtain
+from boreal.operations.lifecycle import kill_all
+from compute_node.config import ADMIN
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.local import local_cluster
-from tests.e2e.mysql.cluster import MysqlCluster
+from tests.e2e.mysql.cluster import MysqlCluster, rows
 from tests.support.engine_builds import OLDER_MYSQL
 
 pytestmark = pytest.mark.long
@@ -34,3 +37,20 @@ def test_there_and_back():
                 assert shop.query("select version()", dsn) == [(version,)]
                 assert shop.gtids(dsn) == shop.gtids()
         shop.boreal("verify")
+
+
+@pytest.mark.expects("restart", "failover")
+def test_the_system_tables_are_upgraded_after_a_crash():
+    """An interrupted upgrade leaves such a transaction, whose locks the next one would wait for."""
+    older = f"--mysql={obtain(OLDER_MYSQL).home}"
+    with local_cluster("--engine=mysql", older, kind=MysqlCluster) as shop:
+        socket = str(shop.directory / "db-1/run/mysql")
+        with pymysql.connect(unix_socket=socket, user=ADMIN, autocommit=False) as admin:
+            rows(admin, "update mysql.server_cost set comment = 'uncommitted'")
+            shop.run("create table kept (n int primary key)", "insert into kept values (1)")
+            kill_all(shop.directory)
+        shop.up("--mysql=bundled")
+        assert shop.query("select n, version() from kept") == [(1, BUNDLED_VERSION)]
+        with pymysql.connect(unix_socket=socket, user=ADMIN) as admin:
+            state = "select count(comment), aurora_upgrade_pending() from mysql.server_cost"
+            assert rows(admin, state) == [(0, "0")]

@@ -30,6 +30,7 @@ from boreal.observability import log_files
 from boreal.operations.lifecycle import bring_up, take_down
 from boreal.operations.prepare import UpOptions, prepare_config
 from boreal.operations.reporter import Silent
+from boreal.operations.starting import Start
 from boreal.waiting import wait_until
 from boreal_cli.main import main
 from tests.support.cli.kit import boreal
@@ -258,6 +259,12 @@ async def test_logs_follows(config: cluster.ClusterConfig, processes: LocalProce
     finally:
         reader.terminate()
         await reader.communicate()
+
+
+async def test_the_wait_for_a_restarted_node_ends_with_the_control_plane(config, processes):
+    waiting = Start(config, processes, Silent()).await_one("sn-1", processes.status("sn-1").pid)
+    with pytest.raises(ProcessFailed, match=r"^control ended"):
+        await waiting
 
 
 def test_status_without_a_control_plane_says_so(
