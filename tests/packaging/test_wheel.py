@@ -142,6 +142,7 @@ def run_tests(home, selection):
     return run(home / "venv/bin/python", "-m", "pytest", selection, cwd=home, env=variables)
 
 
+@pytest.mark.long  # in short, on the checkout's build: tests/smoke/test_engines.py
 def test_mysql_loses_no_commit_on_the_installation(home):
     assert "1 passed" in run_tests(home, MYSQL_CASE)
 

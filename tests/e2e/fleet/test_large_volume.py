@@ -27,7 +27,7 @@ from tests.e2e.space import (
 from tests.support.incidents import expect
 from tests.support.waiting import TIMEOUT_S, until
 
-GIB = float(os.environ.get("BOREAL_TEST_VOLUME_GIB", "0.3"))
+GIB = float(os.environ.get("BOREAL_TEST_VOLUME_GIB", "0.5"))
 TABLE_PAGES = int(GIB * 2**17) // 10
 TRANSACTION_PAGES = 2**15
 CACHE_MIB = max(int(GIB * 20.48), 64)
