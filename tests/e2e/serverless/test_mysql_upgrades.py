@@ -51,5 +51,6 @@ def test_the_system_tables_are_upgraded_after_a_crash():
             kill_all(shop.directory)
         shop.up("--mysql=bundled")
         assert shop.query("select n, version() from kept") == [(1, BUNDLED_VERSION)]
+        shop.boreal("restart", "db-1")  # the function tells the state at the server's start
         with pymysql.connect(unix_socket=socket, user=ADMIN) as admin:
             assert rows(admin, "select aurora_upgrade_pending()") == [("0",)]
