@@ -46,7 +46,7 @@ def test_the_system_tables_are_upgraded_after_a_crash():
     with local_cluster("--engine=mysql", older, kind=MysqlCluster) as shop:
         socket = str(shop.directory / "db-1/run/mysql")
         with pymysql.connect(unix_socket=socket, user=ADMIN, autocommit=False) as admin:
-            rows(admin, "update mysql.help_category set url = 'uncommitted'")
+            rows(admin, "update mysql.db set Drop_priv = 'Y'")
             shop.run("create table kept (n int primary key)", "insert into kept values (1)")
             kill_all(shop.directory)
         shop.up("--mysql=bundled")
