@@ -179,6 +179,7 @@ class TestCompose:
         assert state(stack.container, "ExitCode") == "0"
 
 
+@pytest.mark.long
 def test_testcontainers_runs_mysql_with_given_secrets(image, monkeypatch):
     monkeypatch.setenv("TESTCONTAINERS_RYUK_DISABLED", "true")  # its image needs a registry
     from testcontainers.core.container import DockerContainer

@@ -16,6 +16,7 @@ def test_a_version_that_the_image_lacks_is_refused_with_the_remedy(k8s):
 
 
 @pytest.mark.expects("restart", "failover")
+@pytest.mark.long
 def test_a_single_instance_hands_over_to_a_temporary_reader(k8s):
     k8s.boreal("clone", "aged")
     try:
