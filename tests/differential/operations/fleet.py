@@ -63,6 +63,7 @@ def sweep(run):
     reconnecting(run.accept_differences)
     kind = MysqlCluster if run.engine == MYSQL else LocalCluster
     local = kind(directory_of(fleet.directory, source.name))
+    source.boreal("dsn")  # updates the saved password, which changes when a global cluster ends
     dropped, kept = run.new_name(), run.new_name()
     fleet.boreal("snapshot", dropped, f"--from={source.name}")
     run.statements()
