@@ -15,6 +15,7 @@ from aws_api.emulator import Emulator
 from aws_api.engines.interface import EngineParameters, Login
 from aws_api.iam.directory import Directory
 from aws_api.rds import auto_upgrade, sizes
+from aws_api.rds.last_answers import LastAnswers
 from aws_api.rds.resources import (
     AVAILABLE,
     UPGRADING,
@@ -119,6 +120,7 @@ class RdsContext:
     emulator: Emulator = field(default_factory=Emulator)
     watched: Inventory | None = None
     """The last listing of the catalog's watch. It outlasts an outage of the control plane."""
+    last_answers: LastAnswers = field(default_factory=LastAnswers)
     retired_snapshots: set[str] = field(default_factory=set)
     """The identifiers of deleted snapshots that an archived one was given too."""
     archive: BackupListing = field(default_factory=BackupListing)

@@ -47,7 +47,8 @@ def zones(context: RdsContext) -> list[str]:
 async def pending_restart(context: RdsContext, record: Cluster) -> Collection[str]:
     """The instances that need a restart for changed settings."""
     try:
-        return await context.control.of(record.spec.name).pending_restart()
+        call = context.control.of(record.spec.name).pending_restart()
+        return await context.last_answers.ask(("pending restart", record.key), call)
     except BorealError:  # it is described without its control plane, too
         return ()
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from copy import deepcopy
 from typing import Any, Final
 
@@ -12,7 +12,7 @@ from aws_api.rds.context import RdsContext
 from aws_api.rds.global_database import model
 from aws_api.rds.resources import Cluster, Inventory
 from aws_api.wire.errors import AwsError
-from boreal.errors import BadUsage, BorealError, NotNow, UnknownCall, UnknownOutcome, Unreachable
+from boreal.errors import BadUsage, NotNow, UnknownCall, UnknownOutcome, Unreachable
 from boreal.regions import member_region
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState
 
@@ -90,10 +90,12 @@ async def member_fields(context: RdsContext, cluster: Cluster) -> dict[str, Any]
     if not membership.read_replicas:
         shown["GlobalClusterIdentifier"] = membership.global_cluster
         shown["GlobalWriteForwardingRequested"] = False
-    with suppress(BorealError):  # it is described without its control plane, too
-        if state := await context.control.regions.find(membership.global_cluster, local=True):
-            region = member_region(state.record, cluster.spec.uid, context.region)
-            shown |= model.replication_fields(state.record, region)
+    # No answer is an error: without its source, a replica would look promoted.
+    key = ("membership", cluster.key, membership.global_uid, membership.primary)
+    call = context.control.regions.find(membership.global_cluster, local=True)
+    if state := await context.last_answers.ask(key, call):
+        region = member_region(state.record, cluster.spec.uid, context.region)
+        shown |= model.replication_fields(state.record, region)
     return shown
 
 

@@ -16,7 +16,7 @@ from aws_api.rds.data_api_targets import target
 from aws_api.regions.peers import Peer
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
-from boreal.errors import BadUsage, NotNow
+from boreal.errors import BadUsage, NotNow, Unreachable
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, MemberState
 from tests.support.aws_api.fake_control import ENGINE, FakeRds
 from tests.support.aws_api.fake_regions import FakeRegions
@@ -279,3 +279,34 @@ def test_metrics_survive_a_restart_and_never_repeat_a_stale_lag(shop, west):
     restarted = MemberState(received_bytes=10**9, transferred_bytes=10**8)
     assert values(restarted, 101) == {**lags, "DataTransferBytes": 500, "ReplicatedWriteIO": 3}
     assert values(earlier, 200) == {}
+
+
+def lose_control_plane(rds, monkeypatch):
+    async def unreachable(*_, **__):
+        raise Unreachable("connection refused")
+
+    monkeypatch.setattr(type(rds.control.regions), "find", unreachable)
+    monkeypatch.setattr(type(rds.control), "pending_restart", unreachable)
+
+
+def test_an_outage_hides_neither_replication_nor_a_pending_reboot(shop, east, west, monkeypatch):
+    async def pending_restart(_):
+        return ["db-1"]
+
+    monkeypatch.setattr(type(east.control), "pending_restart", pending_restart)
+    east.catalog.entries["main"].spec.instances.add(name="db-1")
+    clusters = ((east, "main"), (east, LONG), (west, LONG))
+    before = [rds.cluster(name) for rds, name in clusters]
+    assert before[0]["DBClusterMembers"][0]["DBClusterParameterGroupStatus"] == "pending-reboot"
+    lose_control_plane(east, monkeypatch)
+    assert [rds.cluster(name) for rds, name in clusters] == before
+
+
+def test_a_member_is_not_described_in_its_former_role(shop, east, monkeypatch):
+    assert east.cluster(LONG)["ReadReplicaIdentifiers"]
+    for entry in east.catalog.entries.values():
+        if entry.state.HasField("membership"):
+            entry.state.membership.primary = False
+    lose_control_plane(east, monkeypatch)
+    with pytest.raises(AwsError, match="The control plane does not answer"):
+        east.cluster(LONG)
