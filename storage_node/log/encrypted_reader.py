@@ -29,7 +29,7 @@ from storage_node.shared_state import SharedState
 
 _ATTEMPTS: Final = 100
 """Attempts to read a tail that concurrent appends keep replacing."""
-_LONGEST_RECORD: Final = 8 * PAGE_BYTES
+_LONGEST_RECORD: Final = 16 * PAGE_BYTES
 """LONGEST_CROSSING in log.h: C leaves longer records to Python."""
 _PAGE_HEADER: Final = 24
 _PAGE_CONTENT: Final = PAGE_BYTES - _PAGE_HEADER

@@ -150,7 +150,7 @@ class MysqlHistory:
 
     def _bytes(self, file):
         offset = self._random.choice((0, self._random.randrange(_BLOCKS * PAGE_BYTES)))
-        data = self._random.randbytes(self._random.choice((1, *[700] * 20, 40_000, 70_000)))
+        data = self._random.randbytes(self._random.choice((1, *[700] * 20, 40_000, 140_000)))
         self._write(file, offset, data)
         size_bytes = max(file.size_bytes, offset + len(data))
         self._files[file.number] = replace(file, size_bytes=size_bytes)

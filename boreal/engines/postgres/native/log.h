@@ -25,8 +25,8 @@ enum {
 	WILL_INIT = 0x40,
 	SAME_RELATION = 0x80,
 	MAIN_DATA_SHORT = 255,
-	/* Of the records that cross pages. Longer ones are left to Python. */
-	LONGEST_CROSSING = 8 * PAGE_BYTES,
+	/* Of records that cross pages; longer ones are left to Python. InnoDB's BLOBs need 90 KiB. */
+	LONGEST_CROSSING = 16 * PAGE_BYTES,
 };
 
 /* The low bits of an index entry: EntryKind in boreal/engines/interface.py. */
