@@ -138,7 +138,7 @@ async def test_truncated_blocks_stay_truncated(original: Original, library: Path
         assert await server.run("SELECT count(*) FROM emptied") == [(0,)]
         assert server.pages is not None
         assert server.pages.counters.zeros >= 35
-        assert server.pages.counters.cuts >= 3
+        assert 3 <= server.pages.counters.cuts < 12  # absent and empty forks are not reported
 
 
 async def test_copying_a_database_reads_its_pages(original: Original, library: Path) -> None:

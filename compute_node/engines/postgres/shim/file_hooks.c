@@ -5,6 +5,7 @@
 #include <stdarg.h>
 #include <sys/mman.h>
 #include <sys/sendfile.h>
+#include <sys/stat.h>
 #include <sys/uio.h>
 
 #include "agent_client.h"
@@ -232,6 +233,18 @@ ftruncate(int fd, off_t length)
 	return before_truncation(file, length) ? after_truncation(NEXT(ftruncate)(fd, length)) : -1;
 }
 
+/* A drop truncates and unlinks each possible fork. Most are absent or empty, and lose no block. */
+static bool
+before_path_truncation(const char *path, const struct relation_file *file, off_t length)
+{
+	struct stat status;
+
+	if (stat(path, &status) == 0 ? status.st_size > length : errno != ENOENT)
+		return before_truncation(file, length);
+	advance_max_lsn();
+	return true;
+}
+
 EXPORT int
 truncate(const char *path, off_t length)
 {
@@ -239,7 +252,9 @@ truncate(const char *path, off_t length)
 
 	if (!shim_enabled() || !parse_relation_path(path, &file))
 		return NEXT(truncate)(path, length);
-	return before_truncation(&file, length) ? after_truncation(NEXT(truncate)(path, length)) : -1;
+	if (!before_path_truncation(path, &file, length))
+		return -1;
+	return after_truncation(NEXT(truncate)(path, length));
 }
 
 EXPORT int
@@ -249,7 +264,7 @@ unlink(const char *path)
 
 	if (!shim_enabled() || !parse_relation_path(path, &file))
 		return NEXT(unlink)(path);
-	return before_truncation(&file, 0) ? after_truncation(NEXT(unlink)(path)) : -1;
+	return before_path_truncation(path, &file, 0) ? after_truncation(NEXT(unlink)(path)) : -1;
 }
 
 /*
