@@ -48,7 +48,7 @@ from tests.support.storage_node.recorded_run import read_relation_files
 _ENGINE = engines.lookup()
 _APPEND_BYTES = 1 << 20
 _CHUNK_BYTES = 32 * 1024
-_SETTINGS = {"full_page_writes": "off", "wal_level": "replica", "shared_buffers": "256MB"}
+_SETTINGS = {"full_page_writes": "off", "wal_level": "logical", "shared_buffers": "256MB"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)

@@ -70,6 +70,7 @@ class UsedWal(NamedTuple):
     end: Lsn = Lsn(0)
 
 
+NO_BLOCK: Final = 0xFFFFFFFF
 SCANNED_PAGE: Final = struct.Struct("<IIIIIIQ")
 """Tablespace, database, relation, fork, block, `EntryKind`, end of the record."""
 
@@ -89,7 +90,7 @@ class ScanBatch(NamedTuple):
     """SCANNED_PAGE: each page once, with its first record, in WAL order."""
     extensions: memoryview
     """SCANNED_PAGE, in WAL order: at least every page that lies beyond all earlier pages of its
-    fork in this batch. Visibility map clears do not count."""
+    fork in this batch. Visibility map clears do not count. `NO_BLOCK` creates an empty fork."""
     references: memoryview
     """Every block reference, in WAL order."""
     address: int

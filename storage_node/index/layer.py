@@ -7,15 +7,16 @@ It can be rebuilt from the WAL, so it is not stored until it is sealed
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import cache
 from itertools import groupby
 from operator import itemgetter
 from typing import Final
 
-from boreal.engines.interface import SCANNED_PAGE, EntryKind, ScanBatch
+from boreal.engines.interface import NO_BLOCK, SCANNED_PAGE, EntryKind, ScanBatch
 from boreal.types import Fork, Lsn, PageKey, RelationFork
 from storage_node.index.entries import page_key
 from storage_node.index.page_table import PageTable
-from storage_node.index.relation_metadata import RelationMetadata
+from storage_node.index.relation_metadata import MAX_RELATION, RelationMetadata
 
 LAYER_LOG_BYTES: Final = 16 * 1024 * 1024
 LAYER_PAGES: Final = 65_536
@@ -25,6 +26,7 @@ A page takes about 50 bytes of memory and an entry 16, and few records are under
 most. Each volume has up to two layers in memory, one open and one frozen.
 """
 _ABSENT: Final = -1
+_FORKS: Final = {fork.value: fork for fork in Fork}
 _fork_of, _block_and_end = itemgetter(0, 1, 2, 3), itemgetter(4, 6)  # of a SCANNED_PAGE
 
 SizeOf = Callable[[RelationFork, int], int | None]
@@ -39,8 +41,16 @@ class OpenLayer:
     indexing there are entries past `end`; `roll_back` removes them after an error.
     """
 
-    def __init__(self, begin: Lsn, size_of: SizeOf, *, log_bytes: int, hot_at: int) -> None:
-        """It is full at `log_bytes`. `hot_at`: as for `PageTable`."""
+    def __init__(
+        self,
+        begin: Lsn,
+        size_of: SizeOf,
+        *,
+        log_bytes: int,
+        hot_at: int,
+        highest_relation: Callable[[int, int], int] = lambda _tablespace, _database: MAX_RELATION,
+    ) -> None:
+        """It is full at `log_bytes`. See `PageTable` and `MetadataView` for the last two."""
         self._log_bytes = log_bytes
         self.begin = begin
         self.end = begin
@@ -49,6 +59,8 @@ class OpenLayer:
         self._sizes: dict[RelationFork, int] = {}
         """The current sizes of the forks that this layer has seen."""
         self._size_of = size_of
+        self._highest_relation = cache(highest_relation)
+        """Forks past it are in `_sizes` or do not exist, so DDL's new files need no lookup."""
 
     @property
     def full(self) -> bool:
@@ -59,7 +71,7 @@ class OpenLayer:
         """Add a batch of records from the C scanner."""
         self.pages.take(found)
         for name, pages in groupby(SCANNED_PAGE.iter_unpack(found.extensions), key=_fork_of):
-            fork = RelationFork(name[0], name[1], name[2], Fork(name[3]))
+            fork = RelationFork(name[0], name[1], name[2], _FORKS[name[3]])
             self._extend(fork, list(map(_block_and_end, pages)))
 
     # --- IndexWriter ---------------------------------------------------------------------------
@@ -74,8 +86,7 @@ class OpenLayer:
 
     def create(self, fork: RelationFork, lsn: int) -> None:
         """See `IndexWriter.create`."""
-        if self._size(fork, lsn) == _ABSENT:
-            self._resize(fork, lsn, 0)
+        self._extend(fork, [(NO_BLOCK, lsn)])
 
     def truncate(self, fork: RelationFork, lsn: int, blocks: int) -> None:
         """See `IndexWriter.truncate`."""
@@ -92,20 +103,20 @@ class OpenLayer:
     def drop_database(self, tablespace: int, database: int, lsn: int) -> None:
         """See `IndexWriter.drop_database`."""
         self.metadata.drop_database(tablespace, database, lsn)
-        self._sizes.clear()
+        self._forget_sizes()
 
     def copy_database(
         self, source: tuple[int, int], tablespace: int, database: int, lsn: int
     ) -> None:
         """See `IndexWriter.copy_database`."""
         self.metadata.copy_database(source, tablespace, database, lsn)
-        self._sizes.clear()
+        self._forget_sizes()
 
     def roll_back(self) -> None:
         """Remove everything past `end`, so that those records can be indexed again."""
         self.pages.roll_back(self.end)
         self.metadata.roll_back(self.end)
-        self._sizes.clear()
+        self._forget_sizes()
 
     # -------------------------------------------------------------------------------------------
 
@@ -113,8 +124,8 @@ class OpenLayer:
         """Extend the fork to each block at its LSN. A load does this for every page."""
         size, steps = self._size(fork, references[0][1]), []
         for block, lsn in references:
-            if block >= size:
-                size = block + 1
+            if (reached := 0 if block == NO_BLOCK else block + 1) > size:
+                size = reached
                 steps.append((lsn, size))
         if steps:
             self.metadata.grow(fork, steps)
@@ -123,9 +134,14 @@ class OpenLayer:
     def _size(self, fork: RelationFork, lsn: int) -> int:
         size = self._sizes.get(fork)
         if size is None:
-            found = self._size_of(fork, lsn)
+            is_new = fork.relation > self._highest_relation(fork.tablespace, fork.database)
+            found = None if is_new else self._size_of(fork, lsn)
             size = self._sizes[fork] = _ABSENT if found is None else found
         return size
+
+    def _forget_sizes(self) -> None:
+        self._sizes.clear()
+        self._highest_relation.cache_clear()
 
     def _resize(self, fork: RelationFork, lsn: int, blocks: int) -> None:
         self.metadata.resize(fork, lsn, None if blocks == _ABSENT else blocks)

@@ -465,7 +465,17 @@ class PageIndex:
         transaction.put(_HEADER_KEY, header)
 
     def _new_layer(self, begin: Lsn) -> OpenLayer:
-        return OpenLayer(begin, self._size_of, log_bytes=self.layer_bytes, hot_at=self._hot_at)
+        return OpenLayer(
+            begin,
+            self._size_of,
+            log_bytes=self.layer_bytes,
+            hot_at=self._hot_at,
+            highest_relation=self._highest_relation,
+        )
+
+    def _highest_relation(self, tablespace: int, database: int) -> int:
+        with self.view() as view:
+            return view.metadata.highest_relation(tablespace, database)
 
     def _size_of(self, fork: RelationFork, lsn: int) -> int | None:
         # Before the record: when a layer is rebuilt, the record's own change is already stored, and

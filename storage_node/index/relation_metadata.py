@@ -29,6 +29,7 @@ from storage_node.index.entries import (
 
 ABSENT: Final = 0xFFFFFFFF
 """The size of a fork that does not exist."""
+MAX_RELATION: Final = 0xFFFFFFFF
 _TOP = b"\xff" * 8
 _BLOCKS = struct.Struct(">I")
 _SOURCE = struct.Struct(">II")
@@ -147,6 +148,12 @@ class _Table:
         found = seek_last(self._cursor, key + _LSN.pack(lsn), len(key))
         return None if found is None else (_LSN.unpack(found[0][len(key) :])[0], found[1])
 
+    def last_key(self, within: bytes, length: int) -> bytes:
+        """The highest of `keys`; empty if there is none."""
+        stored = seek_last(self._cursor, within + _TOP * 2, len(within))
+        recent = (key for history in self._memory for key in history if key.startswith(within))
+        return max([stored[0] if stored else b"", *recent])[:length]
+
     def keys(self, within: bytes, length: int) -> set[bytes]:
         """The first `length` bytes of every key that begins with `within`."""
         found = set(_prefixes(self._cursor, within, length))
@@ -176,6 +183,14 @@ class MetadataView:
             return own[1] if own is not None else None
         at, source = event
         return None if source is None else self.size(_moved(fork, source), at - 1)
+
+    def highest_relation(self, tablespace: int, database: int) -> int:
+        """An upper bound on the numbers of the database's relations, at all LSNs so far."""
+        key = database_key(tablespace, database)
+        if self._databases.last_key(key, DATABASE_KEY_BYTES):  # a copy has its source's
+            return MAX_RELATION
+        last = self._sizes.last_key(key, FORK_KEY_BYTES)
+        return fork_of_key(last).relation if last else -1
 
     def origin(self, page: PageKey, lsn: int) -> PageOrigin:
         """Where the page's history starts as of `lsn`: its import, a truncation, drop or copy."""

@@ -11,7 +11,7 @@ import struct
 
 import pytest
 
-from boreal.engines.interface import SCANNED_PAGE, EntryKind, ScanBatch
+from boreal.engines.interface import NO_BLOCK, SCANNED_PAGE, EntryKind, ScanBatch
 from boreal.engines.postgres.native.scanner import scanner
 from boreal.engines.postgres.pages.visibility import HEAP_BLOCKS_PER_PAGE, VALID_BITS
 from boreal.engines.postgres.wal import (
@@ -26,12 +26,15 @@ from boreal.engines.postgres.wal.block_refs import (
     SCANNED_REFERENCE,
     BlockRefDecoder,
 )
+from boreal.engines.postgres.wal.effects import RelationCreated
+from boreal.engines.postgres.wal.rmgr import XACT_HAS_INFO, Heap2Info
 from boreal.errors import CorruptWal
 from boreal.types import Lsn
 from tests.support.exercised import ExercisedLog, exercised_log
 from tests.support.wal_builder import WalBuilder, body
 
 Name = tuple[int, ...]
+ORIGIN, TOPLEVEL_XID = b"\xfd\1\0", b"\xfc\7\0\0\0"
 
 
 class Collected:
@@ -68,6 +71,8 @@ class Collected:
                 name = (*effect.page.relation, effect.page.block)
                 self.firsts.setdefault(name, record.end)
                 self.clears.append((record.start, name, effect.heap_block, effect.bits))
+            elif isinstance(effect, RelationCreated):
+                self._reach((*effect.relation, NO_BLOCK), record.end)
         for block in record.blocks:
             name = (*block.page.relation, block.page.block)
             self.firsts.setdefault(name, record.end)
@@ -75,9 +80,9 @@ class Collected:
             self.references.append((record.start, name, block.will_init or block.apply_image))
 
     def _reach(self, name: Name, end: int) -> None:
-        sizes = self.sizes.setdefault(name[:4], [(0, 0)])
-        if name[4] >= sizes[-1][1]:
-            sizes.append((end, name[4] + 1))
+        sizes = self.sizes.setdefault(name[:4], [(0, -1)])
+        if (blocks := (name[4] + 1) % 2**32) > sizes[-1][1]:
+            sizes.append((end, blocks))
 
 
 @pytest.fixture(scope="module")
@@ -110,7 +115,10 @@ def test_both_ways_agree(log: ExercisedLog, chunk: int) -> None:
     methods = {Rmgr.BTREE, Rmgr.HASH, Rmgr.GIN, Rmgr.GIST, Rmgr.SPGIST, Rmgr.BRIN, Rmgr.GENERIC}
     assert methods <= {record.rmgr for record in plain}
     assert any(block.apply_image for record in plain for block in record.blocks)
-    assert all(isinstance(one, VisibilityCleared) for each in plain for one in effects(each))
+    assert {type(x) for each in plain for x in effects(each)} == {
+        VisibilityCleared,
+        RelationCreated,
+    }
     assert sum(start not in starts for start, *_ in collected.clears) > 10
     assert sum(built for start, _, built in collected.references if start not in starts) > 10
     assert sum(name[3] != 0 for start, name, _ in collected.references if start not in starts) > 10
@@ -181,3 +189,16 @@ def test_an_insertion_clears_by_its_first_flag_only(flags: int) -> None:
     assert len(parsed) == 1
     cleared = [(int(start), (1663, 5, 9, 2, 0), 4, VALID_BITS)]
     assert collected.clears == (cleared if flags & 1 else [])
+
+
+@pytest.mark.parametrize("parts", [b"", ORIGIN, TOPLEVEL_XID, ORIGIN + TOPLEVEL_XID])
+def test_what_logical_wal_adds_is_scanned(parts: bytes) -> None:
+    """DDL, savepoints, subscriptions and REPLICA IDENTITY FULL write these for every row."""
+    wal, (data, headers) = WalBuilder(), _insert(4)
+    wal.add(Rmgr.XLOG, 0x20, body(bytes(8)))
+    wal.add(Rmgr.HEAP2, Heap2Info.NEW_CID, body(bytes(34), parts))
+    wal.add(Rmgr.HEAP, HeapInfo.INSERT, body(data, headers + parts))
+    wal.add(Rmgr.HEAP, HeapInfo.DELETE, body(bytes(400), headers + parts))
+    wal.add(Rmgr.XACT, XACT_HAS_INFO, body(bytes(20), parts))
+    collected, parsed = _read(bytes(wal.data), wal.start, chunk=8192)
+    assert (len(parsed), len(collected.references)) == (1, 2)

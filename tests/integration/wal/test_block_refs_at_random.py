@@ -21,9 +21,10 @@ from boreal.engines.postgres.wal.block_refs import (
     BlockRefDecoder,
     Scanner,
 )
+from boreal.engines.postgres.wal.rmgr import SmgrInfo
 from boreal.errors import CorruptWal, IngestStopped
 from boreal.types import Lsn
-from tests.integration.wal.test_block_refs import Collected
+from tests.integration.wal.test_block_refs import ORIGIN, TOPLEVEL_XID, Collected
 from tests.support.sanitized import run_sanitized
 from tests.support.wal_builder import WalBuilder, body
 
@@ -44,13 +45,10 @@ def payload(chance: random.Random, rmgr: Rmgr) -> bytes:
             headers += struct.pack("<III", 1663, 5, chance.randrange(9, 12))
         headers += struct.pack("<I", chance.randrange(20))
         data += piece
+    headers += chance.choice((b"", b"", ORIGIN, TOPLEVEL_XID, ORIGIN + TOPLEVEL_XID))
     main = chance.randbytes(chance.choice((14, 20, 40, 40, 300, 9000, 20_000)))
     whole = body(b"" if rmgr is Rmgr.GENERIC else main, headers, data)
-    return (
-        whole
-        if chance.random() < 0.998 or rmgr in _BLOCKLESS
-        else whole[: chance.randrange(len(whole) + 1)]
-    )
+    return whole if chance.random() < 0.998 else whole[: chance.randrange(len(whole) + 1)]
 
 
 def image_payload(chance: random.Random) -> bytes:
@@ -68,7 +66,10 @@ def random_log(chance: random.Random) -> WalBuilder:
     for _ in range(chance.randrange(20, 600)):
         if chance.random() < 0.03:
             wal.add(Rmgr.XLOG, XlogInfo.FPI, image_payload(chance))
-        rmgr = chance.choice((*RMGRS, Rmgr.HASH, Rmgr.GENERIC))
+        if chance.random() < 0.05:
+            fork = 1663, 5, chance.randrange(9, 15), chance.choice((0, 0, 2, 3))
+            wal.add(Rmgr.SMGR, SmgrInfo.CREATE, body(struct.pack("<4I", *fork)))
+        rmgr = chance.choice((*RMGRS, Rmgr.SEQ, Rmgr.HASH, Rmgr.GENERIC))
         wal.add(rmgr, chance.randrange(0, 256, 16), payload(chance, rmgr))
     return wal
 

@@ -213,6 +213,33 @@ async def test_a_relation_dropped_from_a_copy_stays_in_the_source(stages: Stages
         assert view.relations(1300) == {HEAP: 3, OTHER: 0}
 
 
+@pytest.mark.parametrize("seed", range(3))
+async def test_the_open_layer_knows_every_size_across_random_ddl(stages: Stages, seed: int) -> None:
+    chance, index, sizes = random.Random(seed), stages.index, dict(IMPORTED.forks)
+    for lsn in range(1008, 3000, 8):
+        database = chance.randrange(5, 9)
+        fork = RelationFork(1663, database, chance.randrange(lsn // 300) * 50, Fork.MAIN)
+        layer, choice = index.layer, chance.random()
+        if choice < 0.06 and database > 6:
+            layer.copy_database((1663, 5), 1663, database, lsn)
+            sizes = {x: size for x, size in sizes.items() if x.database != database}
+            sizes |= {x._replace(database=database): n for x, n in sizes.items() if x.database == 5}
+        elif choice < 0.3:
+            layer.drop(fork, lsn)
+            sizes.pop(fork, None)
+        elif choice < 0.6:
+            layer.create(fork, lsn)
+            sizes.setdefault(fork, 0)
+        else:
+            layer.extend(_page(fork, block := chance.randrange(9)), lsn)
+            sizes[fork] = max(sizes.get(fork, 0), block + 1)
+        layer.end = Lsn(lsn)
+        if chance.random() < 0.08:
+            index.freeze() if index.frozen is None else await index.seal()
+        with index.view() as view:
+            assert view.relations(lsn) == sizes
+
+
 async def test_what_lies_past_the_layers_end_can_be_taken_out(stages: Stages) -> None:
     """Indexing was interrupted in the middle of a record; it is indexed again."""
     layer = stages.index.layer

@@ -13,7 +13,9 @@ enum { HEAPBLOCKS_PER_PAGE = (PAGE_BYTES - 24) * 4 }; /* access/heap/visibilitym
 enum { REFERENCES_PER_RECORD = 4 }; /* two blocks at most, and bits of both that are cleared */
 
 /* What to do with a record; as in boreal/engines/postgres/wal/block_refs.py. */
-enum { PARSE, PASS, BLOCKS, ENDS, IMAGE };
+enum { PARSE, PASS, BLOCKS, ENDS, IMAGE, CREATES };
+
+#define NO_BLOCK UINT32_MAX /* boreal/engines/interface.py */
 
 EXPORT const size_t boreal_scan_bytes = sizeof(struct scan);
 
@@ -48,6 +50,41 @@ is_cleared_map(const uint8_t *record, const uint8_t *at)
 	return (record[17] == RMGR_HEAP || record[17] == RMGR_HEAP2) &&
 		   record + u32(record) - at >= NEXT_BLOCK_HEADER + 2 && at[0] <= MAX_BLOCK_ID &&
 		   at[1] == (SAME_RELATION | MAP_FORK) && !u16(at + 2);
+}
+
+/*
+ * Whether no block header follows from `at` on, and the record's parts add up to its length.
+ * `data_bytes` are those of its blocks. The main data ends the record.
+ */
+static inline bool
+ends_headers(const uint8_t *record, const uint8_t *at, uint32_t data_bytes, uint32_t *main_bytes)
+{
+	int64_t left = (int64_t) u32(record) - data_bytes - (at - record);
+
+	while (left >= 5 && (at[0] == ORIGIN || at[0] == TOPLEVEL_XID))
+	{
+		const int part_bytes = at[0] == ORIGIN ? 3 : 5;
+
+		at += part_bytes;
+		left -= part_bytes;
+	}
+	if (left >= 2 && at[0] == MAIN_DATA_SHORT)
+		return (*main_bytes = at[1]) == left - 2;
+	if (left >= 5 && at[0] == MAIN_DATA_LONG)
+		return (*main_bytes = u32(at + 1)) == left - 5;
+	*main_bytes = 0;
+	return left == 0;
+}
+
+/* The main data of a well-formed record without blocks; NULL if it is under `min_bytes`. */
+static const uint8_t *
+blockless_data(const uint8_t *record, uint32_t min_bytes)
+{
+	uint32_t main_bytes;
+
+	if (!ends_headers(record, record + RECORD_HEADER, 0, &main_bytes) || main_bytes < min_bytes)
+		return NULL;
+	return record + u32(record) - main_bytes;
 }
 
 /* Add a complete record's block references; false if it is not plain. */
@@ -92,14 +129,7 @@ scan_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t e
 	}
 	while ((size_t) (at - record) + data_bytes < length && is_cleared_map(record, at))
 		at += NEXT_BLOCK_HEADER;
-	if ((size_t) (at - record) + data_bytes < length)
-	{
-		if (at[0] != MAIN_DATA_SHORT)
-			return false;
-		main_bytes = at[1];
-		at += 2;
-	}
-	if ((size_t) (at - record) + data_bytes + main_bytes != length)
+	if (!ends_headers(record, at, data_bytes, &main_bytes))
 		return false;
 	if (!clears_visibility(record[17], record[16], record + length - main_bytes, main_bytes,
 						   has_other, &cleared))
@@ -145,25 +175,26 @@ scan_image(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t en
 static bool
 lists_no_relations(const uint8_t *record)
 {
-	enum { TIME_BYTES = 8, XINFO_BYTES = 4, HAS_RELATIONS = 1 << 2, MAIN_DATA_LONG = 254 };
-	uint32_t length = u32(record), main_bytes;
-	const uint8_t *at = record + RECORD_HEADER;
+	enum { TIME_BYTES = 8, XINFO_BYTES = 4, HAS_RELATIONS = 1 << 2 };
+	const uint8_t *data = blockless_data(record, TIME_BYTES + XINFO_BYTES);
 
-	if (length < RECORD_HEADER + 5 + TIME_BYTES + XINFO_BYTES)
+	return data && !(u32(data + TIME_BYTES) & HAS_RELATIONS);
+}
+
+/* Add the creation of a main fork (xl_smgr_create); false if the record is anything else. */
+static bool
+scan_creation(struct scan *scan, const uint8_t *record, uint64_t end)
+{
+	enum { FORK_AT = 12 };
+	const uint8_t *data = blockless_data(record, KEY_BYTES);
+	struct scanned_page created = {.end = end};
+
+	if (!data || u32(data + FORK_AT) != MAIN_FORK)
 		return false;
-	if (at[0] == MAIN_DATA_SHORT)
-	{
-		main_bytes = at[1];
-		at += 2;
-	}
-	else if (at[0] == MAIN_DATA_LONG)
-	{
-		main_bytes = u32(at + 1);
-		at += 5;
-	}
-	else
-		return false;
-	return (size_t) (at - record) + main_bytes == length && !(u32(at + TIME_BYTES) & HAS_RELATIONS);
+	created.name = page_id_of(data, MAIN_FORK);
+	created.name.block = NO_BLOCK;
+	scan->extension[scan->extensions++] = created;
+	return true;
 }
 
 /* Scan `data` from `scan->offset` up to the first record that is not plain. */
@@ -187,6 +218,7 @@ boreal_scan(const uint8_t *kinds, const uint8_t *data, size_t length, struct sca
 			continue;
 		}
 		if (scan->pages + REFERENCES_PER_RECORD > MAX_PAGES ||
+			scan->extensions + REFERENCES_PER_RECORD > MAX_REFERENCES ||
 			scan->references + REFERENCES_PER_RECORD > MAX_REFERENCES)
 		{
 			scan->full = 1;
@@ -198,6 +230,8 @@ boreal_scan(const uint8_t *kinds, const uint8_t *data, size_t length, struct sca
 		kind = kinds[record[17] << 4 | record[16] >> 4];
 		end = scan->at + occupied;
 		if (kind == PARSE || !intact(record) ||
+			(kind == PASS && !blockless_data(record, 0)) ||
+			(kind == CREATES && !scan_creation(scan, record, end)) ||
 			(kind == BLOCKS && !scan_record(scan, record, scan->at, end)) ||
 			(kind == IMAGE && !scan_image(scan, record, scan->at, end)) ||
 			(kind == ENDS && !lists_no_relations(record)))

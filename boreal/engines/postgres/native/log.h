@@ -24,6 +24,9 @@ enum {
 	HAS_DATA = 0x20,
 	WILL_INIT = 0x40,
 	SAME_RELATION = 0x80,
+	TOPLEVEL_XID = 252,
+	ORIGIN = 253,
+	MAIN_DATA_LONG = 254,
 	MAIN_DATA_SHORT = 255,
 	/* Of records that cross pages; longer ones are left to Python. InnoDB's BLOBs need 90 KiB. */
 	LONGEST_CROSSING = 16 * PAGE_BYTES,

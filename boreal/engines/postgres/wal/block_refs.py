@@ -8,7 +8,7 @@ Both paths agree. A record is plain only if its `effects` are at most cleared vi
 and none of its blocks has a full-page image or lies in another fork. Its first block may be
 WILL_INIT, as GIN's metapage is on every insert. Two exceptions are plain, because bulk work
 writes one for every page: VISIBLE, which has another fork, and a record that is a single full-page
-image, as in a B-tree build.
+image, as in a B-tree build. So is the creation of a main fork, of which DDL writes many.
 
 The scanner checks as much as the decoder: CRC, back link, page headers, and that the record's parts
 add up to its length.
@@ -30,6 +30,7 @@ from boreal.engines.postgres.wal.rmgr import (
     Heap2Info,
     HeapInfo,
     Rmgr,
+    SmgrInfo,
     XactInfo,
     XlogInfo,
 )
@@ -41,9 +42,9 @@ position on the map page times four, plus the bits.
 """
 
 # What to do with a record, by resource manager and info.
-_PARSE, _PASS, _BLOCKS, _ENDS, _IMAGE = range(5)  # as in native/block_refs.c
+_PARSE, _PASS, _BLOCKS, _ENDS, _IMAGE, _CREATES = range(6)  # as in native/block_refs.c
 """Decode it; skip it; record its blocks and cleared map bits; skip it unless it lists relations;
-record its full-page image.
+record its full-page image; record the fork that it creates.
 """
 
 
@@ -68,6 +69,9 @@ def _kinds() -> bytes:
         mark(rmgr, _PASS)
     for rmgr in (Rmgr.COMMIT_TS, Rmgr.REPLORIGIN, Rmgr.LOGICALMSG):
         mark(rmgr, _PASS)
+    mark(Rmgr.HEAP2, _PASS, Heap2Info.NEW_CID)  # one for each change of a catalog
+    mark(Rmgr.SMGR, _CREATES, SmgrInfo.CREATE)
+    mark(Rmgr.SEQ, _BLOCKS)
     # Without an xinfo word a transaction's end names no relations. With `wal_level = logical` each
     # commit has one.
     mark(Rmgr.XACT, _PASS, *range(0, XACT_HAS_INFO, 16))

@@ -5,7 +5,7 @@
 static const uint8_t *
 decode_headers(const uint8_t *record, struct parts *parts)
 {
-	enum { IMAGE_HEADER = 5, TOPLEVEL_XID = 252, ORIGIN, MAIN_DATA_LONG, IMAGE_COMPRESSED = 0x1C };
+	enum { IMAGE_HEADER = 5, IMAGE_COMPRESSED = 0x1C };
 	const uint8_t *at = record + RECORD_HEADER, *end = record + u32(record), *key = NULL;
 	size_t data_bytes = 0;
 
