@@ -36,6 +36,8 @@ _BUSY_MISSES: Final = 500
 """A reader whose queries have missed this often is in use. Health checks and monitoring miss less.
 """
 _CHECK_S: Final = 1.0
+_RECENT_CHECKS: Final = 30
+_LISTED_PER_RECENT_MISS: Final = 10
 _CALL_S: Final = 5.0
 _SLICE_S: Final = 0.5
 _PAUSE_S: Final = 0.15
@@ -61,6 +63,26 @@ _NAME: Final = """
 _log = logs.Log()
 
 
+class MissRate:
+    """Decides whether prewarming pays on a reader. Pure.
+
+    It does if the queries, at their recent rate, would fetch as many pages within five minutes.
+    Otherwise loading and replaying those pages takes more CPU time than their misses.
+    """
+
+    def __init__(self) -> None:
+        self._totals = deque([0], maxlen=_RECENT_CHECKS + 1)
+
+    def record(self, total: int) -> None:
+        """Record the number of misses so far, once a second."""
+        self._totals.append(total)
+
+    def justifies(self, pages: int) -> bool:
+        """Whether to load so many pages."""
+        total, recent = self._totals[-1], self._totals[-1] - self._totals[0]
+        return total >= _BUSY_MISSES and recent * _LISTED_PER_RECENT_MISS >= pages
+
+
 class HotPages:
     """The hot page list of one incarnation."""
 
@@ -83,13 +105,10 @@ class HotPages:
         self._view = view
         self._misses = misses
         self._lines = ""
+        self.listed = 0
+        """The number of pages in the writer's latest list. Read only."""
         self._is_writer = False
         self._due = asyncio.Event()
-
-    @property
-    def listed(self) -> int:
-        """The number of pages in the writer's latest list."""
-        return sum(map(_pages_in, self._lines.splitlines()))
 
     async def list_local(self) -> str:
         """List this instance's shared buffers. Raises NotNow."""
@@ -108,14 +127,15 @@ class HotPages:
     async def run(self) -> None:
         """Refresh the list and prewarm. Returns once this is the writer and has prewarmed."""
         await self._due.wait()
-        fetched, refresh_at = False, 0.0
+        fetched, refresh_at, misses = False, 0.0, MissRate()
         while not self._is_writer:
             self._due.clear()
-            wanted = not fetched and self._misses() >= _BUSY_MISSES
+            misses.record(self._misses())
+            wanted = not fetched and misses.justifies(self.listed)
             if wanted or time.monotonic() >= refresh_at:
                 readers = max(len(self._view().instances) - 1, 1) if await self._refresh() else 1
                 refresh_at = time.monotonic() + _REFRESH_S * readers
-            if wanted:
+            if wanted and misses.justifies(self.listed):
                 fetched = True
                 await self._fetch()
             await self._pause_unless_promoted(until_beat_s(_CHECK_S))
@@ -141,6 +161,7 @@ class HotPages:
             return False
         if not self._is_writer:  # else it may be our own
             self._lines = response.lines
+            self.listed = sum(map(_pages_in, self._lines.splitlines()))
         return True
 
     async def _fetch(self) -> None:
