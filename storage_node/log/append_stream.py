@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Final, cast
 
 from boreal.errors import BorealError
-from boreal.frames import frame
+from boreal.frames import LENGTH, frame
 from boreal.names import MAX_INSTANCES, MAX_QUOTA
 from boreal.rpc.edge import error_to_wire
 from boreal.rpc.generated import storage_pb2
@@ -28,6 +28,8 @@ _STREAM: Final = StreamSpec(
 )
 _ATTACH_AFTER: Final = 4
 """The append thread is attached after this many fast-path appends."""
+_BULK_BYTES: Final = 128 * 1024
+"""It is also attached after one of this size: copying a frame costs more than starting a thread."""
 _POLL_S: Final = 0.25
 """How often the append thread's progress is polled while it is busy."""
 
@@ -58,20 +60,36 @@ class _Connection(FramedConnection[storage_pb2.AppendRequest]):
         self._thread: AppendThread | None = None
         self._attached: Segment | None = None
         self._following = False
+        self._parts = bytearray()
+        """The beginning of a frame of `_expected_bytes`."""
+        self._expected_bytes = 0
 
     def data_received(self, data: bytes) -> None:
+        """A large frame arrives in parts, which are joined for the fast path."""
+        if not self._parts and self._frames.between and len(data) >= LENGTH.size:
+            (length,) = LENGTH.unpack_from(data)
+            self._expected_bytes = LENGTH.size + length if length <= _STREAM.limit_bytes else 0
+        if len(self._parts) + len(data) < self._expected_bytes:
+            self._parts += data
+            return
+        if self._parts:
+            data, self._parts = b"".join((self._parts, data)), bytearray()
+        self._expected_bytes = 0
+        self._handle(data)
+
+    def _handle(self, data: bytes) -> None:
         thread = self._thread
         if self._attached is not None and thread is not None and not thread.owns_socket:
             if response := thread.apply(data):
                 self.transport.write(response)
                 return
-            self._attached.detach_thread()  # `data` may be the first part of a frame
+            self._attached.detach_thread()
         if self._segment is not None and self._frames.between and not self._delayed:
             answer = self._handler.append_frame(self._segment, data)
             if answer is not None:
                 self.transport.write(answer)
                 self._fast_appends += 1
-                if self._fast_appends >= _ATTACH_AFTER:
+                if self._fast_appends >= _ATTACH_AFTER or len(data) >= _BULK_BYTES:
                     self._attach_thread(self._segment)
                 return
         super().data_received(data)

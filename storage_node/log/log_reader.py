@@ -271,12 +271,9 @@ class LogReader:
             pages = [self._page(number) for number in range(first, last + 1)]
         else:
             pages = self._bulk(first, last)
-        skip = start - first * PAGE_BYTES
-        data = (
-            pages[0][skip : skip + end - start]
-            if len(pages) == 1
-            else b"".join(pages)[skip : skip + end - start]
-        )
+        pages[-1] = pages[-1][: end - last * PAGE_BYTES]
+        pages[0] = pages[0][start - first * PAGE_BYTES :]
+        data = b"".join(pages)
         if len(data) != end - start:
             raise CorruptWal(f"the WAL checksums end before {format_lsn(end)}", lsn=end)
         return data

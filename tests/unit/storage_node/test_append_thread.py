@@ -133,6 +133,18 @@ async def test_the_log_is_the_same(tmp_path: Path, seed: int) -> None:
     assert after.reader.read(START, end) == other.reader.read(START, end)
 
 
+@pytest.mark.parametrize("tcp", [False, True])
+async def test_it_takes_the_frames_of_a_bulk_load(tmp_path: Path, tcp: bool) -> None:
+    copy, attached = Copy(tmp_path / "fast", START), []
+    async with writer_of(copy, tcp=tcp) as writer:
+        for _ in range(20):  # into the second file
+            await writer.ask(next_append(copy, 1_000_000), pieces=3)
+            attached.append(copy.segment._thread is not None)
+    assert attached.count(False) <= 3
+    end = Lsn(START + 20_000_000)
+    assert reopened(copy.segment).reader.read(START, end) == log_at(START, end)
+
+
 async def test_a_fence_ends_it_between_two_appends(tmp_path: Path) -> None:
     for number in range(20):
         copy = Copy(tmp_path / f"{number}", START)
