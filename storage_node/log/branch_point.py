@@ -88,9 +88,10 @@ def correct_for_clock(
     return number, replace(wanted, at_rest=number < last)
 
 
-def find_point(segment: Segment, wanted: RecoveryTarget) -> BranchPoint:
+def find_point(segment: Segment, wanted: RecoveryTarget, branch: str = "") -> BranchPoint:
     """Find the branch point in this node's WAL. Reads a lot: call it in a thread.
 
+    Its bundle is held for `branch`, since newer ones may arrive before the branch is made.
     BelowLogStart if the retained history does not reach back that far, BadUsage if the time is
     ambiguous. CorruptWal.
     """
@@ -114,7 +115,7 @@ def find_point(segment: Segment, wanted: RecoveryTarget) -> BranchPoint:
     finally:
         log.close()
     try:
-        bundle_end = Lsn(bundles.manifest(end).end_lsn)
+        bundle_end = bundles.hold(branch, end) if branch else Lsn(bundles.manifest(end).end_lsn)
     except NoBundle:
         raise _too_old(segment) from None
     return BranchPoint(

@@ -79,6 +79,9 @@ class Branching:
             before = self._answers
             self._answers = {v: a for v, a in before.items() if v in branches}
             self._targets = {v: t for v, t in self._targets.items() if v in branches}
+            if before.keys() - branches.keys():
+                for _, segment in self._volumes:
+                    segment.bundles.release_except(branches)
             for volume, branch in branches.items():
                 if not branch.HasField("point"):
                     self._answers[volume] = await self._answer(branch)
@@ -105,7 +108,7 @@ class Branching:
                 self._targets[branch.volume_id] = await self._corrected_target(branch, wanted)
             parent, wanted = self._targets[branch.volume_id] or (branch.parent_id, wanted)
             segment = self._volumes.find(parent)
-            point = await asyncio.to_thread(find_point, segment, wanted)
+            point = await asyncio.to_thread(find_point, segment, wanted, branch.volume_id)
         except BorealError as error:
             answer.error.CopyFrom(error_to_wire(error))
             return answer

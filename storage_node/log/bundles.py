@@ -17,7 +17,8 @@ import os
 import re
 import shutil
 import threading
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import time
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -45,6 +46,8 @@ MAX_CONTENT_BYTES = 64 * 1024 * 1024
 """A content is held in memory while it is stored or read. Larger files are sent in pieces."""
 _FREE_BYTES = 2 * 1024**3
 """With less room on the disk, and less than a tenth of it, nothing is kept for a backup."""
+_HOLD_S = 600
+"""Longer than a branch takes. A control plane that is down must not hold back the GC horizon."""
 _HASH_BYTES = 32
 _CRC_BYTES = 4
 _MANIFEST = re.compile(r"[0-9A-F]{16}-[0-9A-F]{16}")
@@ -103,6 +106,8 @@ class BundleStore:
         self.backup_bytes = 0
         """The limit of WAL retention: that much WAL before the last bundle."""
         self._oldest: OldestBundle | None = None
+        self._held: dict[str, tuple[float, set[int]]] = {}
+        """By branch that is being made: the hold's deadline, and the bundles' end LSNs."""
         self._changing = threading.Lock()
         """Calls come from worker threads: one may delete a content that another is about to list.
         """
@@ -188,6 +193,18 @@ class BundleStore:
                 return self.read_manifest(path)
         bound = f" at or below {format_lsn(max_end_lsn)}" if max_end_lsn else ""
         raise NoBundle(f"no bundle{bound} is stored here")
+
+    def hold(self, branch: str, max_end_lsn: Lsn) -> Lsn:
+        """Keep the bundle that `manifest` finds until `release_except`; return its end."""
+        with self._changing:
+            end = Lsn(self.manifest(max_end_lsn).end_lsn)
+            _, ends = self._held.setdefault(branch, (time.monotonic() + _HOLD_S, set()))
+            ends.add(end)
+        return end
+
+    def release_except(self, branches: Container[str]) -> None:
+        """End the holds of all other branches. It does not block; no `hold` may be running."""
+        self._held = {branch: held for branch, held in self._held.items() if branch in branches}
 
     def share(
         self, end: Lsn, directory: Path, cipher: VolumeCipher = NO_CIPHER
@@ -335,6 +352,7 @@ class BundleStore:
         history = history[: count_within_age([_taken(each) for each in history], self.history_s)]
         for_window = bundles_for_window({x.end_lsn: _taken(x) for x in read}, window.seconds)
         wanted = for_backup | (for_window & affordable) | {each.end_lsn for each in history}
+        wanted.update(*(held for until, held in self._held.values() if time.monotonic() < until))
         kept = [manifest for manifest in read if manifest.end_lsn in wanted]
         if window.seconds < math.inf:
             is_short = window.seconds > max(_taken(kept[0]) - _taken(kept[-1]), 0)

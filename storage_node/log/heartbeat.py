@@ -93,19 +93,25 @@ class Heartbeat:
             tasks.create_task(self._catalog.run(channel))
             tasks.create_task(self._disk.run())
             while True:
-                self._news.clear()
-                beat = tasks.create_task(self._beat(channel, control))
+                beat = tasks.create_task(self._beat(channel, control, long_poll=True))
                 news = tasks.create_task(self._news.wait())
                 # On news, cancel the pending call: it carries an outdated report.
                 await asyncio.wait({beat, news}, return_when=asyncio.FIRST_COMPLETED)
                 beat.cancel()
                 news.cancel()
+                while self._news.is_set():
+                    # This call is never cancelled. Otherwise news that comes faster than the
+                    # control plane answers would keep every answer away.
+                    self._news.clear()
+                    await self._beat(channel, control, long_poll=False)
 
-    async def _beat(self, channel: aio.Channel, control: _Method) -> None:
-        """Send one heartbeat, apply the response, and pause."""
+    async def _beat(self, channel: aio.Channel, control: _Method, *, long_poll: bool) -> None:
+        """Send one heartbeat and apply the response. A long poll ends with a pause."""
         sent_at = time.monotonic()
         about = self._volumes.names, self._volumes.changes, self._pages_served()
         report = self._report(full=self._delta.full_due(about))
+        if long_poll and self._membership.has_peers:
+            report.wait_ms = round(INTERVAL_SECONDS * 1000)
         try:
             answer = await control.call(report, _TIMEOUT_SECONDS)
         except BorealError as error:
@@ -128,7 +134,8 @@ class Heartbeat:
             self._volumes.retain_for_backups(dict(answer.backup_lsn))
             self._volumes.retain_for_backtracks(dict(answer.backtrack_window_s))
             self._changed(heard=True, why="it answered")
-            await asyncio.sleep(sent_at + _SHORTEST_INTERVAL_SECONDS - time.monotonic())
+            if long_poll:
+                await asyncio.sleep(sent_at + _SHORTEST_INTERVAL_SECONDS - time.monotonic())
 
     def _changed(self, *, heard: bool, why: str) -> None:
         if heard != self._heard:
@@ -145,7 +152,6 @@ class Heartbeat:
             segments=segments if full else self._delta.changes(segments),
             rest_as_told=not full,
             points=self._branch_points(),
-            wait_ms=round(INTERVAL_SECONDS * 1000) if self._membership.has_peers else 0,
             known=control_pb2.Branches(branches=self._membership.branches),
             coming=self._coming(),
             groups_version=self._membership.groups_version,

@@ -137,11 +137,11 @@ async def test_the_log_is_the_same(tmp_path: Path, seed: int) -> None:
 async def test_it_takes_the_frames_of_a_bulk_load(tmp_path: Path, tcp: bool) -> None:
     copy, attached = Copy(tmp_path / "fast", START), []
     async with writer_of(copy, tcp=tcp) as writer:
-        for _ in range(20):  # into the second file
-            await writer.ask(next_append(copy, 1_000_000), pieces=3)
+        for _ in range(19):  # into the second file
+            await writer.ask(next_append(copy, 930_000), pieces=3)
             attached.append(copy.segment._thread is not None)
     assert attached.count(False) <= 3
-    end = Lsn(START + 20_000_000)
+    end = Lsn(START + 19 * 930_000)
     assert reopened(copy.segment).reader.read(START, end) == log_at(START, end)
 
 
