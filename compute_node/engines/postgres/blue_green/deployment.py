@@ -45,18 +45,21 @@ create schema {NAME};
 create function {NAME}.guard() returns event_trigger language plpgsql
 security definer set search_path = pg_catalog, pg_temp as $$
 declare
-  keyless regclass;
+  keyless text;
 begin
-  for keyless in
-    select r.oid from pg_publication p join pg_publication_rel on prpubid = p.oid
-    join pg_class r on r.oid = prrelid where pubname = '{NAME}' and not {limits.HAS_IDENTITY}
-  loop
-    execute format('alter publication {NAME} drop table only %s', keyless);
-  end loop;
+  select string_agg(format('only %s', r.oid::regclass), ', ') into keyless
+    from pg_publication p join pg_publication_rel on prpubid = p.oid
+    join pg_class r on r.oid = prrelid where pubname = '{NAME}' and not {limits.HAS_IDENTITY};
+  if keyless is not null then
+    execute 'alter publication {NAME} drop table ' || keyless;
+  end if;
 end $$;
 create event trigger {NAME} on ddl_command_end execute function {NAME}.guard();
 alter event trigger {NAME} enable always"""
-"""A table that loses its key leaves the publication in the same transaction, so writes go on."""
+"""A table that loses its key leaves the publication in the same transaction, so writes go on.
+
+All leave in one statement, because that fires the trigger again.
+"""
 _UNPUBLISHED: Final = f"""select name from {limits.PUBLISHED} and r.oid not in (
   select prrelid from pg_publication_rel join pg_publication p on p.oid = prpubid
   where pubname = '{NAME}')"""
