@@ -45,6 +45,9 @@ create table altered (id int primary key, price numeric(5, 1), doc json, f real,
 insert into altered values (1, 1.5, '{"a":1}', 0.1, 1), (2, null, null, null, null);
 alter table altered add at timestamp default '2026-01-01 12:00';
 alter database postgres set timezone = 'America/Lima';
+create table parts (id int primary key) partition by list (id);
+create table one partition of parts for values in (1);
+create table "the rest" partition of parts default;
 create table counted (id serial primary key);
 create extension unaccent;
 create table queue (id serial primary key); create table spool (n int);
@@ -159,6 +162,13 @@ async def test_a_change_that_replication_misses_is_refused(switchover, blue, cha
         await switchover.take_over()
     await switchover.give_up()
     run(blue, undo)
+
+
+async def test_blue_writes_on_after_several_tables_lose_their_keys_at_once(blue):
+    with blue.connect(user=MASTER_USER) as session, session.transaction(force_rollback=True):
+        session.execute("insert into parts values (1), (2)")
+        session.execute("alter table parts drop constraint parts_pkey")
+        assert session.execute("delete from parts").rowcount == 2
 
 
 async def test_a_row_that_keeps_changing_is_compared_at_one_position(switchover, blue, green):
