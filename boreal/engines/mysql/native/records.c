@@ -1,6 +1,6 @@
 #include "records.h"
 
-enum { RMGR_XACT = 1, XLOG_XACT_COMMIT = 0, TIME_BYTES = 8, MAIN_DATA_LONG = 254, TIMELINE = 1 };
+enum { RMGR_XACT = 1, XLOG_XACT_COMMIT = 0, TIME_BYTES = 8, TIMELINE = 1 };
 
 #define MAX_FILE_BYTES ((uint64_t) MAX_BLOCKS * INNODB_PAGE_BYTES)
 
