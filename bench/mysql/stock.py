@@ -173,6 +173,9 @@ class SemiSynchronous:
             "unapplied_transactions": committed - sum(applied) // len(applied),
         }
 
+    def shipped_bytes(self) -> int:
+        return SIX_WAY.copies * sum(int(row[1]) for row in self._source.run("show binary logs"))
+
     def stop(self) -> None:
         """Kill the servers; their data are not needed again."""
         for server in (self._source, *self._replicas):

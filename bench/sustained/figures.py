@@ -96,9 +96,23 @@ class Measured:
     """By process, including `switching_s`."""
     disk_bytes: Mapping[str, int]
     """What the machine read and wrote, including `writeback_s`."""
+    disk_writes: int = 0
+    """The machine's write requests, after the kernel has merged adjacent ones."""
+    shipped_bytes: int = 0
+    """The log that the writer sent to all six copies, without the protocol's headers."""
     before: Mapping[str, int]
     after: Mapping[str, int]
     """The system's `deferred_work`."""
+
+    @property
+    def io_per_transaction(self) -> dict[str, float]:
+        """The network and disk work of one transaction, by label."""
+        totals = {
+            "bytes sent": self.shipped_bytes,
+            "bytes written to disk": self.disk_bytes.get("written", 0),
+            "disk writes": self.disk_writes,
+        }
+        return {name: total / (self.writes.per_s * self.loaded_s) for name, total in totals.items()}
 
     @property
     def charged_tps(self) -> float:

@@ -53,8 +53,9 @@ class Measurement:
         self._system, self._freezer, self._clients = system, freezer, clients
         self._identity = system.await_ready()
         self._before = system.deferred_work()
+        self._shipped_before = system.shipped_bytes() or 0
         self._cpu_s: dict[str, float] = defaultdict(float)
-        self._disk_bytes = Counter[str]()
+        self._disk = Counter[str]()
         self._running_s = self._writeback_s = 0.0
 
     def run_slice(self, until_s: float) -> None:
@@ -77,6 +78,7 @@ class Measurement:
         clients = self._clients
         with self._freezer.running():
             after = self._system.deferred_work()
+            shipped_bytes = (self._system.shipped_bytes() or 0) - self._shipped_before
             clients.finish()
             self._require_unchanged()
         loaded_s = clients.clock.now()
@@ -97,7 +99,9 @@ class Measurement:
                 for name, used_s in self._cpu_s.items()
                 if used_s > 0
             },
-            disk_bytes=dict(self._disk_bytes),
+            disk_bytes={name: self._disk[name] for name in ("read", "written")},
+            disk_writes=self._disk["writes"],
+            shipped_bytes=shipped_bytes,
             before=self._before,
             after=after,
         )
@@ -110,9 +114,9 @@ class Measurement:
     def _accounted(self) -> Iterator[None]:
         before, generator_s = self._usages(), self._clients.generator_cpu_s()
         own_s, machine_s = time.process_time(), accounting.machine_busy_s()
-        self._disk_bytes.subtract(_disk_bytes())
+        self._disk.subtract(_disk_counters())
         yield
-        self._disk_bytes.update(_disk_bytes())
+        self._disk.update(_disk_counters())
         machine_s = accounting.machine_busy_s() - machine_s
         used_s = {
             "clients: probes": time.process_time() - own_s,
@@ -130,6 +134,7 @@ class Measurement:
         return {role: accounting.attribute(table, trees) for role, trees in groups.items()}
 
 
-def _disk_bytes() -> dict[str, int]:
-    counters = psutil.disk_io_counters()
-    return {"read": counters.read_bytes, "written": counters.write_bytes} if counters else {}
+def _disk_counters() -> dict[str, int]:
+    if not (disks := psutil.disk_io_counters()):
+        return {}
+    return {"read": disks.read_bytes, "written": disks.write_bytes, "writes": disks.write_count}

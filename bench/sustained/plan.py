@@ -28,6 +28,8 @@ class Phase(StrEnum):
     TCP = "tcp"
     SMALL_CACHE = "small-cache"
     """The last, because the caches stay small."""
+    IO = "io"
+    """It runs alone, because both systems start with other settings."""
 
     @property
     def has_readers(self) -> bool:
@@ -40,8 +42,13 @@ _DEFAULT_S: Mapping[str, Mapping[Phase, int]] = {
         Phase.WRITES: 200,
         Phase.NEW_READERS: 100,
         Phase.GIN: 20,
+        Phase.IO: 600,
     },
-    MYSQL: {**{phase: 40 for phase in Phase if phase is not Phase.GIN}, Phase.WRITES: 140},
+    MYSQL: {
+        **{phase: 40 for phase in Phase if phase is not Phase.GIN},
+        Phase.WRITES: 140,
+        Phase.IO: 600,
+    },
 }
 
 
@@ -78,6 +85,11 @@ class SustainedPlan:
     major: int = 0
     """As in `ClusterSpec`."""
 
+    @property
+    def measures_io(self) -> bool:
+        """Whether checkpoints and garbage collection come at their default intervals."""
+        return self.steps[0].phase is Phase.IO
+
 
 def parse_phase(word: str) -> tuple[Phase, int | None]:
     """Parse `NAME` or `NAME=SECONDS`. ValueError."""
@@ -98,14 +110,17 @@ def plan_steps(
     slice_s: int | None = None,
     rounds: int | None = None,
 ) -> Iterator[Step]:
-    """The steps of `phases`, or of all if that is empty. BadUsage if the engine lacks one.
+    """The steps of `phases`, or of all but `io` if that is empty. BadUsage if they cannot run.
 
     A phase without a length lasts for `rounds` slices, or else for its default.
     """
     defaults, slice_s = _DEFAULT_S[engine], slice_s or SLICE_S
     if lacking := phases.keys() - defaults.keys():
         raise BadUsage(f"{engine} has no phase {min(lacking)}; choose from {', '.join(defaults)}")
-    for phase in (each for each in defaults if each in phases or not phases):
+    if Phase.IO in phases and len(phases) > 1:
+        raise BadUsage("the phase io needs other settings than the rest; run it alone")
+    wanted = phases or defaults.keys() - {Phase.IO}
+    for phase in (each for each in defaults if each in wanted):
         seconds = phases.get(phase) or (rounds or 0) * slice_s or defaults[phase]
         for reader_count in (readers or (READERS,)) if phase.has_readers else (0,):
             for client_count in clients or (CLIENTS,):

@@ -59,7 +59,7 @@ def _write_rows(engine: str, step: Step, ours: Measured, stock: Measured | None)
             + _disk_reads(BOREAL, ours)
             + _disk_reads(STOCK, stock),
         )
-    if step.phase is Phase.WRITES:
+    if step.phase in (Phase.WRITES, Phase.IO):
         collected = ours.after["gc_cutoff_lsn"] > ours.before["wal_lsn"]
         yield Row(
             what=f"{step}: the worst {WINDOW_S} s against the median, ×",
@@ -127,6 +127,8 @@ def _cells(found: Measured) -> Iterator[tuple[str, str]]:
     yield "switching / writeback, s", f"{found.switching_s:.1f} / {found.writeback_s:.1f}"
     for name, size_bytes in found.disk_bytes.items():
         yield f"disk, MiB {name}", f"{size_bytes / _MIB:,.0f}"
+    for name, amount in found.io_per_transaction.items():
+        yield f"{name} a transaction", f"{amount:,.1f}"
     for name, after in found.after.items():
         unit, divisor = (", MiB", _MIB) if name.endswith("_lsn") else ("", 1)
         yield name + unit, f"{found.before[name] // divisor:,} → {after // divisor:,}"

@@ -48,6 +48,11 @@ _STOCK_POSTGRES = {
     "wal_receiver_timeout": "0",
     "wal_retrieve_retry_interval": "200ms",
 }
+_DEFAULT_CHECKPOINTS = {
+    "full_page_writes": "on",
+    "max_wal_size": "1GB",
+    "checkpoint_timeout": "10min",  # five minutes of load, because it is frozen half of the time
+}
 
 
 def run_sustained(plan: SustainedPlan, directory: Path, results: Path) -> None:
@@ -80,7 +85,7 @@ class _Run:
             if isinstance(self._binaries, MysqlBinaries)
             else Pgbench(self._binaries, plan.size_bytes)
         )
-        self._boreal = BorealContender(plan.engine, workspace / BOREAL, plan.major)
+        self._boreal = BorealContender(plan, workspace / BOREAL)
         self._systems: dict[str, Contender] = {BOREAL: self._boreal}
         self._freezers = {BOREAL: Freezer(), STOCK: Freezer()}
         self._metadata = {
@@ -107,7 +112,8 @@ class _Run:
     def _make_stock(self) -> Contender:
         directory = self._workspace / STOCK
         if not isinstance(self._binaries, MysqlBinaries):
-            return StockQuorum(self._binaries, directory, _STOCK_POSTGRES)
+            checkpoints = _DEFAULT_CHECKPOINTS if self._plan.measures_io else {}
+            return StockQuorum(self._binaries, directory, _STOCK_POSTGRES | checkpoints)
         self._boreal.start_empty()
         question = f"select {', '.join(f'@@{name}' for name in MATCHED_SETTINGS)}"
         (values,) = retrying(self._boreal.dsn, lambda session: session.run(question))

@@ -11,15 +11,14 @@ import psutil
 
 from bench.accounting import Kind, Tree, standby_kind
 from bench.load import Target
+from bench.sustained.plan import SustainedPlan
 from bench.systems import Boreal
 from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import ProcessFailed
 from boreal.names import is_storage_node
 
-_RETENTION = {
-    POSTGRES: ("--history-size=16MB", "--retain-log-mib=32MB"),
-    MYSQL: ("--history-size=16MB", "--retain-log-mib=128MB"),
-}
+_HISTORY = "--history-size=16MB"
+_RETENTION = {POSTGRES: "--retain-log-mib=32MB", MYSQL: "--retain-log-mib=128MB"}
 """With the defaults, garbage collection would reach the measured WAL only after 768 MB of it."""
 
 
@@ -51,17 +50,22 @@ class Contender(Protocol):
     def deferred_work(self) -> dict[str, int]:
         """The positions and backlogs of the work that commits do not wait for."""
 
+    def shipped_bytes(self) -> int | None:
+        """A counter of the log that the writer has sent, summed over its copies."""
+
 
 class BorealContender:
     """A local cluster. Its readers are added when needed, so each begins with an empty cache."""
 
-    def __init__(self, engine: str, directory: Path, major: int = 0) -> None:
-        self._engine = engine
-        version = [f"--engine-version={major}"] if major else []
+    def __init__(self, plan: SustainedPlan, directory: Path) -> None:
+        self._engine = engine = plan.engine
+        retention = [] if plan.measures_io else [_RETENTION[engine]]
+        version = [f"--engine-version={plan.major}"] if plan.major else []
         self._boreal = Boreal(
-            directory, options=(f"--engine={engine}", *version, *_RETENTION[engine])
+            directory, options=(f"--engine={engine}", *version, _HISTORY, *retention)
         )
         self.start_empty = self._boreal.start
+        self.shipped_bytes = self._boreal.shipped_bytes
         self.stop = self._boreal.discard
         self.set_readers = self._boreal.set_readers
 

@@ -149,6 +149,7 @@ def test_it_runs_every_sustained_phase(
     assert len(written["phases"]) == phases
     for system in ("boreal", "stock"):
         found = written["phases"]["new-readers"][system]
+        assert found["shipped_bytes"] > 0
         assert len(found["writes"]["by_second"]) >= 2
         assert found["lookups"]["per_s"] > 0
         assert found["lag"]["worst_ms"] > 0

@@ -100,3 +100,11 @@ def test_phases_keep_their_order_and_take_lengths():
         list(plan_steps("mysql", {Phase.GIN: None}))
     with pytest.raises(ValueError, match="whole seconds"):
         parse_phase("writes=0")
+
+
+def test_io_is_measured_alone_and_for_each_transaction():
+    assert Phase.IO not in {step.phase for step in plan_steps("postgres", {})}
+    with pytest.raises(BadUsage, match="run it alone"):
+        list(plan_steps("postgres", {Phase.IO: None, Phase.TCP: None}))
+    found = measured(shipped_bytes=6000, disk_bytes={"written": 1200}, disk_writes=300)
+    assert list(found.io_per_transaction.values()) == [10, 2, 0.5]
