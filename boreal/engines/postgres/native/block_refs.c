@@ -229,8 +229,7 @@ boreal_scan(const uint8_t *kinds, const uint8_t *data, size_t length, struct sca
 			break;
 		kind = kinds[record[17] << 4 | record[16] >> 4];
 		end = scan->at + occupied;
-		if (kind == PARSE || !intact(record) ||
-			(kind == PASS && !blockless_data(record, 0)) ||
+		if (kind == PARSE || !intact(record) || (kind == PASS && !blockless_data(record, 0)) ||
 			(kind == CREATES && !scan_creation(scan, record, end)) ||
 			(kind == BLOCKS && !scan_record(scan, record, scan->at, end)) ||
 			(kind == IMAGE && !scan_image(scan, record, scan->at, end)) ||
