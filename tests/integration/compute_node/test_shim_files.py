@@ -130,8 +130,7 @@ async def test_truncations_are_reported_before_they_are_done(driver: Driver) -> 
     assert seen == [
         (131072 + 8, 1000, 9),
         (131072 + 5, 2000, 8),
-        (131072, 2000, 5),
-        (131072, 2000, 0),
+        (131072, 2000, 5),  # the unlink of the empty file loses no block
     ]
     assert not path.exists()
 
