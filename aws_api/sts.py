@@ -40,7 +40,7 @@ def _identity(directory: Directory, principal: Principal, parameters: Parameters
 def _assume_role(directory: Directory, principal: Principal, parameters: Parameters) -> Result:
     for name, value in parameters.items():
         if value and name not in _HONOURED:
-            message = f"Leave {name} out: only a Condition could use it, and Boreal has none."
+            message = f"Leave {name} out: Boreal evaluates no Condition that could use it."
             raise AwsError("ValidationError", message)
     role = _trusting_role(directory, principal, parameters["RoleArn"])
     if not parameters["RoleSessionName"].isascii():

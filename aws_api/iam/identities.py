@@ -192,8 +192,13 @@ def _trusted_ids(directory: Directory, trust: str) -> dict[str, str]:
     return ids
 
 
-def is_trusted_service(directory: Directory, role_arn: str, service: str) -> bool:
+def is_trusted_service(
+    directory: Directory, role_arn: str, service: str, source: str | None
+) -> bool:
     """Whether the role exists, and a service such as monitoring.rds.amazonaws.com may assume it."""
     role = directory.by_arn(IamRole, role_arn)
     trust = policy.parse_trust(role.trust) if role else ()
-    return policy.decide(trust, "sts:AssumeRole", service, policy.ANYONE) is policy.Decision.ALLOWED
+    if source is None:  # not known yet
+        trust, source = policy.with_any_source_arn(trust), policy.ROOT_ARN
+    decision = policy.decide(trust, "sts:AssumeRole", service, policy.ANYONE, sources=[source])
+    return decision is policy.Decision.ALLOWED

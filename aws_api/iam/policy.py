@@ -2,7 +2,7 @@
 
 A document with an element that is not evaluated here is refused: ignoring a `Condition` would
 grant more than its author meant. A statement about only the services of an emulator may have one,
-and then allows nothing here.
+and then allows nothing here. A trust policy may have conditions on the source of a service's call.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from functools import lru_cache
 from typing import Any, Final
@@ -33,6 +33,9 @@ _ACTION: Final = re.compile(r"\*|[a-z0-9-]+:[\w*?-]+", re.ASCII | re.IGNORECASE)
 _SERVICE: Final = re.compile(r"[a-z0-9.-]+\.amazonaws\.com")
 _OWN_PRINCIPALS: Final = (f"arn:aws:iam::{ACCOUNT}:user/", f"arn:aws:iam::{ACCOUNT}:role/")
 _ARN_COLONS: Final = 5
+_SOURCE_ACCOUNT: Final = "aws:sourceaccount"
+_SOURCE_ARN: Final = "aws:sourcearn"
+_OPERATORS: Final = ("StringEquals", "StringLike", "ArnEquals", "ArnLike")
 _CACHED: Final = 256
 
 
@@ -67,6 +70,30 @@ class _Principals:
         return not self.names.isdisjoint(names)
 
 
+@dataclass(frozen=True, slots=True)
+class _SourceCondition:
+    """One key of a trust policy's `Condition`. One of its values must match."""
+
+    operator: str
+    key: str
+    values: tuple[str, ...]
+
+    def holds(self, source: str) -> bool:
+        """`source` is the ARN for which a service calls; empty for a caller that is no service."""
+        actual = ACCOUNT if self.key == _SOURCE_ACCOUNT else source
+        return bool(source) and any(self._matches(value, actual) for value in self.values)
+
+    def _matches(self, value: str, actual: str) -> bool:
+        if self.operator == "StringEquals":
+            return value == actual
+        # Both ARN operators take wildcards, which do not reach from one part into the next.
+        splits = _ARN_COLONS if self.operator.startswith("Arn") else 0
+        patterns, parts = value.split(":", splits), actual.split(":", splits)
+        return len(patterns) == len(parts) == splits + 1 and all(
+            Wildcards([pattern]).match(part) for pattern, part in zip(patterns, parts, strict=True)
+        )
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Statement:
     """A statement of an identity's policy, or of a trust policy."""
@@ -74,16 +101,23 @@ class Statement:
     allows: bool
     actions: _Selection
     targets: _Selection | _Principals
+    conditions: tuple[_SourceCondition, ...] = ()
 
 
 Policy = tuple[Statement, ...]
 
 
-def decide(statements: Iterable[Statement], action: str, *targets: str) -> Decision:
-    """An explicit Deny wins; otherwise an Allow is needed. `targets` are names of one thing."""
+def decide(
+    statements: Iterable[Statement], action: str, *targets: str, sources: Collection[str] = ("",)
+) -> Decision:
+    """An explicit Deny wins; otherwise an Allow is needed. `targets` are names of one thing.
+
+    `sources` are the ARNs of the resource for which a service assumes a role.
+    """
     decision, action = Decision.IMPLICIT_DENY, action.lower()
     for each in statements:
-        if each.actions.covers(action) and each.targets.covers(*targets):
+        applies = any(all(x.holds(source) for x in each.conditions) for source in sources)
+        if applies and each.actions.covers(action) and each.targets.covers(*targets):
             if not each.allows:
                 return Decision.EXPLICIT_DENY
             decision = Decision.ALLOWED
@@ -107,8 +141,20 @@ def parse(document: str) -> Policy:
 def parse_trust(document: str) -> Policy:
     """Parse a role's trust policy. Raises AwsError."""
     return tuple(
-        _statement(each, _Principals(frozenset(_principals(each))))
+        replace(
+            _statement(each, _Principals(frozenset(_principals(each)))),
+            conditions=tuple(_source_conditions(each.get("Condition", {}))),
+        )
         for each in _statements(document, ("Principal",))
+    )
+
+
+def with_any_source_arn(trust: Policy) -> Policy:
+    """What a trust policy allows at best, for a source whose ARN is not known yet."""
+    return tuple(
+        replace(each, conditions=tuple(x for x in each.conditions if x.key != _SOURCE_ARN))
+        for each in trust
+        if each.allows or all(x.key != _SOURCE_ARN for x in each.conditions)
     )
 
 
@@ -137,7 +183,8 @@ def _statements(document: str, further_elements: Collection[str]) -> list[Mappin
     statements = given if isinstance(given, list) else [given]
     for each in statements:
         _check_elements(each, (*_COMMON, *further_elements), "A statement of this policy")
-        if each.get("Condition", {}) != {} and not _is_for_emulator(each):
+        has_condition = each.get("Condition", {}) != {}
+        if has_condition and not ("Principal" in each or _is_for_emulator(each)):
             raise malformed(
                 "Boreal does not evaluate Condition, and refuses it rather than ignore it. "
                 "Narrow the statement by its Action and Resource."
@@ -145,8 +192,23 @@ def _statements(document: str, further_elements: Collection[str]) -> list[Mappin
     return statements
 
 
+def _source_conditions(given: Any) -> Iterator[_SourceCondition]:
+    _check_elements(given, _OPERATORS, "The Condition of a trust policy")
+    for operator, keys in given.items():
+        if not keys or not isinstance(keys, dict):
+            raise malformed(f"The Condition's {operator} must be a JSON object with a key.")
+        for key, listed in keys.items():
+            values = tuple(_texts(listed, f"The Condition's {key}"))
+            if key.lower() not in {_SOURCE_ACCOUNT, _SOURCE_ARN} or any("${" in x for x in values):
+                raise malformed(
+                    "Boreal evaluates a trust policy's Condition only for aws:SourceAccount and "
+                    f"aws:SourceArn, without variables. It refuses {key!r} rather than ignore it."
+                )
+            yield _SourceCondition(operator, key.lower(), values)
+
+
 def _is_for_emulator(statement: Mapping[str, Any]) -> bool:
-    if "Principal" in statement or not isinstance(statement["Condition"], dict):
+    if not isinstance(statement["Condition"], dict):
         return False
     actions, negated = _either(statement, "Action")
     services = {each.partition(":")[0].lower() for each in actions}

@@ -122,13 +122,14 @@ def of_identity(directory: Directory, identity: Identity) -> Principal:
     )
 
 
-def of_service_role(directory: Directory, arn: str) -> Principal:
-    """A role as RDS assumes it. Raises Refused, with the remedy."""
+def of_service_role(directory: Directory, arn: str, *sources: str) -> Principal:
+    """A role as RDS assumes it for the resource with these ARNs. Raises Refused."""
     role = directory.by_arn(IamRole, arn)
     if role is None:
         raise Refused(f"The role {arn} does not exist in Boreal's IAM.")
-    if policy.decide(policy.parse_trust(role.trust), "sts:AssumeRole", RDS) is not Decision.ALLOWED:
-        raise Refused(f"The trust policy of {arn} does not let {RDS} assume it.")
+    trust = policy.parse_trust(role.trust)
+    if policy.decide(trust, "sts:AssumeRole", RDS, sources=sources) is not Decision.ALLOWED:
+        raise Refused(f"The trust policy of {arn} does not let {RDS} assume it for {sources[0]}.")
     return of_identity(directory, role)
 
 

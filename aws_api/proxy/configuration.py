@@ -101,7 +101,9 @@ def _logins(context: RdsContext, proxy: DbProxy) -> Iterator[ProxyLogin | str]:
     if not proxy.options["Auth"]:
         return
     try:
-        role = principals.of_service_role(context.identities(), proxy.options["RoleArn"])
+        role = principals.of_service_role(
+            context.identities(), proxy.options["RoleArn"], context.arn("db-proxy", proxy.name)
+        )
     except Refused as error:
         yield error.message
         return

@@ -32,7 +32,9 @@ def check(context: RdsContext, proxy: DbProxy, user: str, token: str) -> None:
 def issue(context: RdsContext, proxy: DbProxy, user: str) -> str:
     """A token of the proxy's role for its target. Raises Refused if the target would refuse it."""
     directory = context.identities()
-    role = principals.of_service_role(directory, proxy.options["RoleArn"])
+    role = principals.of_service_role(
+        directory, proxy.options["RoleArn"], context.arn("db-proxy", proxy.name)
+    )
     cluster = group_of(context.records, proxy).cluster(context.watched) if context.watched else None
     if cluster is None or role.identity is None:
         raise Refused("The proxy has no target.")

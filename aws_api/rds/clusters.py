@@ -107,7 +107,8 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         changes = monitoring.cluster_changes(present, parameters, cluster.engine)
         return changes | storage_types.changes(present, given, context.clock())
 
-    require_monitoring_role(context, dependent(cluster.spec))  # before the group is applied
+    # Before the group is applied.
+    require_monitoring_role(context, dependent(cluster.spec), *(x.name for x in cluster.instances))
     changed = replace(cluster, options={**cluster.options, **given})
     if options.CLUSTER_GROUP in given or changed.family is not cluster.family:
         await apply_group(context, changed)

@@ -294,6 +294,11 @@ class RdsContext:
         """The private state of a cluster or snapshot; empty if it has none."""
         return self.records.get(Private, key) or Private(name=key)
 
+    def source_arns(self, cluster: Cluster) -> list[str]:
+        """What `aws:SourceArn` may name for a cluster. AWS's guides use an instance's ARN too."""
+        instances = (self.arn("db", each.name) for each in cluster.instances)
+        return [self.arn("cluster", cluster.name), *instances]
+
     def roles_of(self, cluster: Cluster) -> Sequence[tuple[str, str]]:
         """The ARN and the feature of each of a cluster's IAM roles."""
         found = self.records.get(ClusterRoles, cluster.key)

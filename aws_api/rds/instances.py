@@ -96,10 +96,10 @@ def _check_class(name: str, cluster: Cluster) -> None:
 
 
 def _monitoring(
-    context: RdsContext, cluster: Cluster, spec: InstanceSpec, parameters: Parameters
+    context: RdsContext, cluster: Cluster, name: str, spec: InstanceSpec, parameters: Parameters
 ) -> dict[str, Any]:
     changes = monitoring.instance_changes(cluster.options, options_of(spec), parameters)
-    require_monitoring_role(context, changes)
+    require_monitoring_role(context, changes, name)
     return changes
 
 
@@ -149,7 +149,9 @@ async def add(context: RdsContext, cluster: Cluster, name: str, parameters: Para
     """Give a cluster an instance with the parameters of CreateDBInstance. Raises AwsError."""
     given = accept(context, cluster, parameters)
     new = new_spec(name, cluster.options, given)
-    set_options(new, _monitoring(context, cluster, new, parameters))
+    if cluster.options.get(monitoring.INTERVAL):
+        require_monitoring_role(context, cluster.options, name)
+    set_options(new, _monitoring(context, cluster, name, new, parameters))
     new.tags.update(given_tags(parameters))
     since = 0 if cluster.is_restoring else context.clock()
     set_fields(new, transition=Transition("creating", since))
@@ -228,11 +230,14 @@ async def _modify(context: RdsContext, parameters: Parameters) -> Result:
         require_managed(instance, "InvalidParameterCombination")
         context.check_status(instance.cluster, AVAILABLE)
     if group := given.get(options.INSTANCE_GROUP):
-        _monitoring(context, instance.cluster, instance.spec, parameters)  # refuse before a change
+        # To refuse before a change.
+        _monitoring(context, instance.cluster, instance.name, instance.spec, parameters)
         await apply_instance_group(context, instance.cluster, instance.name, group)
 
     def change(spec: InstanceSpec) -> None:
-        set_options(spec, given | _monitoring(context, instance.cluster, spec, parameters))
+        set_options(
+            spec, given | _monitoring(context, instance.cluster, instance.name, spec, parameters)
+        )
         if resizes or given.get("DBInstanceClass") == SERVERLESS:
             sizes.set_class(spec, new_class, instance.cluster.options)
         spec.tier = given.get("PromotionTier", spec.tier)

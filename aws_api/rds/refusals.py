@@ -67,10 +67,18 @@ def require_in_catalog(snapshot: Database, done: str) -> None:
         )
 
 
-def require_monitoring_role(context: RdsContext, changes: monitoring.Options) -> None:
-    """Raise AwsError if the options name a role that Enhanced Monitoring may not assume."""
+def require_monitoring_role(
+    context: RdsContext, changes: monitoring.Options, *instances: str
+) -> None:
+    """Raise AwsError if the options name a role that Enhanced Monitoring may not assume.
+
+    It does so for each of the `instances`, which are DB instance identifiers.
+    """
     role = changes.get(monitoring.ROLE)
-    if role and not is_trusted_service(context.identities(), role, _MONITORING):
+    sources = [context.arn("db", name) for name in instances] or (None,)
+    if role and not all(
+        is_trusted_service(context.identities(), role, _MONITORING, each) for each in sources
+    ):
         raise AwsError(  # Terraform retries after AWS's first sentence
             "InvalidParameterValue",
             "IAM role ARN value is invalid or does not include the required permissions for: "

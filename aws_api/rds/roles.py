@@ -26,7 +26,7 @@ async def add(context: RdsContext, parameters: Parameters) -> Result:
         raise AwsError("InvalidParameterValue", f"FeatureName is one of {', '.join(FEATURES)}.")
     if cluster.status == DELETING:
         raise AwsError("InvalidDBClusterStateFault", f"{cluster.name} is being deleted.")
-    principals.of_service_role(context.identities(), arn)
+    principals.of_service_role(context.identities(), arn, *context.source_arns(cluster))
     roles = context.roles_of(cluster)
     if any(its_feature == feature for _, its_feature in roles):
         message = f"{cluster.name} has a role for {feature} already. Remove that first."

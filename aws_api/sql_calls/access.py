@@ -42,7 +42,9 @@ class Access:
         for arn, its_feature in self.context.roles_of(self.cluster):
             if its_feature == feature:
                 try:
-                    return principals.of_service_role(self.context.identities(), arn)
+                    return principals.of_service_role(
+                        self.context.identities(), arn, *self.context.source_arns(self.cluster)
+                    )
                 except Refused as error:
                     raise AccessDenied(error.message) from error
         raise AccessDenied(
