@@ -1,10 +1,12 @@
-"""Parameters whose value Boreal fixes, or that only Aurora's zero-ETL requires. Pure.
+"""Parameters whose value Boreal fixes, or that tune what only Aurora has. Pure.
 
-A group stores them, so that one written for AWS works. They never reach a cluster.
+A group stores them, so that one written for AWS works. They never reach a cluster. One that
+would restrict access or record an audit trail takes only the value that does neither.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -12,6 +14,13 @@ from aws_api.engines.interface import Parameter
 from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import BadUsage
 
+_RANGE: Final = re.compile(r"([0-9]+)-([0-9]+)")
+_INT_MAX: Final = 2**31 - 1
+_LOG_LEVELS: Final = "debug5,debug4,debug3,debug2,debug1,info,notice,error,log,fatal,panic"
+_PLANNER_FEATURES: Final = (
+    *("batch_mode_function_execution", "correlated_any_transform", "function_migration"),
+    *("not_in_transform", "remove_redundant_inner_joins", "semijoin_push_down"),
+)
 _FLAGS: Final = {"off": "0", "false": "0", "on": "1", "true": "1"}
 
 FIXED_IN_MYSQL: Final = {
@@ -29,16 +38,22 @@ FIXED_IN_MYSQL: Final = {
 """The values in force on a writer, under RDS's names."""
 
 
-def _table(*rows: tuple[str, str]) -> dict[str, Parameter]:
-    """A row is a name and its allowed values, the default first."""
+def _data_type(allowed: str) -> str:
+    if _RANGE.search(allowed):
+        return "integer"
+    return "boolean" if allowed[0].isdecimal() else "string"
+
+
+def _table(*rows: tuple[str, str], is_static: bool = True) -> dict[str, Parameter]:
+    """A row is a name and its allowed values, the default first. MIN-MAX is a range."""
     return {
         name: Parameter(
             name=name,
             description="Accepted, so that groups written for Aurora work. It changes nothing.",
-            data_type="boolean" if allowed[0].isdecimal() else "string",
-            allowed=allowed,
+            data_type=_data_type(allowed),
+            allowed=found[0] if (found := _RANGE.search(allowed)) else allowed,
             default=allowed.partition(",")[0],
-            is_static=True,
+            is_static=is_static,
             is_modifiable=True,
         )
         for name, allowed in rows
@@ -50,6 +65,30 @@ PARAMETERS: Final[Mapping[str, Mapping[str, Parameter]]] = {
         ("aurora.enhanced_logical_replication", "0,1"),
         ("aurora.logical_replication_backup", "0,1"),
         ("aurora.logical_replication_globaldb", "0,1"),
+        ("rds.enable_plan_management", "0,1"),
+        ("apg_plan_mgmt.max_databases", f"10,10-{_INT_MAX}"),
+        ("apg_plan_mgmt.max_plans", f"10000,10-{_INT_MAX}"),
+        ("apg_plan_mgmt.plan_retention_period", f"32,1-{_INT_MAX}"),
+        ("rds.pg_stat_ramdisk_size", "0,0-1024"),
+        ("rds.rds_superuser_reserved_connections", "2,0-8388607"),
+        ("rds.babelfish_status", "off"),
+        ("rds.restrict_password_commands", "0"),
+    )
+    | _table(
+        ("apg_ccm_enabled", "0,1"),
+        *((f"apg_enable_{each}", "0,1") for each in _PLANNER_FEATURES),
+        ("apg_plan_mgmt.capture_plan_baselines", "off,manual,automatic"),
+        ("apg_plan_mgmt.unapproved_plan_execution_threshold", f"0,0-{_INT_MAX}"),
+        ("apg_plan_mgmt.use_plan_baselines", "0,1"),
+        ("aurora_compute_plan_id", "1,0"),
+        ("rds.accepted_password_auth_method", "md5+scram,scram"),  # only SCRAM is ever accepted
+        ("rds.adaptive_autovacuum", "1,0"),
+        ("rds.enable_memory_management", "1,0"),
+        ("rds.force_admin_logging_level", f"disabled,warning,{_LOG_LEVELS}"),
+        ("rds.force_autovacuum_logging_level", f"warning,disabled,{_LOG_LEVELS}"),
+        ("rds.log_retention_period", "4320,1440-10080"),
+        ("rds.logical_wal_cache", f"2048,0-{_INT_MAX}"),
+        is_static=False,
     ),
     MYSQL: _table(
         ("aurora_enhanced_binlog", "0,1"),
@@ -59,6 +98,20 @@ PARAMETERS: Final[Mapping[str, Mapping[str, Parameter]]] = {
         ("binlog_row_image", "FULL"),
         ("binlog_transaction_compression", "0"),
         *FIXED_IN_MYSQL.items(),
+    )
+    | _table(
+        ("aurora_binlog_read_buffer_size", "5242880,8192-536870912"),
+        ("aurora_binlog_replication_max_yield_seconds", "0,0-36000"),
+        ("aurora_binlog_use_large_read_buffer", "1,0"),
+        ("aurora_disable_hash_join", "0,1"),
+        ("aurora_enable_repl_bin_log_filtering", "1,0"),
+        ("aurora_enable_replica_log_compression", "1,0"),
+        ("aurora_enable_staggered_replica_restart", "0,1"),
+        ("aurora_enable_zdr", "1,0"),
+        ("aurora_lab_mode", "0,1"),
+        ("aurora_parallel_query", "0,1"),
+        ("server_audit_logging", "0"),
+        is_static=False,
     ),
 }
 """By the catalog's name of the engine."""
@@ -73,6 +126,10 @@ def check(engine: str, chosen: Mapping[str, str]) -> dict[str, str]:
     """Return the others of `chosen`. Raises BadUsage for a value that does not hold in Boreal."""
     for name in chosen.keys() & PARAMETERS[engine].keys():
         allowed, value = PARAMETERS[engine][name].allowed, chosen[name].lower()
-        if not {value, _FLAGS.get(value)} & {*allowed.lower().split(",")}:
+        if bounds := _RANGE.fullmatch(allowed):
+            least, most = map(int, bounds.groups())
+            if not (re.fullmatch(r"[0-9]{1,10}", value) and least <= int(value) <= most):
+                raise BadUsage(f"{name} is an integer from {least} to {most}")
+        elif not {value, _FLAGS.get(value)} & {*allowed.lower().split(",")}:
             raise BadUsage(f"with Boreal {name} can only be {allowed.replace(',', ' or ')}")
     return {name: value for name, value in chosen.items() if name not in PARAMETERS[engine]}
