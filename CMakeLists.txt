@@ -8,7 +8,7 @@ set(CMAKE_C_STANDARD 11)
 set(CMAKE_C_FLAGS_RELEASE -O2)
 set(CMAKE_C_VISIBILITY_PRESET hidden)
 set(CMAKE_POSITION_INDEPENDENT_CODE ON)
-add_compile_options(-Wall -Wextra)
+add_compile_options(-Wall -Wextra -fsigned-char)  # on Arm, char is otherwise unsigned
 
 # Builds NAME.so from every C file below the directories that follow NAME.
 function(boreal_library name)

@@ -26,6 +26,7 @@ from typing import Protocol
 
 from boreal.quorum import SIX_WAY
 from boreal.quorum.lease import held_until
+from boreal.shared_memory import words_of
 from boreal.types import Lsn
 from compute_node.orders import Orders
 
@@ -64,8 +65,7 @@ class Lease:
             self._map = mmap.mmap(descriptor, _BYTES)
         finally:
             os.close(descriptor)
-        # Native format "Q" stores whole words, which the fixed byte order formats do not promise.
-        self._words = memoryview(self._map).cast("Q")
+        self._words = words_of(memoryview(self._map))
         self._words[_UNTIL], self._words[_DRAINING] = NOT_NEEDED, 0
         self._words[_DURABLE], self._words[_COMMITS_UNTIL] = 0, NOT_NEEDED
         self._words[_REMOTE_APPLY] = self._words[_DISK_FULL] = self._words[_DROPS] = 0

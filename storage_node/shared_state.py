@@ -1,7 +1,7 @@
 """A volume's shared state: a small file that the log process and the page process both map.
 
 The log process publishes the extent of the WAL, the page process that of the index. Each field is
-one aligned 8-byte word with a single writer, and a memoryview of format `Q` accesses it atomically.
+one aligned 8-byte word with a single writer (`boreal.shared_memory`).
 Two fields are not read atomically: `vdl` may be ahead of an `scl` read before it.
 
 Nothing in the file is durable: after a crash each process rewrites its fields.
@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Self
 
 from boreal.errors import CorruptData
+from boreal.shared_memory import words_of
 from boreal.types import Epoch, Lsn
 
 _MAGIC = int.from_bytes(b"BOREALS1", "little")
@@ -59,7 +60,7 @@ class SharedState:
         self.address = mapped_address(self._map)
         """The mapping's address, for C."""
         self._bytes = memoryview(self._map)
-        self._words = self._bytes.cast("Q")
+        self._words = words_of(self._bytes)
         if self._words[_MAGIC_WORD] != _MAGIC:
             self.close()
             raise CorruptData(f"{path} is not a shared state file")

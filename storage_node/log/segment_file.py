@@ -30,6 +30,7 @@ from typing import NamedTuple, Self
 from google_crc32c import extend, value
 
 from boreal.errors import CorruptData
+from boreal.shared_memory import words_of
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
 from storage_node.disk import sync_directory, write_all
 from storage_node.shared_state import mapped_address
@@ -98,7 +99,7 @@ class Sidecar:
         self.address = mapped_address(self._map) if writable else 0
         """The mapping's address, for C."""
         self._bytes = memoryview(self._map)
-        self._words = self._bytes[:_HEADER_BYTES].cast("Q")
+        self._words = words_of(self._bytes[:_HEADER_BYTES])
         self.crcs = self._bytes[_HEADER_BYTES:].cast("I")
         """Of each page; meaningful where the tail says the page is full."""
         if self._words[_MAGIC_WORD] != _MAGIC or self._words[_START_WORD] != start:

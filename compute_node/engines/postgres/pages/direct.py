@@ -34,6 +34,7 @@ from boreal.observability import logs
 from boreal.rpc import framed_streams
 from boreal.rpc.direct import OPENING, SOCKET_SUFFIX
 from boreal.rpc.edge import own_identity
+from boreal.shared_memory import fence
 from boreal.types import InstanceName, Lsn, NodeName, RelationFork
 from compute_node.storage.client import VolumeEpoch
 from compute_node.storage.read_path import AVOID_S
@@ -96,11 +97,12 @@ class SharedState:
         slot = fork.relation % _TRUNCATION_SLOTS
         self._flagged.add(slot)
         self._memory.truncated[slot] = True
+        fence()
 
     def read_at(self, read_point: Lsn, truncated: Iterable[RelationFork]) -> None:
         """Publish a read point that reflects every truncation except those of these forks."""
         self._memory.read_point = read_point
-        os.sched_yield()  # Python's only memory barrier
+        fence()
         before = self._flagged
         self._flagged = {fork.relation % _TRUNCATION_SLOTS for fork in truncated}
         for slot in before - self._flagged:

@@ -18,6 +18,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from boreal.accounts import Account
+from boreal.shared_memory import words_of
 
 _SUFFIX = ".losses"
 _EVICTIONS, _TRUNCATIONS, _GENERATIONS = 0, 1, 2
@@ -46,8 +47,7 @@ class InvalidationCounter:
             self._map = mmap.mmap(descriptor, _BYTES)
         finally:
             os.close(descriptor)
-        # A cast view accesses whole words atomically; struct does not promise that.
-        self._words = memoryview(self._map).cast("Q")
+        self._words = words_of(memoryview(self._map))
         if not is_new:
             # Move to a new even number, which invalidates everything fetched before.
             self._words[_EVICTIONS] += 2 + self._words[_EVICTIONS] % 2

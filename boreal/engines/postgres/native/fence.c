@@ -1,0 +1,8 @@
+/* The memory barrier that Python lacks (boreal/shared_memory.py). */
+#include "log.h"
+
+EXPORT void
+boreal_fence(void)
+{
+	__atomic_thread_fence(__ATOMIC_SEQ_CST);
+}

@@ -1,0 +1,55 @@
+"""Ordered access to words in memory that several processes map.
+
+x86 keeps loads in order, and stores too, which is what the users of these words rely on. Other
+processors, such as Arm's, do so only across a fence.
+"""
+
+from __future__ import annotations
+
+import platform
+from typing import Protocol
+
+from boreal import libraries
+
+
+class Words(Protocol):
+    """Aligned 64-bit words. A load is atomic and acquires; a store is atomic and releases."""
+
+    def __getitem__(self, index: int, /) -> int: ...
+
+    def __setitem__(self, index: int, value: int, /) -> None: ...
+
+    def release(self) -> None:
+        """Let go of the memory, so that it can be unmapped."""
+
+
+class FencedWords:
+    """`Words` on any processor. The second fence of each access is for seqlocks."""
+
+    def __init__(self, memory: memoryview) -> None:
+        self._words = memory.cast("Q")
+
+    def __getitem__(self, index: int, /) -> int:
+        fence()
+        value = self._words[index]
+        fence()
+        return value
+
+    def __setitem__(self, index: int, value: int, /) -> None:
+        fence()
+        self._words[index] = value
+        fence()
+
+    def release(self) -> None:
+        """See `Words`."""
+        self._words.release()
+
+
+def words_of(memory: memoryview) -> Words:
+    """The words in these bytes. The native format accesses whole words, which `struct` may not."""
+    return memory.cast("Q") if platform.machine() == "x86_64" else FencedWords(memory)
+
+
+def fence() -> None:
+    """A full memory barrier."""
+    libraries.load("boreal_native").boreal_fence()
