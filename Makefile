@@ -187,6 +187,9 @@ check: setup       ## format, lint, types, imports, stubs
 	@$(BIN)/lint-imports --no-logo
 	@$(BIN)/python proto/generate.py --check
 
+arm: setup         ## cross-compile for 64-bit Arm, and look for its wheels and engines
+	@$(BIN)/python build_support/cross_compile.py $(ARGS)
+
 format: setup      ## format Python and C
 	@$(CLANG_FORMAT) -i
 	@$(BIN)/ruff format --quiet .
@@ -225,7 +228,11 @@ image: $(STAMP)    ## the image of every process (IMAGE=boreal:dev, ENGINE_VERSI
 	@$(BIN)/python -m boreal.engines.mysql.installation $(WHEELS)/mysql
 	@$(BIN)/python build_support/headers.py $(WHEELS)/headers
 	@$(BIN)/python -m boreal.local.install_builds --download-only deploy/builds $(ENGINE_VERSIONS)
-	docker build --force-rm --tag $(IMAGE) --build-arg ENGINE_VERSIONS="$(ENGINE_VERSIONS)" --file deploy/Dockerfile .
+	docker build --force-rm --tag $(IMAGE) --build-arg ENGINE_VERSIONS="$(ENGINE_VERSIONS)" $(BUILD_ARGS) --file deploy/Dockerfile .
+
+EXTENSIONS = cron partman pgaudit pg-hint-plan pgvector repack
+image-extensions: BUILD_ARGS = --build-arg DEBIAN=trixie --build-arg DEBIAN_PACKAGES="$(EXTENSIONS:%=postgresql-17-%)"
+image-extensions: image  ## that image on Debian 13, with its PostgreSQL 17 and EXTENSIONS
 
 wheels: setup      ## the packages for building the image without PyPI (Linux, Python 3.11)
 	@$(BIN)/python -c 'import sys; sys.version_info[:2] == (3, 11) or sys.exit("Python 3.11 is needed: it is the image'"'"'s")'
@@ -234,7 +241,7 @@ wheels: setup      ## the packages for building the image without PyPI (Linux, P
 	@$(BIN)/python -c 'import tomllib; file = tomllib.load(open("pyproject.toml", "rb")); \
 	extra = file["project"]["optional-dependencies"]; \
 	print(*file["build-system"]["requires"], *file["project"]["dependencies"], \
-	*extra["container"], *extra["compiler"], *extra["console"], *extra["warehouse"], sep="\n")' | \
+	*extra["container"], *extra["aws-cli"], *extra["compiler"], *extra["console"], *extra["warehouse"], sep="\n")' | \
 		$(PIP) wheel --wheel-dir $(WHEELS) --constraint constraints.txt --requirement /dev/stdin cmake ninja
 
 # The files are world-readable inside a closed directory, because containers have their own account.

@@ -15,6 +15,9 @@ services:
       BOREAL_CONSOLE_PORT: ${BOREAL_CONSOLE_PORT:-7400}
       # From the shell or .env, if they are set.
       BOREAL_ENGINE:
+      BOREAL_ENGINE_VERSION:
+      BOREAL_DEFAULT_BUILDS:
+      BOREAL_LOCALE:
       BOREAL_REGION:
       BOREAL_READERS:
       BOREAL_CAPACITY:

@@ -174,7 +174,8 @@ async def _runner(stack: AsyncExitStack, served_application: web.Application) ->
 
 def _parameters(postgres: PostgresParameters) -> dict[str, EngineParameters]:
     others = {
-        each.volume_engine: replace(postgres, installation=each.bundled) for each in MAJORS.values()
+        each.volume_engine: replace(postgres, installation=each.bundled, major=each)
+        for each in MAJORS.values()
     }
     return {**others, POSTGRES: postgres, MYSQL: MysqlParameters()}
 

@@ -91,7 +91,8 @@ def _writer(summary: control_pb2.ClusterSummary, entry: CatalogEntry) -> Cell | 
         return Cell(f"in {membership.primary_region}", "dim")
     if writer := summary.writer and find_instance(entry.spec, summary.writer):
         return identifier_of(writer)
-    return summary.writer or Cell("a snapshot" if summary.snapshot else "rests", "dim")
+    power = {entry.spec.PAUSED: "paused", entry.spec.STOPPED: "stopped"}.get(entry.spec.power)
+    return summary.writer or Cell("a snapshot" if summary.snapshot else power or "none", "dim")
 
 
 def _source(summary: control_pb2.ClusterSummary, entry: CatalogEntry) -> Cell | str:

@@ -15,8 +15,8 @@ import click
 
 from boreal import locks
 from boreal.client.control import connect
-from boreal.errors import BadUsage, BorealError
-from boreal.local import aws, cluster, ports
+from boreal.errors import BadUsage, BorealError, ProcessFailed
+from boreal.local import aws, cluster, init_progress, ports
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.data_dir import has_cluster, prepared
 from boreal.local.exposure import Exposure
@@ -29,6 +29,7 @@ from boreal.operations.lifecycle import bring_up, take_down
 from boreal.operations.prepare import UpOptions
 from boreal.operations.regions.membership import is_secondary
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal_cli import init_scripts
 from boreal_cli.summary import Terminal
 from boreal_cli.wait import serving
 
@@ -59,7 +60,12 @@ def run(options: UpOptions, at: ServicePorts) -> None:
         _check_can_start(options, at)
         try:
             config = bring_up(options, terminal)
-            asyncio.run(_serve(config, at, _summary(config, options.aws_port)))
+            try:
+                init_scripts.run_remaining(config, terminal)
+                summary = _summary(config, options.aws_port)
+            except ProcessFailed as error:  # it keeps running, so that the user can look
+                summary = f"\nBoreal is not ready: {error.message}"
+            asyncio.run(_serve(config, at, summary))
         finally:
             take_down(data_dir, terminal)
             if has_cluster(data_dir):  # a later `boreal up` must not serve other machines
@@ -95,7 +101,7 @@ def _summary(config: ClusterConfig, aws_port: int | None) -> str:
 
 
 async def _serve(config: ClusterConfig, at: ServicePorts, summary: str) -> None:
-    stopping, ready = asyncio.Event(), True
+    stopping, ready = asyncio.Event(), _is_initialized(config.data_dir)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is not signal.SIG_IGN:  # as under nohup
             asyncio.get_running_loop().add_signal_handler(number, stopping.set)
@@ -106,9 +112,13 @@ async def _serve(config: ClusterConfig, at: ServicePorts, summary: str) -> None:
     ):
         click.echo(summary)
         while not stopping.is_set():
-            ready = await _is_ready(config.data_dir)
+            ready = _is_initialized(config.data_dir) and await _is_ready(config.data_dir)
             with suppress(TimeoutError):
                 await asyncio.wait_for(stopping.wait(), _CHECK_S)
+
+
+def _is_initialized(data_dir: Path) -> bool:
+    return not (data_dir / init_progress.FILE).exists()
 
 
 async def _is_ready(data_dir: Path) -> bool:

@@ -222,6 +222,7 @@ class Agent:
             scale_down_delay_s=_scale_down_delay_s(settings),
             eviction_limit_mib=eviction_limit_mib(settings),
             capacity=_capacity(response),
+            locale=response.locale,
         )
         if own := self._view.instance(self._config.name):
             self._follow_spec(own)

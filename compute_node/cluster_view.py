@@ -26,6 +26,8 @@ class ClusterView:
     capacity: CapacityRange | None = None
     """Set if this instance is serverless."""
     scale_down_delay_s: int = DEFAULT_SCALE_DOWN_S
+    locale: str = ""
+    """That of a new volume's databases; empty for the engine's default."""
     eviction_limit_mib: int = 0
     """`boreal.eviction.EVICTION_SETTING`."""
     received_at: float = field(default_factory=time.monotonic)

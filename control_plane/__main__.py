@@ -10,7 +10,7 @@ import click
 import uvloop
 
 from boreal.capacity import CapacityRange
-from boreal.engines.versions import chosen_major
+from boreal.engines.versions import chosen_build, chosen_major
 from boreal.errors import BadUsage, BorealError
 from boreal.files import allow_open_files
 from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX
@@ -174,6 +174,7 @@ def main(
             founder=founder,
             engine=engine,
             major=chosen_major(engine, engine_version),
+            build=chosen_build(engine_version),
             region=check_region(region) if region else None,
             secondary_of=secondary_of,
             capacity=_first_range(capacity, chosen) if capacity else None,

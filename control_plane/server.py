@@ -18,6 +18,7 @@ from prometheus_client import Metric
 
 from boreal.capacity import CapacityRange
 from boreal.engines import POSTGRES
+from boreal.engines.versions import ask_for_build
 from boreal.errors import CorruptData, RecoveryNeeded
 from boreal.files import make_directory
 from boreal.names import CONTROL, FIRST, REPLICATOR
@@ -106,6 +107,8 @@ class ControlConfig:
     """None: the stored one, or the default in a new store."""
     major: int = 0
     """The first cluster's `ClusterSpec.major`, likewise."""
+    build: str = ""
+    """The build that the first cluster asks for, likewise."""
     secondary_of: str = ""
     """The global cluster that the first cluster of a new store joins."""
     capacity: CapacityRange | None = None
@@ -247,6 +250,7 @@ async def _serve_catalog(
             if config.engine not in {None, stored := catalog.get(FIRST).spec.engine}:
                 _log.warning("--engine is ignored: the first cluster exists", engine=stored)
 
+            ask_for_build(catalog.get(FIRST).spec, config.build)
             _apply_capacity(catalog.get(FIRST), config.capacity, joins=bool(config.secondary_of))
 
             def reconcile_soon(name: str) -> None:

@@ -160,6 +160,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         check_major(entry, request, in_image=in_image)  # an upgrade may have ended the long poll
         answer.identity.blue_green = replicating_id(entry.spec)
         answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid
+        answer.locale = entry.spec.locale
         if in_image:
             answer.build = assigned_build(entry, request)
         if is_serverless(entry.spec, request.status.instance):

@@ -4,6 +4,9 @@
 # Python packages come from deploy/wheels if `make wheels` has filled it, else from PyPI. PostgreSQL
 # and MySQL come from there and from deploy/builds if `make image` has downloaded them, else from
 # conda-forge.
+#
+# `make image-extensions` bases it on Debian 13, and adds its PostgreSQL 17 by DEBIAN_PACKAGES.
+ARG DEBIAN=bookworm
 
 # --- Boreal's source, with the C apart: a change to Python code then compiles no C -----------------
 FROM python:3.11-slim-bookworm AS source
@@ -36,7 +39,7 @@ RUN set -eu; \
     python3 -c 'import tomllib; project = tomllib.load(open("pyproject.toml", "rb"))["project"]; \
 extra = project["optional-dependencies"]; \
 print(*project["dependencies"], *extra["container"], *extra["console"], *extra["warehouse"], \
-sep="\n")' > /needed.txt; \
+*extra["aws-cli"], sep="\n")' > /needed.txt; \
     if ls /wheels/*.whl >/dev/null 2>&1; then \
         printf '[global]\nno-index = true\nfind-links = /wheels\n' > /etc/pip.conf; \
     fi; \
@@ -68,14 +71,27 @@ RUN set -eu; \
     python3 prune.py engines /engines; \
     hardlink --quiet --ignore-time /engines
 
+# --- the system, with Aurora's locale --------------------------------------------------------------
+FROM python:3.11-slim-${DEBIAN} AS system
+ARG DEBIAN_PACKAGES=""
+RUN set -eu; \
+    packages="locales $DEBIAN_PACKAGES"; \
+    if ! dpkg --status $packages >/dev/null 2>&1; then \
+        apt-get update; \
+        DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends $packages; \
+    fi; \
+    localedef --no-archive -i en_US -f UTF-8 en_US.UTF-8; \
+    rm -rf /var/lib/apt/lists/* /var/lib/postgresql/*
+
 # --- what runs -------------------------------------------------------------------------------------
-FROM python:3.11-slim-bookworm
+FROM system
 # A new volume takes the owner of the directory that it is mounted on. Docker's Python comes without
 # bytecode, and user 10001 cannot store any: each process would compile the standard library.
 RUN groupadd --gid 10001 boreal \
     && useradd --uid 10001 --gid 10001 --home-dir /var/lib/boreal --no-create-home boreal \
     && install --directory --owner=10001 --group=10001 \
         /var/lib/boreal /var/lib/boreal/data /var/lib/boreal/handover /etc/boreal \
+    && mkdir /docker-entrypoint-initdb.d \
     && python3 -m compileall -q -x 'site-packages|idlelib|lib2to3|tkinter|turtle|/test/' \
         "$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 COPY --from=libraries /opt/boreal /opt/boreal
@@ -95,14 +111,15 @@ engine = Path("/opt/boreal/engine"); find_binaries(engine); \
 [(shim.install(engine, each), extension.install(engine, each)) for each in MAJORS.values()]; \
 from compute_node.engines.mysql import plugin, shim; \
 shim.install(engine); plugin.install(engine)'; \
-    [ -z "$ENGINE_VERSIONS" ] || \
-        /opt/boreal/bin/python3 -m boreal.local.install_builds /opt/boreal/engine $ENGINE_VERSIONS
+    /opt/boreal/bin/python3 -m boreal.local.install_builds /opt/boreal/engine $ENGINE_VERSIONS \
+        $(find /usr/lib -maxdepth 2 -path '/usr/lib/postgresql/*' -printf '--system=%p')
 ENV PATH=/opt/boreal/bin:$PATH \
     PYTHONUNBUFFERED=1 \
     XDG_CACHE_HOME=/var/lib/boreal/data/engine/cache \
     BOREAL_HOST=0.0.0.0 \
     BOREAL_DATA_DIR=/var/lib/boreal/data \
     BOREAL_ENGINE_DIR=/opt/boreal/engine \
+    BOREAL_INIT=/docker-entrypoint-initdb.d \
     BOREAL_PASSWORD_FILE=/etc/boreal/master-password
 USER 10001:10001
 WORKDIR /var/lib/boreal

@@ -117,6 +117,7 @@ services:
       BOREAL_TLS_DIR: /etc/boreal/tls
       BOREAL_ENGINE: ${BOREAL_ENGINE:-postgres}
       BOREAL_ENGINE_VERSION: ${BOREAL_ENGINE_VERSION:-}
+      BOREAL_DEFAULT_BUILDS:
       # Both count only at the first start. `make compose-global-up` sets them.
       BOREAL_REGION:
       BOREAL_SECONDARY_OF:
@@ -338,6 +339,7 @@ services:
     environment:
       BOREAL_CONTROL: ${BOREAL_PREFIX-}control:7000
       BOREAL_TLS_DIR: /etc/boreal/tls
+      BOREAL_DEFAULT_BUILDS:
       BOREAL_REGION:
       BOREAL_OTHERS:
       BOREAL_PORT: "7300"

@@ -15,7 +15,7 @@ from boreal.capacity import CapacityRange
 from boreal.client.backups import restore_spec
 from boreal.client.capacity import PAUSE_AFTER_S, add_instance, set_range
 from boreal.client.recovery_target import RecoveryTarget, parse
-from boreal.engines.versions import chosen_major
+from boreal.engines.versions import ask_for_build, chosen_major
 from boreal.errors import BadUsage
 from boreal.kubernetes_api import (
     ATTRIBUTE,
@@ -102,6 +102,7 @@ class Resource:
             name=self.name, owner=self.owner, engine=self.body["spec"].get("engine")
         )
         entry.major = chosen_major(entry.engine, self.body["spec"].get("engineVersion"))
+        ask_for_build(entry, self.body["spec"].get("engineVersion"))
         if origin := self.body["spec"].get("from"):
             target = (
                 parse(origin["at"], self._created_at()) if origin.get("at") else RecoveryTarget()

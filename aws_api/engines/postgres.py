@@ -25,6 +25,7 @@ from boreal.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_S
 from boreal.engines import POSTGRES, majors
 from boreal.engines.postgres import settings
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
+from boreal.engines.postgres.build_choices import default_source
 from boreal.engines.postgres.installation import BUNDLED
 from boreal.engines.postgres.trial_start import Setting
 from boreal.engines.versions import release_of
@@ -99,6 +100,8 @@ class PostgresParameters:
 
     engine_dir: Path
     installation: str = BUNDLED
+    """It counts unless the operator has chosen another default build for `major`."""
+    major: majors.Major = majors.DEFAULT
 
     def check(self, stored: Mapping[str, str], chosen: Mapping[str, str]) -> None:
         """Raise BadUsage if a group with the `stored` values cannot take the `chosen` ones.
@@ -116,7 +119,8 @@ class PostgresParameters:
         return [_parameter(known[name]) for name in sorted(known)]
 
     def _binaries(self) -> PostgresBinaries:
-        return find_binaries(self.engine_dir, self.installation)
+        chosen = default_source(self.engine_dir, self.major)
+        return find_binaries(self.engine_dir, chosen or self.installation)
 
     def _known(self, values: Mapping[str, str]) -> Mapping[str, Setting]:
         """The libraries that a group preloads add their settings."""

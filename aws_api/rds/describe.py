@@ -15,6 +15,7 @@ from aws_api.rds.global_database.lookup import member_fields
 from aws_api.rds.options import AUTO_UPGRADE, CLUSTER_GROUP, STANDALONE, WINDOW
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Database, Instance, Snapshot
 from aws_api.rds.validation import CERTIFICATES
+from boreal import locales
 from boreal.errors import BorealError
 from boreal.identifiers import zone_of
 from boreal.names import ZONE_NAMES
@@ -89,7 +90,8 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         "HostedZoneId": "Z0LOCALHOST",
         **await _restorable_times(context, record),
         "ActivityStreamStatus": "stopped",
-        "StatusInfos": _running_version(record, record.state.engine_version),
+        "StatusInfos": _running_version(record, record.state.engine_version)
+        + _locale_warning(record),
         "HttpEndpointEnabled": context.has_data_api(record),
         "CrossAccountClone": False,
         "LocalWriteForwardingStatus": "disabled",
@@ -120,6 +122,13 @@ def _running_version(record: Cluster, version: str) -> list[dict[str, Any]]:
     """EngineVersion is what was asked for. SDKs drop unknown fields, so this uses one of AWS's."""
     shown = {"StatusType": "engine version", "Normal": True, "Status": version}
     return [{**shown, "Message": f"{record.engine.product} {version} runs"}] if version else []
+
+
+def _locale_warning(record: Cluster) -> list[dict[str, Any]]:
+    """For a cluster that was made here, and could not get Aurora's locale."""
+    shown = {"StatusType": "locale", "Normal": False, "Status": locales.DEFAULT}
+    fell_back = record.spec.locale == locales.DEFAULT and fields_of(record.spec).master_username
+    return [{**shown, "Message": locales.FALLBACK}] if fell_back else []
 
 
 def _percent_copied(record: Cluster | Snapshot) -> int:

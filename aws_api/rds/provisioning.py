@@ -26,8 +26,11 @@ from aws_api.rds.refusals import require_monitoring_role, require_runtime
 from aws_api.rds.resources import Cluster, Database, Inventory, key_of, taken_of
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
+from boreal import locales
+from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
 from boreal.names import FIRST
+from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
 
 Step = Callable[[Cluster], Awaitable[None]]
@@ -226,6 +229,8 @@ async def create_empty(
         database=parameters.get("DatabaseName", ""),
     )
     spec.encrypted = given.get("StorageEncrypted", False)
+    if spec.engine == POSTGRES:
+        spec.locale = locales.choose(locales.AURORA, spec.engine, logs.Log().warning)
     password, managed = master_user.chosen_password(parameters)
     return await create_cluster(
         context, spec, password, managed=managed, needs_setup=True, then=then

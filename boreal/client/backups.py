@@ -9,6 +9,7 @@ from grpc import aio
 
 from boreal.client.catalog import CatalogClient
 from boreal.client.recovery_target import RecoveryTarget
+from boreal.engines.versions import ask_for_build
 from boreal.errors import BadUsage, Failed
 from boreal.former_majors import major_at
 from boreal.load_aware_timeout import stretched_s
@@ -153,10 +154,12 @@ def restore_spec(
     if target is not None:
         origin.lsn, origin.unix_us = target.lsn or 0, target.unix_us
     latest_us = backup.windows[-1].to_unix_us if backup.windows else 0
-    return ClusterSpec(
+    spec = ClusterSpec(
         name=name,
         origin=origin,
         engine=backup.spec.engine,
         major=major_at(backup.spec, origin.unix_us or (0 if origin.lsn else latest_us)),
         encrypted=bool(backup.master_key),
     )
+    ask_for_build(spec, backup.spec.build.source)
+    return spec

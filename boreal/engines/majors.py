@@ -22,7 +22,9 @@ class Major:
     volume_engine: str
     """The engine name of its volumes. A storage node refuses a name that it does not know."""
     bundled: str
-    """The build that Boreal downloads, and the newest whose recovery its redo was compared with."""
+    """The build that Boreal downloads."""
+    tested: str
+    """The newest version whose recovery its redo was compared with."""
     wal_magic: int
     """XLOG_PAGE_MAGIC. native/log.h has these too."""
     control_version: int
@@ -61,6 +63,7 @@ MAJORS: Final = {
             number=16,
             volume_engine="postgres",
             bundled="16.14",
+            tested="16.14",
             wal_magic=0xD113,
             control_version=1300,
             control_crc_at=288,
@@ -78,6 +81,7 @@ MAJORS: Final = {
             number=17,
             volume_engine="postgres17",
             bundled="17.10",
+            tested="17.12",
             wal_magic=0xD116,
             control_version=1700,
             control_crc_at=288,
@@ -93,6 +97,7 @@ MAJORS: Final = {
             number=18,
             volume_engine="postgres18",
             bundled="18.6",
+            tested="18.6",
             wal_magic=0xD118,
             control_version=1800,
             control_crc_at=292,

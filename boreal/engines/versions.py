@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.errors import BadUsage
 from boreal.names import ENGINE_TITLES
 
+if TYPE_CHECKING:
+    from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+
 _NUMBER: Final = re.compile(r"[0-9]{1,4}(\.[0-9]{1,4}){0,2}")
 POSTGIS: Final = "+postgis"
 """After a version of PostgreSQL, it names that build with PostGIS."""
 _TESTED: Final = {
-    POSTGRES: tuple(each.bundled for each in majors.MAJORS.values()),
+    POSTGRES: tuple(each.tested for each in majors.MAJORS.values()),
     MYSQL: ("8.4.2",),
 }
 """Of each major, the newest version whose own recovery Boreal's redo was compared with."""
@@ -90,14 +93,25 @@ def chosen_major(engine: str | None, version: str | None) -> int:
     """The `ClusterSpec.major` for a user's --engine-version, which may be empty. BadUsage."""
     if not version:
         return 0
-    if version.endswith(POSTGIS):
+    if not is_version(version) or (engine == MYSQL and version.endswith(POSTGIS)):
+        newest = majors.MAJORS[max(majors.MAJORS)]
         raise BadUsage(
-            "--engine-version takes only a number. Afterwards, add PostGIS with `boreal upgrade "
-            f"--to {majors.of_version(version).bundled}{POSTGIS}`"
+            f"{version[:80]!r} is no version, such as {newest.number} or {newest.bundled}{POSTGIS}"
         )
-    if not is_version(version):
-        raise BadUsage(f"{version[:80]!r} is no version, such as {max(majors.MAJORS)}")
+    check_tested(POSTGRES, chosen_build(version))
     if engine == MYSQL:
         check_major(MYSQL, version)
         return 0
     return majors.stored(majors.of_version(version))
+
+
+def chosen_build(version: str | None) -> str:
+    """The build that --engine-version names; empty for a plain version, which names a major."""
+    return version if version and version.endswith(POSTGIS) and is_version(version) else ""
+
+
+def ask_for_build(spec: ClusterSpec, version: str | None) -> None:
+    """Have a cluster that has no build yet get the `chosen_build`, if that is of its major."""
+    source = chosen_build(version)
+    if source and not spec.build.version and chosen_major(spec.engine, source) == spec.major:
+        spec.build.source = source

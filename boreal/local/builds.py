@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
-from boreal.engines import MYSQL, POSTGRES
+from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.engines.mysql import binaries as mysql_binaries
 from boreal.engines.mysql import installation as mysql
 from boreal.engines.postgres import binaries as postgres_binaries
 from boreal.engines.postgres import installation as postgres
+from boreal.engines.postgres.build_choices import default_source, forget, version_at
 from boreal.engines.versions import is_version, version_of
 from boreal.errors import BadUsage
+from boreal.local.cluster import ClusterConfig
 from boreal.rpc.generated.catalog_pb2 import EngineBuild
 
 BUNDLED = postgres.BUNDLED
@@ -53,3 +56,22 @@ def check(target: EngineBuild, former: EngineBuild, engine_dir: Path) -> None:
         lost |= had - has
     if lost:
         raise BadUsage(f"the new build lacks what the former one has: {', '.join(sorted(lost))}")
+
+
+def installation_for(first: ClusterConfig, engine: str, major: int) -> str:
+    """The installation that a new cluster of the fleet gets, by its `ClusterSpec`'s fields."""
+    chosen = engine == POSTGRES and default_source(first.fleet.engine_dir, majors.numbered(major))
+    return chosen or replace(first, engine=engine, major=major).installation
+
+
+def chosen_postgres(engine_dir: Path, major: int, asked: str) -> EngineBuild | None:
+    """The build at `asked`, else the operator's default for the major. It downloads nothing."""
+    if source := asked or default_source(engine_dir, majors.numbered(major)):
+        return EngineBuild(engine=POSTGRES, version=version_of(version_at(source)), source=source)
+    return None
+
+
+def forget_choices(build: EngineBuild, engine_dir: Path) -> None:
+    """Withdraw what the operator has chosen about a build that is removed."""
+    if build.engine == POSTGRES:
+        forget(engine_dir, build.source)

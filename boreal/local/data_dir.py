@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from boreal.errors import BadUsage
-from boreal.local import cluster, pending_change
+from boreal.local import cluster, init_progress, pending_change
 from boreal.local.aws import NAME as AWS
 from boreal.local.fleet import ENGINE, KEY_FINGERPRINT, KEY_HISTORY, MASTER_KEY
 from boreal.names import CONTROL, INSTANCE_NAMES, REPLICATOR, WAREHOUSE, is_storage_node
@@ -30,6 +30,7 @@ _EARLY_FILES = frozenset(
         MASTER_KEY,
         "prometheus-targets.json",
         pending_change.FILE,
+        init_progress.FILE,
     }
 )
 """Files that `up` writes before cluster.json. A directory with only these counts as empty."""

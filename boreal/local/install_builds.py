@@ -7,12 +7,14 @@ from pathlib import Path
 
 import click
 
-from boreal.engines import MYSQL
-from boreal.engines.downloads import image_builds
+from boreal.cached_files import ensure_link
+from boreal.engines import MYSQL, POSTGRES
+from boreal.engines.downloads import image_builds, image_home
 from boreal.engines.mysql import installation as mysql
+from boreal.engines.postgres import build_choices
 from boreal.engines.postgres import installation as postgres
 from boreal.engines.postgres.binaries import find_binaries
-from boreal.engines.versions import check_major, check_tested, is_version
+from boreal.engines.versions import check_major, check_tested, is_version, version_of
 from boreal.errors import BadUsage
 from boreal.local.builds import BUNDLED_VERSIONS, engine_of
 
@@ -32,6 +34,17 @@ def download(version: str, builds: Path, *, allow_untested: bool) -> Path | None
     return home
 
 
+def _adopt(home: Path, engine_dir: Path, allowed: tuple[str, ...], *, allow_untested: bool) -> None:
+    """Make an installation one of the image's builds, which are named by their versions."""
+    version = version_of(postgres.locate(home).version)
+    if not allow_untested:
+        check_tested(POSTGRES, version)
+    ensure_link(image_home(POSTGRES, version), home.absolute())
+    build_choices.set_default(image_builds(), version)
+    build_choices.allow_extensions(image_builds(), version, allowed)
+    find_binaries(engine_dir, version)
+
+
 @click.command()
 @click.argument("directory", type=click.Path(path_type=Path, file_okay=False))
 @click.argument("versions", nargs=-1)
@@ -41,8 +54,19 @@ def download(version: str, builds: Path, *, allow_untested: bool) -> Path | None
     is_flag=True,
     help="Before the image's build: download into DIRECTORY, and delete other versions there.",
 )
+@click.option(
+    "--system",
+    type=click.Path(path_type=Path, exists=True, file_okay=False),
+    help="Also the PostgreSQL in this directory, as the default of its major version.",
+)
+@click.option("--allow-extension", multiple=True, help="Of --system; as for `boreal engines add`.")
 def main(
-    directory: Path, versions: tuple[str, ...], allow_untested_version: bool, download_only: bool
+    directory: Path,
+    versions: tuple[str, ...],
+    allow_untested_version: bool,
+    download_only: bool,
+    system: Path | None,
+    allow_extension: tuple[str, ...],
 ) -> None:
     """Install conda-forge's builds of VERSIONS, for instances whose --engine-dir is DIRECTORY."""
     builds = directory.absolute() if download_only else image_builds()
@@ -55,6 +79,8 @@ def main(
         for version, home in zip(versions, homes, strict=True):
             if home and engine_of(version) != MYSQL:
                 find_binaries(directory, version)  # the directory is read-only at run time
+        if system:
+            _adopt(system, directory, allow_extension, allow_untested=allow_untested_version)
     except BadUsage as error:
         raise click.ClickException(error.message) from None
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from boreal.capacity import CapacityRange
+from boreal.engines.versions import ask_for_build
 from boreal.errors import BadUsage
 from boreal.files import sync_directory, write_atomic
 from boreal.local import cluster
@@ -34,6 +35,9 @@ class PendingChange:
     default_retention_days: int | None = None
     """The fleet's. The first cluster gets it too, if it has no retention period."""
     settings: Mapping[str, str] = field(default_factory=dict)
+    locale: str = ""
+    build: str = ""
+    """These two are only for a new fleet."""
 
     def __bool__(self) -> bool:
         """Whether it changes anything."""
@@ -43,6 +47,8 @@ class PendingChange:
         """Change the first cluster's spec in place. The settings are not part of a spec."""
         from boreal.client.capacity import set_range  # loads protobuf
 
+        spec.locale = self.locale or spec.locale
+        ask_for_build(spec, self.build)
         if self.capacity:
             set_range(spec, self.capacity)
         if self.default_retention_days is not None:
@@ -84,7 +90,9 @@ def write(fleet: Path, change: PendingChange) -> None:
     """Replace the pending change, durably. The caller holds `cluster.locked`."""
     path = fleet / FILE
     if change:
-        write_atomic(path, json.dumps({"format": _FORMAT, **asdict(change)}, indent=2) + "\n")
+        # Without the empty ones, which a control plane of an earlier release may not know.
+        content = {name: value for name, value in asdict(change).items() if value != ""}
+        write_atomic(path, json.dumps({"format": _FORMAT, **content}, indent=2) + "\n")
     elif path.exists():
         path.unlink()
         sync_directory(fleet)  # back after a power cut, it would undo later changes

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import time
-from dataclasses import replace
 from pathlib import Path
 
+from boreal import locales
 from boreal.client.capacity import add_instance, range_of, set_range
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
 from boreal.local import cluster
+from boreal.local.builds import installation_for
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.data_dir import delete_files
@@ -55,8 +56,9 @@ def add(
     check_running(place)
     if isinstance(place, ClusterConfig) and spec.engine:
         # Here the user sees the progress of a download; in an instance's log they would not.
-        installation = replace(place, engine=spec.engine, major=spec.major).installation
+        installation = spec.build.source or installation_for(place, spec.engine, spec.major)
         check_prerequisites(spec.engine, installation, place.fleet.engine_dir)
+        spec.locale = spec.locale and locales.choose(spec.locale, spec.engine, reporter.notice)
 
     async def added() -> CatalogEntry:
         async with connect(place) as control:

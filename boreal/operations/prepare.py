@@ -7,18 +7,20 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from boreal import libraries
+from boreal import libraries, locales
 from boreal.accounts import Account
 from boreal.capacity import STEP_ACU, CapacityRange
 from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.engines.mysql import installation as mysql_installation
+from boreal.engines.postgres import build_choices
 from boreal.engines.postgres import installation as postgres_installation
-from boreal.engines.versions import chosen_major, is_version, release_of
+from boreal.engines.versions import chosen_build, chosen_major, is_version, release_of
 from boreal.errors import BadUsage
 from boreal.local import (
     allocation,
     aws,
     cluster,
+    init_progress,
     master_key,
     pending_change,
     ports,
@@ -28,7 +30,7 @@ from boreal.local import (
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs, ports_of
 from boreal.local.exposure import Exposure
-from boreal.local.fleet import MASTER_KEY
+from boreal.local.fleet import ENGINE, MASTER_KEY
 from boreal.local.pending_change import PendingChange
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
@@ -123,7 +125,11 @@ class UpOptions:
     engine: str | None = None
     """The engine of a new cluster."""
     engine_version: str | None = None
-    """Its major version, or a version of that major."""
+    """Its major version, a version of that major, or a build with PostGIS."""
+    locale: str | None = None
+    """The locale of its databases."""
+    init_dir: Path | None = None
+    """The init scripts of a new fleet. They are only recorded; the command runs them."""
     archive_url: str | None = None
     """The fleet's archive; empty: the one in its directory."""
     retention_days: int | None = None
@@ -171,9 +177,12 @@ def prepare_config(
     check_installation(POSTGRES, postgres, had.postgres if had else None, reporter, allow=allow)
     check_installation(MYSQL, mysql, had.mysql if had else None, reporter, allow=allow)
     major = major_of(options, before)
-    check_prerequisites(
-        engine, mysql if engine == MYSQL else postgres_for(major, postgres), engine_dir
-    )
+    locale = _locale_of(options, engine, before, reporter)
+    for source in build_choices.from_environment():
+        check_installation(POSTGRES, source, None, reporter, allow=allow)
+        build_choices.set_default(options.data_dir / ENGINE, source)
+    installation = mysql if engine == MYSQL else first_postgres(options, before)
+    check_prerequisites(engine, installation, engine_dir)
     config = _with_ports(before, options, processes) if before else _new(options)
     _check_region(config, options)
     config = allocation.with_readers(config, options.readers or 0)
@@ -210,6 +219,9 @@ def prepare_config(
         config = _with_usable_region_port(config, processes, reporter)
     certify(config)
     change = change_asked_for(options, config, before)
+    if not before:
+        change = replace(change, locale=locale, build=chosen_build(options.engine_version))
+        init_progress.write(options.data_dir, _init_scripts(options, reporter))
     pending_change.write(options.data_dir, change)
     if change or config != before:
         config.save()
@@ -331,9 +343,40 @@ def major_of(options: UpOptions, before: ClusterConfig | None) -> int:
     return fixed.major if fixed else asked
 
 
-def postgres_for(major: int, fleets: str) -> str:
-    """The installation of a cluster with that `major`, in a fleet whose own is `fleets`."""
-    return majors.numbered(major).bundled if major else fleets
+def _init_scripts(options: UpOptions, reporter: Reporter) -> init_progress.InitProgress:
+    scripts = []
+    for path in sorted(options.init_dir.absolute().iterdir()) if options.init_dir else ():
+        if path.name.startswith(".") or path.is_dir():
+            continue
+        if path.name.endswith(init_progress.SUFFIXES):
+            scripts.append(str(path))
+        else:
+            reporter.notice(f"{path} is not run: it is no .sql, .sql.gz or .sh file")
+    if scripts and options.secondary_of:
+        raise BadUsage("a secondary gets its data from its primary; leave out --init")
+    return init_progress.InitProgress(scripts)
+
+
+def _locale_of(
+    options: UpOptions, engine: str, before: ClusterConfig | None, reporter: Reporter
+) -> str:
+    if not options.locale:
+        return ""
+    if before or options.secondary_of:
+        reporter.notice("--locale is only for a new, empty cluster; this one keeps its locale")
+        return ""
+    return locales.choose(options.locale, engine, reporter.notice)
+
+
+def first_postgres(options: UpOptions, before: ClusterConfig | None) -> str:
+    """The installation of PostgreSQL that the first cluster will run."""
+    major = majors.numbered(major_of(options, before))
+    if before:
+        own = "" if options.postgres else next((each.build for each in before.compute), "")
+    else:
+        default = build_choices.default_source(options.data_dir / ENGINE, major)
+        own = chosen_build(options.engine_version) or default
+    return own or (postgres_of(options, before) if major is majors.DEFAULT else major.bundled)
 
 
 def postgres_of(options: UpOptions, before: ClusterConfig | None) -> str:
@@ -371,6 +414,7 @@ def check_prerequisites(engine: str, installation: str, engine_dir: Path) -> Non
         mysql_installation.obtain(installation)
     else:
         postgres_installation.obtain(installation, engine_dir)
+        locales.environment()
 
 
 def _with_first_key(config: ClusterConfig, options: UpOptions) -> ClusterConfig:

@@ -14,10 +14,8 @@ from boreal.operations.pausing import resumed
 from boreal.operations.prepare import (
     UpOptions,
     engine_of,
+    first_postgres,
     former,
-    major_of,
-    postgres_for,
-    postgres_of,
 )
 from boreal.rpc.generated import control_pb2
 
@@ -52,9 +50,4 @@ def validate_settings(options: UpOptions) -> None:
     if engine == POSTGRES:
         engine_dir = options.data_dir / ENGINE
         engine_dir.mkdir(exist_ok=True)
-        check(
-            find_binaries(
-                engine_dir, postgres_for(major_of(options, before), postgres_of(options, before))
-            ),
-            options.settings,
-        )
+        check(find_binaries(engine_dir, first_postgres(options, before)), options.settings)

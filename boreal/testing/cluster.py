@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import os
+import warnings
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Self
 
+from boreal import locales
 from boreal.capacity import CapacityRange
 from boreal.client.control import connect
+from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.command_lines import check_name
@@ -37,6 +40,7 @@ class Cluster:
         *,
         engine: str | None = None,
         engine_version: str | None = None,
+        locale: str | None = None,
         readers: int = 0,
         settings: Mapping[str, str] | None = None,
         capacity: str | None = None,
@@ -44,8 +48,9 @@ class Cluster:
         secondary_of: Cluster | None = None,
     ) -> None:
         """`engine` is "postgres", the default, or "mysql". PostgreSQL's `engine_version` is "16",
-        the default, "17" or "18". `settings` are the server's. With a
-        `capacity` such as "0.5:16" its instances are serverless.
+        the default, "17", "18" or a build such as "18.6+postgis". With the `locale` "en_US.UTF-8"
+        it sorts text as Aurora does. `settings` are the server's. With a `capacity` such as
+        "0.5:16" its instances are serverless.
 
         With `secondary_of`, which must be running by the start, it is a secondary of that cluster
         in `region`, and has its engine. Without readers it is then headless.
@@ -54,6 +59,7 @@ class Cluster:
         self._region = region
         self._secondary_of = secondary_of
         self._engine, self._engine_version = engine, engine_version
+        self._locale = locale and locales.choose(locale, engine or POSTGRES, warnings.warn)
         self._readers = readers
         self._settings = dict(settings or {})
         self._workspace: Workspace | None = None
@@ -69,6 +75,7 @@ class Cluster:
                 data_dir=self.data_dir,
                 engine=self._engine,
                 engine_version=self._engine_version,
+                locale=self._locale,
                 postgres_port=port,
                 reader_port=reader_port,
                 readers=self._readers,

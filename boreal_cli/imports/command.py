@@ -10,7 +10,7 @@ import click
 
 from boreal.capacity import CapacityRange
 from boreal.engines import MYSQL, POSTGRES, majors
-from boreal.engines.versions import chosen_major
+from boreal.engines.versions import chosen_build, chosen_major
 from boreal.errors import BadUsage
 from boreal_cli.common import agrees
 from boreal_cli.imports import run, view
@@ -56,6 +56,11 @@ class Command:
             self.destination.check_password()
         is_mysql = engine == MYSQL or self.given.lower().startswith(f"{MYSQL}://")
         major = chosen_major(MYSQL if is_mysql else POSTGRES, engine_version)
+        if build := chosen_build(engine_version):
+            raise BadUsage(
+                f"an import gets its major's default build. Run `boreal engines default {build}`, "
+                "and give --engine-version only the number"
+            )
         checked = checked_source(
             self.given,
             self.destination.place,

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import time
-from dataclasses import replace
 
 from boreal.client.capacity import add_instance
 from boreal.client.control import ControlClient, Place, connect, of_control_plane
 from boreal.errors import BadUsage
 from boreal.local import cluster
+from boreal.local.builds import installation_for
 from boreal.local.cluster import ClusterConfig
 from boreal.local.master_key import ensure_master_key
 from boreal.names import FIRST, check_name, connection_string
@@ -90,7 +90,7 @@ def add(
 
 def _prepare_fleet(config: ClusterConfig, record: GlobalCluster) -> None:
     if record.engine:
-        installation = replace(config, engine=record.engine, major=record.major).installation
+        installation = installation_for(config, record.engine, record.major)
         check_prerequisites(record.engine, installation, config.fleet.engine_dir)
     if record.encrypted:
         with cluster.locked(config.fleet.directory):

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from types import MappingProxyType
 from typing import Any
 
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.engines import POSTGRES, majors
+from boreal.engines.postgres.build_choices import DEFAULTS_VARIABLE, default_source
 from boreal.engines.versions import POSTGIS, check_tested, is_version, release_of
+from boreal.errors import BadUsage
 from boreal.local import builds
 from boreal.local.cluster import ClusterConfig
 from boreal.operations.printable import printable
@@ -55,9 +59,33 @@ async def fetch(place: Place, to: str, *, allow_major: bool) -> None:
         await asyncio.to_thread(builds.inspect, POSTGRES, later.bundled, place.fleet.engine_dir)
 
 
-def to_json(listing: CatalogListing) -> list[dict[str, Any]]:
-    """The stable form for programs."""
+def choices_directory(place: Place, source: str) -> Path:
+    """Where `build_choices` about a build are stored. BadUsage if they cannot be made from here."""
+    if not isinstance(place, ClusterConfig):
+        raise BadUsage(
+            "only the fleet's operator chooses that, on its machine. In containers, set "
+            f"${DEFAULTS_VARIABLE} or build an image: see docs/extensions.md"
+        )
+    if builds.engine_of(source) != POSTGRES:
+        raise BadUsage("that is for builds of PostgreSQL; `boreal up --mysql` chooses MySQL's")
+    return place.fleet.engine_dir
+
+
+def chosen_defaults(place: Place) -> dict[int, str]:
+    """By major version, the sources of the default builds that were chosen for a local fleet."""
+    if not isinstance(place, ClusterConfig):
+        return {}
+    sources = {n: default_source(place.fleet.engine_dir, x) for n, x in majors.MAJORS.items()}
+    return {number: source for number, source in sources.items() if source}
+
+
+def to_json(
+    listing: CatalogListing, chosen: Mapping[int, str] = MappingProxyType({})
+) -> list[dict[str, Any]]:
+    """The stable form for programs. `chosen` are the `chosen_defaults`."""
     defaults = {each.engine: each for each in reversed(listing.builds)}
+    if majors.DEFAULT.number in chosen:
+        defaults.pop(POSTGRES, None)
     specs = [each.spec for each in listing.entries]
     # A cluster keeps its build when the fleet's default changes with a newer Boreal.
     rows = [*listing.builds]
@@ -69,7 +97,7 @@ def to_json(listing: CatalogListing) -> list[dict[str, Any]]:
             "engine": build.engine,
             "version": build.version,
             "source": build.source,
-            "default": build == defaults.get(build.engine),
+            "default": build == defaults.get(build.engine) or build.source in chosen.values(),
             "clusters": [spec.name for spec in specs if spec.build == build],
         }
         for build in rows

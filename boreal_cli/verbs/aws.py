@@ -48,6 +48,7 @@ def aws_env(data_dir: Path, strict: bool | None, others: str | None) -> None:
     The first call starts the service; from then on `boreal up` does. The same variables serve the
     linked fleets on this machine: choose one with AWS's --region.
     """
+    from boreal import locales
     from boreal.local.command_lines import control_plane_runs
     from boreal.operations.aws import serve
 
@@ -68,6 +69,8 @@ def aws_env(data_dir: Path, strict: bool | None, others: str | None) -> None:
         click.echo(_STRICT if is_strict else _LENIENT, err=True)
     if sys.stderr.isatty() and _FIXED_ENDPOINT_REGION in {config.fleet.region, *config.fleet.links}:
         click.echo(_FIXED_ENDPOINT, err=True)
+    if not locales.encoding_of(locales.AURORA):  # as a comment, which is harmless in an `eval`
+        click.echo(f"# warning: in clusters of the AWS API, {locales.FALLBACK}", err=True)
     variables = service.environment(config.fleet.region)
     # An earlier `eval` may have set these, and they would outrank AWS_ENDPOINT_URL.
     variables |= {x: variables["AWS_ENDPOINT_URL"] for x in SERVICE_ENDPOINTS if x in os.environ}

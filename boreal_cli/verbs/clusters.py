@@ -26,7 +26,7 @@ from boreal_cli.common import (
 )
 from boreal_cli.local_verbs import LOCAL_VERBS
 from boreal_cli.regions.options import region_name
-from boreal_cli.verbs.fleet import version_option
+from boreal_cli.verbs.fleet import locale_option, version_option
 
 _PAUSE_S = 300
 _WHEN = f"{FORMS}. Local time, unless it says otherwise."
@@ -116,6 +116,7 @@ def history(data_dir: Path, as_json: bool) -> None:
     default=POSTGRES,
 )
 @version_option
+@locale_option
 def create(
     data_dir: Path,
     name: str,
@@ -126,13 +127,14 @@ def create(
     retention: int | None,
     engine: str,
     engine_version: str | None,
+    locale: str | None,
 ) -> None:
     """Make another cluster with a new, empty database; return when it serves SQL.
 
     Prints its connection string; every verb about a cluster takes --cluster NAME.
     """
     from boreal.client.capacity import set_range
-    from boreal.engines.versions import chosen_major
+    from boreal.engines.versions import ask_for_build, chosen_major
     from boreal.operations.clusters import create as run
     from boreal.operations.clusters import new_spec
     from boreal_cli.backups.defaults import default_retention
@@ -140,7 +142,8 @@ def create(
 
     spec, place = new_spec(name, "", None), place_of(data_dir)
     spec.encrypted, spec.engine = encrypt, engine
-    spec.major = chosen_major(engine, engine_version)
+    spec.major, spec.locale = chosen_major(engine, engine_version), locale or ""
+    ask_for_build(spec, engine_version)
     spec.backup_retention_days = default_retention(place, retention)
     set_range(spec, capacity)
     click.echo(run(place, spec, port, pause_with(capacity, pause_after), Terminal()))

@@ -39,8 +39,20 @@ engine_option = click.option(
 version_option = click.option(
     "--engine-version",
     metavar="MAJOR",
-    help=f"For a new cluster of PostgreSQL, of which Boreal runs {majors.LISTED}.  "
+    help=f"For a new cluster of PostgreSQL, of which Boreal runs {majors.LISTED}. A build such as "
+    f"{majors.MAJORS[max(majors.MAJORS)].bundled}+postgis has PostGIS.  "
     f"[default: {majors.DEFAULT.number}]",
+)
+locale_option = click.option(
+    "--locale",
+    metavar="NAME",
+    help="How a new cluster of PostgreSQL sorts text; Aurora's is en_US.UTF-8.  [default: C.UTF-8]",
+)
+init_option = click.option(
+    "--init",
+    type=click.Path(path_type=Path, exists=True, file_okay=False),
+    metavar="DIR",
+    help="On a new fleet, run the .sql, .sql.gz and .sh files of DIR in the order of their names.",
 )
 region_option = click.option(
     "--region",
@@ -74,6 +86,8 @@ archive_option = click.option(
 )
 @engine_option
 @version_option
+@locale_option
+@init_option
 @region_option
 @click.option(
     "--secondary-of",
@@ -221,6 +235,8 @@ def up(
     name: str,
     engine: str | None,
     engine_version: str | None,
+    locale: str | None,
+    init: Path | None,
     region: str | None,
     secondary_of: Path | None,
     round_trip_ms: int | None,
@@ -253,6 +269,7 @@ def up(
     from boreal.engines import lookup
     from boreal.operations.lifecycle import bring_up
     from boreal.operations.prepare import UpOptions, engine_of, former
+    from boreal_cli import init_scripts
     from boreal_cli.summary import Terminal, card
 
     if archive_timeout is not None and not 0 < archive_timeout <= _LONGEST_ARCHIVE_TIMEOUT_S:
@@ -271,6 +288,8 @@ def up(
         )
     if round_trip_ms is not None and not secondary_of:
         raise BadUsage("--round-trip goes with --secondary-of; `boreal global link` changes it")
+    if name and (locale or init):
+        raise BadUsage("--locale and --init are for a new fleet: leave out --cluster")
     if name:
         _start_other(data_dir, name, engine, capacity)
         return
@@ -302,6 +321,8 @@ def up(
         mysql=mysql,
         engine=engine,
         engine_version=engine_version,
+        locale=locale,
+        init_dir=init,
         archive_url=archive,
         retention_days=retention,
         archive_timeout_s=archive_timeout,
@@ -312,6 +333,7 @@ def up(
     )
     terminal = Terminal()
     config = bring_up(options, terminal)
+    init_scripts.run_remaining(config, terminal)
     terminal.phase("up, in all", terminal.elapsed_s)
     click.echo(card(config))
 

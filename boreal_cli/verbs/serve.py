@@ -16,6 +16,8 @@ from boreal_cli.common import data_dir_option
 from boreal_cli.verbs.fleet import (
     archive_option,
     engine_option,
+    init_option,
+    locale_option,
     readers_option,
     region_option,
     version_option,
@@ -28,6 +30,8 @@ _PORT = click.IntRange(1, 65535)
 @data_dir_option
 @engine_option
 @version_option
+@locale_option
+@init_option
 @region_option
 @readers_option
 @capacity_option("unlimited, or as before")
@@ -65,6 +69,8 @@ def serve(
     data_dir: Path,
     engine: str | None,
     engine_version: str | None,
+    locale: str | None,
+    init: Path | None,
     region: str | None,
     readers: int | None,
     capacity: CapacityRange | None,
@@ -90,6 +96,8 @@ def serve(
         data_dir=data_dir,
         engine=engine,
         engine_version=engine_version,
+        locale=locale,
+        init_dir=init,
         region=region,
         readers=readers,
         capacity=capacity,

@@ -18,26 +18,50 @@ _json_option = click.option("--json", "as_json", is_flag=True, help="For program
 
 @click.command()
 @data_dir_option
-@click.argument("action", required=False, type=click.Choice(["add", "remove"]))
+@click.argument("action", required=False, type=click.Choice(["add", "remove", "default"]))
 @click.argument("build", required=False)
+@click.option(
+    "--allow-extension",
+    "allowed",
+    metavar="NAME",
+    multiple=True,
+    help="Let the master user create this extension of BUILD. Its script runs as a superuser.",
+)
 @untested_option
 @_json_option
 def engines(
-    data_dir: Path, action: str | None, build: str | None, allow_untested: bool, as_json: bool
+    data_dir: Path,
+    action: str | None,
+    build: str | None,
+    allowed: tuple[str, ...],
+    allow_untested: bool,
+    as_json: bool,
 ) -> None:
     """List the builds of PostgreSQL and MySQL that clusters can run; add or remove one.
 
     BUILD is a version, such as 16.13 or 8.4.2, which is downloaded from conda-forge; or the
     directory that has a server's bin. Removing a build leaves its files where they are.
+
+    `default` adds a build of PostgreSQL, and gives it to all new clusters of its major version.
     """
     import asyncio
 
+    from boreal.engines.postgres import build_choices
     from boreal_cli.upgrades import builds
 
     if action and not build:
         raise BadUsage(f"name the build to {action}: a version, or a directory")
-    change = builds.change(place_of(data_dir), action, build or "", allow_untested=allow_untested)
-    found = builds.to_json(asyncio.run(change))
+    if allowed and action not in {"add", "default"}:
+        raise BadUsage("--allow-extension goes with `add` or `default`")
+    place, source = place_of(data_dir), builds.source_of(build or "")
+    choices = builds.choices_directory(place, source) if allowed or action == "default" else None
+    listing = asyncio.run(builds.change(place, action, source, allow_untested=allow_untested))
+    if choices and allowed:
+        build_choices.allow_extensions(choices, source, allowed)
+        click.echo("an instance that runs this build already needs `boreal restart`", err=True)
+    if choices and action == "default":
+        build_choices.set_default(choices, source)
+    found = builds.to_json(listing, builds.chosen_defaults(place))
     if as_json:
         click.echo(json.dumps(found, indent=2))
     elif found:

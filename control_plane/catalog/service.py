@@ -11,6 +11,7 @@ from typing import Any, Final, Protocol
 from grpc import aio
 
 from boreal.client.capacity import add_instance
+from boreal.engines.versions import ask_for_build
 from boreal.errors import BadUsage, NotNow
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import FIRST
@@ -287,7 +288,10 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         spec.engine = validation.engine_of(request, source)
         spec.major = validation.major_of(spec, source)
         self.builds.check_major(spec)
+        validation.check_locale(spec)
         spec = self._completed(spec, None)
+        if not source:
+            ask_for_build(spec, request.build.source)
         new_entry.stamp(spec, source, self.catalog, self.builds)
         return spec
 

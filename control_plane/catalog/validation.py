@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from copy import deepcopy
 from typing import Final
 
+from boreal import locales
 from boreal.archive.url import check_url
 from boreal.engines import POSTGRES, majors
 from boreal.errors import BadUsage
@@ -41,7 +42,7 @@ _MAX_PORT: Final = 65_535
 _BACKUP_UID: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")
 _FIXED: Final = (
     *("created_unix_ms", "pending", "deleting", "final_snapshot", "snapshot", "origin"),
-    *("encrypted", "port", "port_at_localhost", "engine", "major"),
+    *("encrypted", "port", "port_at_localhost", "engine", "major", "locale"),
 )
 
 
@@ -160,6 +161,12 @@ def major_of(spec: ClusterSpec, source: ClusterSpec | None) -> int:
             f"clones and snapshots; for {spec.major}, create an empty cluster"
         )
     return major
+
+
+def check_locale(spec: ClusterSpec) -> None:
+    """Raise BadUsage unless a new entry, whose engine is filled in, can have its locale."""
+    if spec.locale and not spec.HasField("origin"):
+        locales.check(spec.locale, spec.engine)
 
 
 def check_catalog_size(listing_bytes: int, spec: ClusterSpec, before: ClusterSpec | None) -> None:

@@ -95,6 +95,8 @@ _STEPS: Final = (
     "",
     # Likewise: specs have a backtrack window.
     "",
+    # Likewise: specs have a locale.
+    "",
 )
 """From each version to the next. A new store runs them too, so that all stores are alike."""
 _VERSION = _FIRST_VERSION + len(_STEPS)

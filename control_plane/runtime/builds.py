@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 from boreal.engines import POSTGRES, majors
 from boreal.engines.versions import release_of
 from boreal.errors import BadUsage
 from boreal.local.builds import BUNDLED as BUNDLED  # noqa: PLC0414 - the catalog uses it too
+from boreal.local.builds import chosen_postgres
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild
 
 _FIXED = "the instances of this fleet run the database server that they were started with"
@@ -44,6 +46,8 @@ class Builds:
     """Whether all agents have these builds, and switch to the one that they are assigned."""
     how_to_add = "`boreal engines add` adds one"
     """The remedy for a missing build."""
+    _engine_dir: Path
+    """Of those that have a `default`."""
 
     @property
     def known(self) -> Sequence[EngineBuild]:
@@ -63,6 +67,9 @@ class Builds:
     def default_for(self, spec: ClusterSpec) -> Default | None:
         """The one that a new cluster gets. The fleet's installation is of the default major."""
         default = self.default(spec.engine)
+        if default and not spec.build.version and (chosen := self._chosen_for(spec)):
+            installation = BUNDLED if spec.major else default.installation
+            return Default(installation=installation, build=chosen)
         if default is None or not spec.major:
             return default
         bundled = bundled_build(spec.major)
@@ -70,6 +77,15 @@ class Builds:
         own = [each for each in self.known if has_major_of(spec, each)] if self.in_image else []
         build = max(own, key=lambda each: release_of(each.version), default=bundled)
         return Default(installation=BUNDLED, build=build)
+
+    def _chosen_for(self, spec: ClusterSpec) -> EngineBuild | None:
+        """The build that a new cluster asks for, else the operator's for its major. BadUsage."""
+        if spec.engine != POSTGRES:
+            return None
+        build = chosen_postgres(self._engine_dir, spec.major, spec.build.source)
+        if build and self.in_image and build not in self.known:
+            raise BadUsage(f"the container image has no build {build.source}. {self.how_to_add}")
+        return build
 
     def check_major(self, spec: ClusterSpec) -> None:
         """Raise BadUsage if no instance could run the major version of a new cluster."""

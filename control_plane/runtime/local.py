@@ -366,7 +366,8 @@ def _restrict_to_one_address(placement: Placement, config: ClusterConfig) -> Non
     """Replace or omit the loopback addresses, which clients elsewhere cannot reach."""
     # Without a reader, every endpoint leads to the writer.
     shared = config.advertised_host if len(config.compute) <= 1 and not config.secondary else ""
-    placement.reader_host = shared
+    # The AWS API has one port for both endpoints, so this one leads to the writer too.
+    placement.reader_host = "" if config.secondary else config.advertised_host
     placement.ClearField("custom_hosts")
     for name, instance in placement.instances.items():
         instance.port = config.exposed_port(name)

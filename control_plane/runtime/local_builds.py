@@ -82,6 +82,7 @@ class LocalBuilds(Builds):
             raise BadUsage(
                 f"{build.source} is the default build; `boreal up --{build.engine}` changes that"
             )
+        builds.forget_choices(build, self._engine_dir)
         self._save([each for each in self._added if each != build])
 
     async def problem(self, target: EngineBuild, former: EngineBuild) -> str:

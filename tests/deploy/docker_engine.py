@@ -22,7 +22,7 @@ BASE_IMAGE = "python:3.11-slim-bookworm"
 _START_S = 60.0
 _PULL_S = 120.0
 _BOOTSTRAP_S = 900.0
-_DEBIAN = "python3,python3-venv,python3-pip,ca-certificates"
+_DEBIAN = "python3,python3-venv,python3-pip,ca-certificates,locales"
 
 
 def docker(*arguments: str, timeout_s: float = TIMEOUT_S, check: bool = True) -> str:

@@ -131,7 +131,7 @@ class TestCompose:
         with closing(Account(stack.boreal("aws-env")).client("rds")) as rds:
             endpoints = stack.reported_endpoints(rds, tmp_path)
             assert endpoints.instances() == {"main-db-1": "db-1", "main-db-2": "db-2"}
-            assert "ReaderEndpoint" not in endpoints.described
+            assert endpoints.server_at(endpoints.described["ReaderEndpoint"], stack.port)
             with pytest.raises(ClientError, match=r"compose\.host\.yaml"):
                 endpoints.check("db-1", "db-2")
         dsn = stack.boreal("dsn", "--instance=db-2")

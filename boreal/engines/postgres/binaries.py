@@ -17,10 +17,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal import cached_files
+from boreal import cached_files, locales
 from boreal.accounts import Account
 from boreal.engines.majors import DEFAULT, Major
 from boreal.engines.postgres import aws_extensions
+from boreal.engines.postgres.build_choices import allowed_extensions
 from boreal.engines.postgres.installation import (
     BUNDLED,
     Content,
@@ -72,7 +73,7 @@ class PostgresBinaries:
     def environment(self, extra: Mapping[str, str] | None = None) -> dict[str, str]:
         """A clean environment for its programs: nothing of the caller's PG* settings or locale."""
         kept = {key: os.environ[key] for key in ("PATH", "TERM", "TMPDIR") if key in os.environ}
-        return {**kept, "LC_ALL": "C.UTF-8", "TZ": "UTC", **(extra or {})}
+        return {**kept, **locales.environment(), "LC_ALL": "C.UTF-8", "TZ": "UTC", **(extra or {})}
 
     def run(
         self,
@@ -113,7 +114,9 @@ def find_binaries(into: Path, postgres: str = BUNDLED) -> PostgresBinaries:
     vector = vector_for(installed)
     sources = [installed, *([from_pypi(installed.major)] if vector else [])]
     linked = all(_may_run(each.home, account) for each in sources)
-    files = lay_out(installed, whole_directories=linked)
+    files = lay_out(
+        installed, whole_directories=linked, allowed=allowed_extensions(into, installed)
+    )
     files |= vector | aws_extensions.files(installed, into.absolute())
     # The tree is named after its content, so concurrent processes agree on the name.
     listed = sorted((place, str(what)) for place, what in files.items())

@@ -12,13 +12,17 @@ A user cannot trick such a script into running their own function as the superus
 - So only a script that *executes* something is at risk, from a better-matching function or operator
   planted in that schema. The scripts trusted here only define objects and grant privileges; a test
   reads them all. The one exception, intagg, sets a safe `search_path` first.
-- PostGIS's scripts do execute functions. They refuse to run in a schema that has a user's.
+- The scripts of other projects do execute functions. They refuse to run in a schema that has a
+  user's which they could call (`extension_scripts`).
 """
 
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
+
+from boreal.engines.postgres import extension_scripts
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,7 +34,11 @@ class Policy:
     inherits: bool = False
     """Whether its creator is granted the functions that its script revokes from PUBLIC."""
     executes: bool = False
-    """Whether its scripts execute functions: its schema must then hold no user's functions."""
+    """Whether its scripts execute functions, so that its schema must be checked first."""
+    for_managers: bool = False
+    """Whether only members of rds_superuser may create it."""
+    grants: str = ""
+    """SQL that follows each script, and gives the creator what a superuser would have."""
 
 
 def _allow(why: str, *, inherits: bool = False) -> Policy:
@@ -81,33 +89,26 @@ CONTRIB = {
 Extensions whose functions stay superuser-only are allowed so that dumps with them restore."""
 
 _POSTGIS = Policy(trusted=True, executes=True, why="types and functions; GDAL's drivers are off")
+
+
+def _for_managers(why: str, grants: str = "") -> Policy:
+    return Policy(trusted=True, executes=True, for_managers=True, why=why, grants=grants)
+
+
 POLICIES = {
     **CONTRIB,
     "vector": _allow("a type and two index methods (HNSW, IVFFlat)"),
-    **dict.fromkeys(("postgis", "postgis_raster", "postgis_topology"), _POSTGIS),
+    **dict.fromkeys(("postgis", "postgis_raster"), _POSTGIS),
+    **dict.fromkeys(("address_standardizer", "address_standardizer_data_us"), _POSTGIS),
+    "postgis_topology": replace(_POSTGIS, grants=extension_scripts.writable("topology")),
+    "pg_cron": _for_managers("no job runs as a role of Boreal", extension_scripts.PG_CRON),
+    "pgaudit": _for_managers("writes to the server's log", extension_scripts.PGAUDIT),
+    "pg_repack": _for_managers("rewrites the user's own tables", extension_scripts.PG_REPACK),
+    "pg_hint_plan": _for_managers(
+        "superusers ignore its table", extension_scripts.writable("hint_plan")
+    ),
 }
-
-# Names and operators here are pg_catalog's: a user's could match better. The lock keeps others from
-# adding one while the script runs.
-_SCHEMA_CHECK = """\
-DO $check$ BEGIN
-  LOCK TABLE pg_catalog.pg_proc, pg_catalog.pg_operator IN SHARE MODE;
-  IF EXISTS (
-    SELECT FROM pg_catalog.pg_namespace n
-    JOIN (SELECT pronamespace, proowner FROM pg_catalog.pg_proc
-          UNION ALL SELECT oprnamespace, oprowner FROM pg_catalog.pg_operator)
-      AS there (place, owner)
-      ON there.place OPERATOR(pg_catalog.=) n.oid
-    JOIN pg_catalog.pg_authid a ON a.oid OPERATOR(pg_catalog.=) there.owner
-    WHERE NOT a.rolsuper
-      AND n.nspname OPERATOR(pg_catalog.=) ANY (pg_catalog.current_schemas(false))
-  ) THEN
-    RAISE insufficient_privilege USING
-      MESSAGE = 'this extension cannot be created in a schema that has functions of users',
-      HINT = 'Give it a schema of its own: CREATE SCHEMA gis; CREATE EXTENSION ... SCHEMA gis;';
-  END IF;
-END $check$;
-"""
+"""pg_partman and postgis_tiger_geocoder need none: their scripts run as the user."""
 
 _REVOKE = re.compile(
     r"REVOKE\s+(?:ALL|EXECUTE)\s+ON\s+FUNCTION\s+([^;]+?)\s+FROM\s+PUBLIC\s*;", re.IGNORECASE
@@ -117,27 +118,37 @@ _SPATIAL_REF_SYS = re.compile(r"GRANT SELECT ON TABLE (spatial_ref_sys) TO publi
 _WRAPPER = re.compile(r"CREATE\s+FOREIGN\s+DATA\s+WRAPPER\s+(\w+)[^;]*;", re.IGNORECASE)
 
 
-def control_file(name: str, text: str) -> str:
+def policies(allowed: Collection[str]) -> Mapping[str, Policy]:
+    """`POLICIES`, and one for each extension that the fleet's operator has `allowed`."""
+    return {**dict.fromkeys(allowed, _for_managers("the operator has allowed it")), **POLICIES}
+
+
+def control_file(name: str, text: str, known: Mapping[str, Policy] = POLICIES) -> str:
     """The control file of extension `name`, marked trusted if its policy says so."""
-    if name not in POLICIES or not POLICIES[name].trusted:
+    if name not in known or not known[name].trusted:
         return text
     return f"{text.rstrip()}\ntrusted = true\n"
 
 
-def script(name: str, text: str) -> str:
+def script(name: str, text: str, known: Mapping[str, Policy] = POLICIES) -> str:
     """A script of extension `name`, with the rights that its creator would have as a superuser.
 
     The objects of a trusted extension belong to the bootstrap superuser. `@extowner@` is the role
-    that creates or updates it (execute_extension_script); no other role gains anything.
+    that creates or updates it (execute_extension_script).
     """
-    if name not in POLICIES or not POLICIES[name].trusted:
+    policy = known.get(name)
+    if policy is None or not policy.trusted:
         return text
-    if POLICIES[name].inherits:
+    if policy.inherits:
         text = _REVOKE.sub(r"\g<0>\nGRANT EXECUTE ON FUNCTION \1 TO @extowner@;", text)
-    if POLICIES[name].executes:
+    if policy.executes:
         text = _SPATIAL_REF_SYS.sub(
             r"\g<0>\nGRANT INSERT, UPDATE, DELETE ON \1 TO @extowner@;", text
         )
-        text = _SCHEMA_CHECK + text
+        text = extension_scripts.schema_check(text) + text
+    if policy.for_managers:
+        text = extension_scripts.MANAGERS_ONLY + text
+    if policy.grants:
+        text += f"\n;{policy.grants}"  # its last statement may lack the semicolon
     usage = r"\g<0>\nGRANT USAGE ON FOREIGN DATA WRAPPER \1 TO @extowner@ WITH GRANT OPTION;"
     return _WRAPPER.sub(usage, text)

@@ -13,7 +13,7 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from importlib import util
 from pathlib import Path
@@ -211,13 +211,21 @@ def bundled() -> Installation:
     return of_version(BUNDLED_VERSION)
 
 
+def home_of(source: str) -> Path:
+    """The directory of a build that is named by its version or directory. It need not exist."""
+    if not is_version(source):
+        return Path(source)
+    if _has_server(in_image := image_home(POSTGRES, source)):
+        return in_image
+    return _bundled_home() if source == BUNDLED_VERSION else cached_download(f"postgresql-{source}")
+
+
 def of_version(version: str) -> Installation:
     """conda-forge's build of that version, downloaded if necessary. BadUsage if that fails."""
     check_major(POSTGRES, version, exact=True)
-    if _has_server(in_image := image_home(POSTGRES, version)):
-        return locate(in_image)
-    is_bundled = version == BUNDLED_VERSION
-    home = _bundled_home() if is_bundled else cached_download(f"postgresql-{version}")
+    home = home_of(version)
+    if home == image_home(POSTGRES, version):
+        return locate(home.resolve())  # it may be a link to a system package
     if home not in _PREINSTALLED and needs_check(home):
         download(home, version)
     if not _has_server(home):
@@ -252,7 +260,8 @@ def conda_specs(version: str) -> tuple[str, ...]:
 def client_program(name: str, major: Major = DEFAULT) -> Path:
     """The path of psql, pg_dump or another client for servers of a major. Never downloads."""
     own = image_home(POSTGRES, major.bundled), cached_download(f"postgresql-{major.bundled}")
-    homes = (*(() if major is DEFAULT else own), _bundled_home(), SYSTEM)
+    system = SYSTEM.with_name(str(major.number))
+    homes = (*(() if major is DEFAULT else (*own, system)), _bundled_home(), SYSTEM)
     home = next(filter(_has_server, homes), None) or _package_home()
     return home / "bin" / name
 
@@ -292,30 +301,36 @@ def vector_for(installation: Installation) -> dict[str, Content]:
     return {
         f"{installation.modules}/vector.so": pypi.home / pypi.modules / "vector.so",
         **{
-            f"{installation.share}/extension/{path.name}": _extension_file("vector", path)
+            f"{installation.share}/extension/{path.name}": _extension_file(
+                path, extensions.POLICIES
+            )
             for path in scripts
         },
     }
 
 
-def lay_out(installation: Installation, *, whole_directories: bool = False) -> dict[str, Content]:
-    """The files of the link tree for an installation, by path relative to its `place`."""
-    scripts = f"{installation.share}/extension/"
+def lay_out(
+    installation: Installation, *, whole_directories: bool = False, allowed: Collection[str] = ()
+) -> dict[str, Content]:
+    """The files of the link tree for an installation, by path relative to its `place`.
+
+    `allowed` are the extensions that the fleet's operator has allowed.
+    """
+    scripts, policies = f"{installation.share}/extension/", extensions.policies(allowed)
     return {
-        place: _extension_file(path.name.removesuffix(".control").partition("--")[0], path)
-        if place.startswith(scripts)
-        else path
+        place: _extension_file(path, policies) if place.startswith(scripts) else path
         for place, path in installation.files(whole_directories=whole_directories)
     }
 
 
-def _extension_file(name: str, path: Path) -> Content:
-    """An extension's control file or script, rewritten if `extensions` has a policy for it."""
-    if name not in extensions.POLICIES:
+def _extension_file(path: Path, policies: Mapping[str, extensions.Policy]) -> Content:
+    """An extension's control file or script, rewritten if it has a policy."""
+    name = path.name.removesuffix(".control").partition("--")[0]
+    if name not in policies:
         return path
     text = path.read_text()
     change = extensions.control_file if path.suffix == ".control" else extensions.script
-    changed = change(name, text)
+    changed = change(name, text, policies)
     return path if changed == text else changed
 
 

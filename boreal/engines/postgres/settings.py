@@ -50,6 +50,13 @@ _MIB = 1024 * 1024
 _TYPICAL_SIZE = Size(cpus=2, memory_mib=16_384)
 """For formulas that are checked where there is no instance: db.r6g.large."""
 
+CRON_SETTINGS: Mapping[str, str] = MappingProxyType(
+    {"cron.use_background_workers": "on", "cron.enable_superuser_jobs": "off"}
+)
+"""What instances set if they load pg_cron."""
+_BUILT_IN = "rdsutils"
+"""Aurora's own library, which AWS's guides list. Boreal's extension takes its place."""
+
 _ADDRESSES = "clients reach every instance at the endpoints, which must find it"
 _LOCAL_FILES = "the local files are a cache; durability is the storage nodes' work"
 _REPLAY = "an instance needs it to replay the volume's WAL"
@@ -101,6 +108,7 @@ _RESERVED: Mapping[str, str] = MappingProxyType(
         **dict.fromkeys(("db_user_namespace", "pre_auth_delay", "post_auth_delay"), _LOGINS),
         **dict.fromkeys(("include", "include_dir", "include_if_exists"), _DIRECTIVE),
         "rds.extensions": "drivers use it to detect Aurora",
+        **dict.fromkeys((*CRON_SETTINGS, "cron.host"), "a job runs in the server, as its user"),
     }
 )
 _RESERVED_PREFIXES = MappingProxyType(
@@ -143,6 +151,8 @@ def admit(chosen: Mapping[str, str]) -> None:
             )
         if name.lower() in {FORCE_SSL, LOGICAL_REPLICATION} and value.lower() not in _BOOLEANS:
             raise BadUsage(f'parameter "{name}" requires a Boolean value: 0 or 1, not {value!r}')
+        if name.lower() == "pg_partman_bgw.role" and value.startswith("boreal_"):
+            raise BadUsage(f"{name} cannot be a role of Boreal itself; name the master user")
         if name.lower() == RPO_SETTING:
             parse_rpo(value)
         if name.lower() == SCALE_DOWN_SETTING:
@@ -159,7 +169,12 @@ def render(settings: Mapping[str, str]) -> str:
 def preloaded(engine: PostgresBinaries, asked: str) -> list[str]:
     """The entries of shared_preload_libraries: those of every instance, then those asked for."""
     always = [name for name in _ALWAYS_PRELOADED if name in engine.extensions]
-    return [*always, *filter(None, (asked,))]
+    return [*always, *_library_names(asked)]
+
+
+def _library_names(libraries: str) -> list[str]:
+    names = (word.strip().strip('"') for word in libraries.split(","))
+    return [name for name in names if name not in {"", _BUILT_IN}]
 
 
 def _standalone_conf(engine: PostgresBinaries, chosen: Mapping[str, str]) -> str:
@@ -211,9 +226,9 @@ def check(
 
 def _check_preloaded(engine: PostgresBinaries, libraries: str) -> None:
     """BadUsage if a library is missing: PostgreSQL would not start."""
-    for name in filter(None, (word.strip().strip('"') for word in libraries.split(","))):
+    for name in _library_names(libraries):
         if not engine.has_library(name):
             raise BadUsage(
-                f"{PRELOADED}: PostgreSQL has no library {name!r}. Install it for every instance, "
-                "or see `boreal up --postgres`"
+                f"{PRELOADED}: PostgreSQL has no library {name!r}. Choose a build with it by "
+                "`boreal engines default`, or use the image with extensions: see docs/extensions.md"
             )

@@ -834,7 +834,10 @@ class ComputeHeartbeatResponse(_message.Message):
     IDENTITY_FIELD_NUMBER: _builtins.int
     GLOBAL_VIEW_FIELD_NUMBER: _builtins.int
     CAPACITY_FIELD_NUMBER: _builtins.int
+    LOCALE_FIELD_NUMBER: _builtins.int
     BUILD_FIELD_NUMBER: _builtins.int
+    locale: _builtins.str
+    """ClusterSpec.locale"""
     build: _builtins.str
     """In containers: the version to run. If it is among `builds`, a server of another one restarts."""
     @_builtins.property
@@ -871,11 +874,12 @@ class ComputeHeartbeatResponse(_message.Message):
         identity: Global___ClusterIdentity | None = ...,
         global_view: Global___GlobalView | None = ...,
         capacity: _catalog_pb2.CapacityRange | None = ...,
+        locale: _builtins.str = ...,
         build: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["capacity", b"capacity", "global_view", b"global_view", "identity", b"identity", "order", b"order"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "global_view", b"global_view", "identity", b"identity", "instances", b"instances", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "global_view", b"global_view", "identity", b"identity", "instances", b"instances", "locale", b"locale", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -13,10 +13,12 @@ from psycopg.conninfo import make_conninfo
 
 from boreal.accounts import Account
 from boreal.client.control import Place
-from boreal.engines.majors import Major, numbered
+from boreal.engines import POSTGRES
+from boreal.engines.majors import Major, numbered, stored
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.engines.postgres.installation import MAJOR_VERSION
 from boreal.errors import BadUsage, CorruptData, ProcessFailed, Unreachable
+from boreal.local.builds import installation_for
 from boreal.local.cluster import ClusterConfig
 from boreal.operations.printable import printable
 from boreal_cli.imports.files import recovery, unpack
@@ -108,7 +110,9 @@ def _binaries(
     if major not in {MAJOR_VERSION, into.number}:
         return PostgresBinaries(home=home_of(major), account=account)
     local = place.fleet if isinstance(place, ClusterConfig) else None
-    build = local.postgres if local and major == MAJOR_VERSION else numbered(major).bundled
+    build = numbered(major).bundled
+    if isinstance(place, ClusterConfig):
+        build = installation_for(place, POSTGRES, stored(numbered(major)))
     return find_binaries(local.engine_dir if local else home.path / "engine", build)
 
 

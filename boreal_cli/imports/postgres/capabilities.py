@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-import locale
 import re
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Self
 
+from boreal import locales
 from boreal.client.control import Place
 from boreal.engines import POSTGRES, majors
 from boreal.engines.postgres import extensions
+from boreal.engines.postgres.build_choices import allowed_extensions
 from boreal.engines.postgres.installation import obtain, of_version
+from boreal.local.builds import installation_for
 from boreal.local.cluster import ClusterConfig
 
 _EVERYWHERE = re.compile(r"C|POSIX|C\.utf-?8", re.IGNORECASE)
+_IN_IMAGE = re.compile(r"en_US\.(?i:utf-?8)")
 _TRUSTED = re.compile(
     r"^\s*(trusted\s*=\s*'?(true|on)|superuser\s*=\s*'?(false|off))", re.MULTILINE
 )
@@ -34,15 +37,18 @@ class Capabilities:
         """Inspect the fleet's installation of that major version."""
         local = place if isinstance(place, ClusterConfig) else None
         if local:
-            name = replace(local, engine=POSTGRES, major=majors.stored(major)).installation
+            name = installation_for(local, POSTGRES, majors.stored(major))
             installed = obtain(name, local.fleet.engine_dir)
         else:
             installed = of_version(major.bundled)
+        policies = extensions.policies(
+            allowed_extensions(local.fleet.engine_dir, installed) if local else ()
+        )
         controls = (installed.home / installed.share / "extension").glob("*.control")
         trusted = {
             path.stem
             for path in controls
-            if _TRUSTED.search(extensions.control_file(path.stem, path.read_text()))
+            if _TRUSTED.search(extensions.control_file(path.stem, path.read_text(), policies))
         }
         return cls(
             extensions=frozenset({*trusted, "vector"}),
@@ -55,12 +61,4 @@ class Capabilities:
         """Whether the instances' C library has it."""
         if _EVERYWHERE.fullmatch(name):
             return True
-        if not self.is_local or not name:
-            return False
-        before = locale.setlocale(locale.LC_COLLATE)
-        try:
-            locale.setlocale(locale.LC_COLLATE, name)
-        except locale.Error:
-            return False
-        locale.setlocale(locale.LC_COLLATE, before)
-        return True
+        return bool(locales.encoding_of(name) if self.is_local else _IN_IMAGE.fullmatch(name))

@@ -119,7 +119,11 @@ def check_roles(roles: Sequence[Role]) -> list[Finding]:
         ),
         left_behind(
             "the attribute BYPASSRLS",
-            [role.name for role in roles if role.bypassrls and not role.superuser],
+            [
+                role.name
+                for role in roles
+                if role.bypassrls and not (role.superuser or _keeps_bypassrls(role))
+            ],
         ),
         left_behind(
             "memberships that the import cannot grant",
@@ -166,6 +170,7 @@ def _creation(role: Role) -> str:
         "createdb": role.createdb or role.superuser,
         "createrole": role.createrole or role.superuser,
         "replication": role.replication,
+        "bypassrls": _keeps_bypassrls(role),
     }
     options = [name if has else f"no{name}" for name, has in attributes.items()]
     options.append(f"connection limit {role.connection_limit:d}")
@@ -180,3 +185,8 @@ def _grant(role: Role, membership: Membership) -> str:
     options = {"admin": membership.admin, "inherit": membership.inherit, "set": membership.set_role}
     chosen = ", ".join(f"{name} {on}" for name, on in options.items() if on is not None)
     return f"grant {identifier(membership.group)} to {identifier(role.name)} with {chosen}"
+
+
+def _keeps_bypassrls(role: Role) -> bool:
+    """The attribute marks Boreal's own roles, so no other role with such a name can have it."""
+    return role.bypassrls and not role.superuser and not role.name.startswith("boreal_")

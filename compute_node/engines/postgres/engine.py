@@ -67,7 +67,7 @@ class PostgresEngine(Engine):
     async def bootstrap(self, order: Order, view: ClusterView) -> int:
         """Run initdb, import its pages, and store the first bundle."""
         return await create_volume(
-            self.config, self._binaries, order.volume, order.epoch, view.members
+            self.config, self._binaries, order.volume, order.epoch, view.members, view.locale
         )
 
     def new_instance(self, spec: InstanceSpec) -> Instance:

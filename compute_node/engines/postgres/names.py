@@ -1,7 +1,6 @@
 """Names of the objects that Boreal creates in PostgreSQL."""
 
 DATABASE = "postgres"
-LOCALE = "C.UTF-8"
 SLOT = "boreal"
 """The physical replication slot from which the agent streams the writer's WAL."""
 SHIPPER_NAME = "boreal_storage"

@@ -158,11 +158,11 @@ def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, nam
             "view information_schema.enabled_roles"
             in findings(fleet, "x", source.url(""), version)[1]
         )
-        server.run("create role late bypassrls")
+        server.run("create role boreal_late bypassrls")
         server.run("create database copied template shop strategy file_copy")
         server.run("alter table scratch set logged", database="copied")
         said = fleet.boreal("import", name, "--finish")
-        assert "BYPASSRLS: auditor, late" in said
+        assert "BYPASSRLS: boreal_late" in said
         assert "WARNING" not in said
         assert "boreal_import_" not in said
 
@@ -186,9 +186,8 @@ def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, nam
                         session.execute(statement)
         with imported(fleet, name, "shop", user="postgres", password=PASSWORD) as new:
             for query, expected in {
-                "select array_agg(rolname::text) from pg_roles where rolsuper or rolbypassrls": [
-                    "boreal_admin"
-                ],
+                "select array(select rolname from pg_roles where rolsuper or rolbypassrls"
+                " order by 1)": ["auditor", "boreal_admin"],
                 "select pg_has_role('rds_superuser', 'usage')": True,
                 "select pg_has_role('pg_monitor', 'pg_read_all_stats', 'usage')": True,
                 "select count(*) > 0 from information_schema.enabled_roles": True,

@@ -79,7 +79,12 @@ create role later in role rds_iam
 """
 ROLES = f"""
 alter role {MASTER} superuser
-alter role {MASTER} bypassrls
+create role boreal_integration bypassrls
+create role boreal_blue_green; alter role boreal_blue_green bypassrls
+create role disguised bypassrls; alter role disguised rename to boreal_integration
+alter role {MASTER} bypassrls; create role boreal_integration bypassrls
+alter role {ADMIN} nobypassrls
+grant plain to {MASTER}; set role plain; create role lesser bypassrls
 create role boss superuser
 drop role rds_superuser
 drop role if exists plain, rds_replication
@@ -353,3 +358,12 @@ async def test_a_users_slot_is_replaced_by_that_of_storage(postgres: PreparedPos
         assert session.execute(kind, [SLOT]).fetchall() == [("physical",)]
         await stream.close()
         session.execute("select pg_drop_replication_slot(%s)", [SLOT])
+
+
+def test_the_master_user_gives_and_takes_bypassrls(postgres):
+    shown = "select rolbypassrls from pg_roles where rolname = 'reports'"
+    with postgres.connect(user=MASTER) as session, session.transaction(force_rollback=True):
+        session.execute("create role reports login bypassrls")
+        assert session.execute(shown).fetchone() == (True,)
+        session.execute("alter role reports nobypassrls")
+        assert session.execute(shown).fetchone() == (False,)

@@ -70,10 +70,12 @@ def test_a_conda_installation_is_relocated(open_directory: Path) -> None:
         assert f"share_path={server.engine.home}/" in shown
         server.run("set timezone = 'Europe/Berlin'")
         server.run("create role anna login", "create database hers owner anna")
-        # Its script may execute functions: the schema must hold none of the user's.
+        # Its script may execute functions: the schema must hold no user's of the same name.
         server.run("set role anna", "create schema crowded", database="hers")
         server.run(
-            "set role anna", "create function crowded.f() returns int return 1", database="hers"
+            "set role anna",
+            "create function crowded.area(int) returns int return 1",
+            database="hers",
         )
         with pytest.raises(psycopg.errors.InsufficientPrivilege, match="functions of users"):
             server.run("set role anna", "create extension postgis schema crowded", database="hers")

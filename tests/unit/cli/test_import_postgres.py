@@ -58,12 +58,13 @@ def test_what_roles_lose_is_listed():
         Role(name="group", password=None),
         Role(name="unread", login=True, password=None),
         Role(name="old", login=True, password="md5" + "0" * 32),
+        Role(name="boreal_etl", bypassrls=True),
         Role(name="etl", bypassrls=True, memberships=tuple(Membership(group=g) for g in groups)),
     ]
     assert [each.objects for each in check_roles(roles)] == [
         ("unread",),
         ("old",),
-        ("etl",),
+        ("boreal_etl",),
         ("etl in pg_read_server_files", "etl in rds_iam", "etl in boreal_admin"),
     ]
 

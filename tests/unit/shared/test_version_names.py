@@ -17,6 +17,7 @@ def test_postgis_hides_no_untested_version():
         check_tested(POSTGRES, "18.99+postgis")
 
 
-def test_the_option_for_the_major_names_the_command_for_postgis():
-    with pytest.raises(BadUsage, match=r"boreal upgrade --to 17\.\d+\+postgis"):
+def test_the_option_for_the_major_takes_only_a_whole_build_with_postgis():
+    assert chosen_major(POSTGRES, "17.10+postgis") == 17
+    with pytest.raises(BadUsage, match=r"such as .*\.\d+\+postgis"):
         chosen_major(POSTGRES, "17+postgis")

@@ -303,4 +303,4 @@ def _sorts_alike(
     if collate.lower() in _BY_CODE_POINT:
         return True
     ours = (os.confstr("CS_GNU_LIBC_VERSION") or "").removeprefix("glibc ")
-    return set(versions) == {ours}
+    return can.is_local and set(versions) == {ours}

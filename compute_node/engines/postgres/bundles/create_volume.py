@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from boreal import locales
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.wal import last_record_end
 from boreal.errors import CorruptWal
@@ -58,10 +59,12 @@ class FreshCluster:
     """Its WAL from the start of the checkpoint's segment up to `end`."""
 
 
-def make_cluster(config: ComputeConfig, binaries: PostgresBinaries) -> FreshCluster:
+def make_cluster(
+    config: ComputeConfig, binaries: PostgresBinaries, locale: str = locales.DEFAULT
+) -> FreshCluster:
     """Make a data directory with Boreal's roles and functions. Blocks."""
     path = config.data_dir / "initdb"
-    initialize(path, binaries, config.master_password)
+    initialize(path, binaries, config.master_password, locale)
     return read_cluster(path)
 
 
@@ -124,10 +127,11 @@ async def create_volume(
     volume: VolumeId,
     epoch: Epoch,
     members: Sequence[control_pb2.StorageNode],
+    locale: str,
 ) -> int:
     """Create `volume` with an empty database; return its system identifier."""
     began = time.monotonic()
-    cluster = await asyncio.to_thread(make_cluster, config, binaries)
+    cluster = await asyncio.to_thread(make_cluster, config, binaries, locale or locales.DEFAULT)
     _log.info("initdb done", seconds=round(time.monotonic() - began, 2))
     storage = VolumeClient(volume, epoch, engine=binaries.major.volume_engine, rule=EVERY_NODE)
     try:

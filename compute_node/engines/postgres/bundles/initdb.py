@@ -14,19 +14,19 @@ import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from boreal import locales
 from boreal.engines import POSTGRES
 from boreal.engines.postgres.binaries import TOOL_TIMEOUT_S, PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.types import wal_file_name
 from compute_node.config import ADMIN
-from compute_node.engines.postgres.names import DATABASE, LOCALE
+from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server import catalog, control_file
 from compute_node.engines.templates import Template
 
 _OPTIONS = (
     f"--username={ADMIN}",
     "--encoding=UTF8",
-    f"--locale={LOCALE}",
     "--auth=reject",
     "--no-sync",
     "--no-instructions",
@@ -39,7 +39,7 @@ _SYSTEM_IDENTIFIER_AT = 24
 """xlp_sysid in XLogLongPageHeaderData, which no checksum covers."""
 
 
-def initialize(path: Path, binaries: PostgresBinaries, master_password: str) -> None:
+def initialize(path: Path, binaries: PostgresBinaries, master_password: str, locale: str) -> None:
     """Make the data directory of a new volume at `path`, shut down cleanly. Blocks."""
     for_all = catalog.database_sql()
     scripts = {
@@ -48,20 +48,26 @@ def initialize(path: Path, binaries: PostgresBinaries, master_password: str) -> 
         # The volume's WAL begins with its last checkpoint's segment, so begin a new one.
         DATABASE: [*for_all, "select pg_switch_wal()"],
     }
-    template = Template(POSTGRES, _build_of(binaries), _OPTIONS, scripts, _LEFT_OUT)
+    template = Template(POSTGRES, _build_of(binaries), _OPTIONS, locale, scripts, _LEFT_OUT)
     _make_empty(path, binaries)
     if not template.copy_to(path, binaries.account):
-        _make_template(path, binaries, scripts)
+        _make_template(path, binaries, locale, scripts)
         template.save(path)
     _give_identity(path)
     own = catalog.new_volume_sql(master_password, binaries.major)
     run_single_user(binaries, path, DATABASE, own)
 
 
-def initdb(path: Path, binaries: PostgresBinaries) -> None:
+def initdb(path: Path, binaries: PostgresBinaries, locale: str = locales.DEFAULT) -> None:
     """Make an empty data directory at `path`. Blocks for a second or two."""
     _make_empty(path, binaries)
-    binaries.run("initdb", f"--pgdata={path}", *_OPTIONS, *binaries.major.initdb_options)
+    binaries.run(
+        "initdb",
+        f"--pgdata={path}",
+        f"--locale={locale}",
+        *_OPTIONS,
+        *binaries.major.initdb_options,
+    )
 
 
 def run_single_user(
@@ -94,9 +100,9 @@ def _make_empty(path: Path, binaries: PostgresBinaries) -> None:
 
 
 def _make_template(
-    path: Path, binaries: PostgresBinaries, scripts: Mapping[str, Sequence[str]]
+    path: Path, binaries: PostgresBinaries, locale: str, scripts: Mapping[str, Sequence[str]]
 ) -> None:
-    initdb(path, binaries)
+    initdb(path, binaries, locale)
     for database, statements in scripts.items():
         run_single_user(binaries, path, database, statements)
     needed = _checkpoint_segment(path)

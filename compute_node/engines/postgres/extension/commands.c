@@ -19,7 +19,9 @@
 #include "catalog/pg_authid.h"
 #include "catalog/pg_event_trigger.h"
 #include "catalog/pg_publication.h"
+#include "commands/dbcommands.h"
 #include "commands/defrem.h"
+#include "commands/extension.h"
 #include "commands/event_trigger.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
@@ -37,7 +39,7 @@ Oid command_user;
 
 static ProcessUtility_hook_type prev_utility_hook;
 
-static bool
+bool
 is_rds_superuser(Oid role)
 {
 	Oid group = get_role_oid(RDS_SUPERUSER, true);
@@ -185,12 +187,23 @@ only_rds_iam(const List *granted)
 		   strcmp(((const AccessPriv *) linitial(granted))->priv_name, RDS_IAM) == 0;
 }
 
+/* postgis_tiger_geocoder's script does that as its creator, who need not own the database. */
+static bool
+extends_search_path(const AlterDatabaseSetStmt *alter)
+{
+	return creating_extension && alter->setstmt->kind == VAR_SET_VALUE &&
+		   strcmp(alter->setstmt->name, "search_path") == 0 &&
+		   get_database_oid(alter->dbname, true) == MyDatabaseId;
+}
+
 static bool
 needs_superuser(const Node *statement)
 {
+	if (IsA(statement, AlterDatabaseSetStmt))
+		return extends_search_path((const AlterDatabaseSetStmt *) statement);
 	if (IsA(statement, GrantRoleStmt))
 		return only_rds_iam(((const GrantRoleStmt *) statement)->granted_roles);
-	if (IsA(statement, CreateEventTrigStmt))
+	if (IsA(statement, CreateEventTrigStmt) || refreshes_system_collation(statement))
 		return true;
 	if (IsA(statement, CreatePublicationStmt))
 	{

@@ -4,6 +4,9 @@
  *	commands.c			superuser commands for members of rds_superuser; protected roles
  *	event_triggers.c	users' event triggers never run as a superuser
  *	membership.c		the REPLICATION attribute follows membership of rds_replication
+ *	bypass_rls.c		members of rds_superuser can give the BYPASSRLS attribute
+ *	other_extensions.c	remedies for a missing extension; guards for pg_cron and pg_hint_plan
+ *	collation_versions.c	indexes are not used under another version of their collation
  *	replication.c		users get logical replication only
  *	subscriptions.c		holds subscriptions back after a promotion
  *	cutover.c			the apply workers of imports and blue/green; green's write block
@@ -71,6 +74,9 @@ _PG_init(void)
 	init_remote_apply(); /* callbacks run last to first: this one after the wait for the RPO */
 	init_global_rpo();
 	init_group_commit();
+	init_bypass_rls();
+	init_other_extensions();
+	init_collation_versions();
 	init_commands();
 	init_disk_full();
 	init_reader_only();

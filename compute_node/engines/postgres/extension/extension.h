@@ -50,6 +50,18 @@ extern void init_commands(void);
 extern void init_exported_log(void);
 extern void init_integration(void);
 extern void init_table_copy(void);
+extern void init_bypass_rls(void);
+extern void init_collation_versions(void);
+extern void init_other_extensions(void);
+
+/* Whether the role has the privileges of rds_superuser. */
+extern bool is_rds_superuser(Oid role);
+
+/* ALTER ROLE with one option, as the superuser. */
+extern void set_role_attribute(char *role, DefElem *attribute);
+
+/* Whether it records a new collation version for an object of initdb, which no user owns. */
+extern bool refreshes_system_collation(const Node *statement);
 
 /* Switch to the bootstrap superuser, and back. */
 extern SavedUser become_superuser(void);

@@ -29,7 +29,7 @@
 static ClientAuthentication_hook_type prev_auth_hook;
 static bool is_integration; /* this session; the plugin asks outside a transaction */
 
-/* A user can create a role of that name, but not with BYPASSRLS. */
+/* A user can create a role of that name, but not with BYPASSRLS (bypass_rls.c). */
 Oid
 integration_role(void)
 {

@@ -55,26 +55,32 @@ list_replication_members(void)
 	return found;
 }
 
-static void
-set_replication(Oid role, bool wanted)
+void
+set_role_attribute(char *role, DefElem *attribute)
 {
-	char *name = GetUserNameFromId(role, true); /* NULL: it was dropped */
-	AlterRoleStmt *alter;
+	AlterRoleStmt *alter = makeNode(AlterRoleStmt);
 	SavedUser saved;
 
-	if (!name || IsReservedName(name) || superuser_arg(role) || role == integration_role() ||
-		has_rolreplication(role) == wanted)
-		return;
-	alter = makeNode(AlterRoleStmt);
 	alter->role = makeNode(RoleSpec);
 	alter->role->roletype = ROLESPEC_CSTRING;
-	alter->role->rolename = name;
+	alter->role->rolename = role;
 	alter->role->location = -1;
-	alter->options = list_make1(makeDefElem("isreplication", (Node *) makeBoolean(wanted), -1));
+	alter->options = list_make1(attribute);
 	alter->action = +1;
 	saved = become_superuser();
 	AlterRole(make_parsestate(NULL), alter);
 	restore_user(saved);
+}
+
+static void
+set_replication(Oid role, bool wanted)
+{
+	char *name = GetUserNameFromId(role, true); /* NULL: it was dropped */
+
+	if (!name || IsReservedName(name) || superuser_arg(role) || role == integration_role() ||
+		has_rolreplication(role) == wanted)
+		return;
+	set_role_attribute(name, makeDefElem("isreplication", (Node *) makeBoolean(wanted), -1));
 }
 
 bool

@@ -10,6 +10,7 @@ it too.
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
@@ -20,6 +21,8 @@ from urllib.parse import quote, urlencode
 import psycopg
 from psycopg import pq
 
+from boreal import locales
+from boreal.errors import ProcessFailed
 from boreal.observability import logs
 from compute_node.config import ADMIN
 from compute_node.engines.postgres.names import DATABASE
@@ -37,6 +40,9 @@ PINNED: Mapping[str, str] = MappingProxyType(
         "role": "none",
         "local_preload_libraries": "",
         "session_preload_libraries": "",
+        # Extensions that users may preload and configure.
+        "pgaudit.log": "none",
+        "pg_hint_plan.enable_hint_table": "off",
         # Settings that end or block its work. A standby rejects serializable transactions.
         "default_transaction_isolation": "read committed",
         "default_transaction_read_only": "off",
@@ -103,9 +109,13 @@ async def open_session(
     """
     try:
         return await _connect(host, port, application, database, user)
-    except psycopg.OperationalError:
+    except psycopg.OperationalError as error:
         if database != DATABASE:
             raise
+        if lacking := re.search(r'initialized with LC_\w+ ("[^"]*")', str(error)):
+            raise ProcessFailed(
+                f"the cluster needs the locale {lacking[1]}, which is missing. {locales.REMEDY}"
+            ) from error
         connection = await _connect(host, port, application, _TEMPLATE, user)
     if await _reopen(connection):
         # A session in the template would block CREATE DATABASE.

@@ -11,11 +11,13 @@ from types import MappingProxyType
 
 import psutil
 
+from boreal import locales
 from boreal.capacity import STEP_ACU, CapacityRange, size_of
 from boreal.engines.majors import Major
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.settings import (
     CONNECTION_LIMIT,
+    CRON_SETTINGS,
     LEAST,
     PRELOADED,
     preloaded,
@@ -29,7 +31,7 @@ from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_
 from compute_node import server_logs
 from compute_node.config import ADMIN, INTEGRATION, ComputeConfig
 from compute_node.engines.postgres import extension
-from compute_node.engines.postgres.names import LOCALE, SHIPPER_NAME
+from compute_node.engines.postgres.names import SHIPPER_NAME
 from compute_node.engines.postgres.server import control_file, imported, prewarm
 from compute_node.engines.postgres.server.admin_session import RESERVED
 from compute_node.engines.postgres.server.catalog import IAM_USERS
@@ -137,8 +139,8 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         "max_prepared_transactions": "100",
         "max_locks_per_transaction": "64",
         "shared_buffers": f"{buffers_mib}MB",
-        # As initdb sets them for this locale.
-        **dict.fromkeys(("lc_messages", "lc_monetary", "lc_numeric", "lc_time"), LOCALE),
+        # As on Aurora, the databases' locale only sorts and classifies text.
+        **dict.fromkeys(("lc_messages", "lc_monetary", "lc_numeric", "lc_time"), locales.DEFAULT),
         "default_text_search_config": "pg_catalog.english",
         "timezone": "UTC",
         "log_timezone": "UTC",
@@ -190,6 +192,7 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
         # AWS's drivers recognize Aurora by the first entry.
         "rds.extensions": ", ".join(("aurora_stat_utils", *sorted(binaries.extensions))),
         **(prewarm.SETTINGS if prewarm.EXTENSION in binaries.extensions else {}),
+        **(CRON_SETTINGS if "pg_cron" in asked.get(PRELOADED, "") else {}),
         **binaries.major.settings,
         **asked,
         PRELOADED: _preloaded(config, binaries, asked.get(PRELOADED, "")),

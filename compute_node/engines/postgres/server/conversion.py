@@ -113,7 +113,8 @@ async def _demote(server: AdminSessions) -> None:
     """Step 3. As after a logical import, the master user is a member of every imported role."""
     async with server.connect("template1") as connection, connection.transaction():
         ours = [MASTER, catalog.MANAGERS, catalog.REPLICATORS, catalog.IAM_USERS]
-        statements = [f"update pg_authid set rolbypassrls = false where oid <> {BOOTSTRAP}"]
+        losing = f"oid <> {BOOTSTRAP} and (rolsuper or starts_with(rolname, 'boreal_'))"
+        statements = [f"update pg_authid set rolbypassrls = false where {losing}"]
         for name, is_superuser in await rows(connection, _IMPORTED_ROLES, ours):
             role = sql.Identifier(name).as_string(connection)
             if is_superuser:

@@ -1,0 +1,118 @@
+"""What a fleet's operator has chosen about the builds of PostgreSQL.
+
+The choices are a file in the engine directory, so no caller of an API can make them. A container
+image can have such a file too, beside its builds. A variable outranks the default builds of both.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Final
+
+from boreal import cached_files, locks
+from boreal.engines import majors
+from boreal.engines.downloads import image_builds
+from boreal.engines.postgres import installation
+from boreal.engines.postgres.extensions import POLICIES
+from boreal.engines.versions import is_version
+from boreal.errors import BadUsage
+
+DEFAULTS_VARIABLE: Final = "BOREAL_DEFAULT_BUILDS"
+"""Builds, separated by spaces. Each is the default of its major version."""
+_FILE: Final = "choices.json"
+_FORMAT: Final = 1
+_LOCK_S: Final = 30.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Choices:
+    """The file's content."""
+
+    format: int = _FORMAT
+    defaults: dict[str, str] = field(default_factory=dict)
+    """An `EngineBuild.source` by major version."""
+    allowed_extensions: dict[str, list[str]] = field(default_factory=dict)
+    """By the real path of a build."""
+
+
+def default_source(engine_dir: Path, major: majors.Major) -> str:
+    """The build that was chosen for new clusters of that major; empty if none was. BadUsage."""
+    named = (each for each in from_environment() if majors.of_version(version_at(each)) is major)
+    stored = _read(image_builds()).defaults | _read(engine_dir).defaults
+    return next(named, "") or stored.get(str(major.number), "")
+
+
+def from_environment() -> list[str]:
+    """The builds in `DEFAULTS_VARIABLE`."""
+    return os.environ.get(DEFAULTS_VARIABLE, "").split()
+
+
+def version_at(source: str) -> str:
+    """The version of an `EngineBuild.source`, without a download. BadUsage."""
+    return source if is_version(source) else installation.locate(Path(source)).version
+
+
+def set_default(engine_dir: Path, source: str) -> None:
+    """Make a build the default of its major version, and download it if necessary. BadUsage."""
+    major = installation.obtain(source, engine_dir).major
+    with _editing(engine_dir) as choices:
+        choices.defaults[str(major.number)] = source
+
+
+def allowed_extensions(engine_dir: Path, installed: installation.Installation) -> list[str]:
+    """The build's extensions that the master user may create although Boreal does not know them."""
+    home, files = str(installed.home.resolve()), map(_read, (image_builds(), engine_dir))
+    return [name for choices in files for name in choices.allowed_extensions.get(home, ())]
+
+
+def allow_extensions(engine_dir: Path, source: str, names: Collection[str]) -> None:
+    """Add to the `allowed_extensions` of a build. BadUsage."""
+    installed = installation.obtain(source, engine_dir)
+    directory = installed.home / installed.share / "extension"
+    present = {path.stem for path in directory.glob("*.control")}
+    for name in names:
+        if name not in present:
+            raise BadUsage(f"{source} has no extension {name[:80]!r}; install it in {directory}")
+        if name in POLICIES and not POLICIES[name].trusted:
+            raise BadUsage(f"{name} cannot be allowed: it {POLICIES[name].why}")
+    with _editing(engine_dir) as choices:
+        allowed = choices.allowed_extensions.setdefault(str(installed.home.resolve()), [])
+        allowed += sorted({*names} - {*allowed})
+
+
+def forget(engine_dir: Path, source: str) -> None:
+    """Withdraw all choices about a build."""
+    with _editing(engine_dir) as choices:
+        choices.allowed_extensions.pop(str(installation.home_of(source).resolve()), None)
+        for major in [major for major, chosen in choices.defaults.items() if chosen == source]:
+            del choices.defaults[major]
+
+
+def _read(engine_dir: Path) -> _Choices:
+    path = engine_dir / _FILE
+    try:
+        content = json.loads(path.read_text())
+        if content["format"] != _FORMAT:
+            raise BadUsage(f"a newer Boreal wrote {path}; use that")
+        return _Choices(**content)
+    except FileNotFoundError:
+        return _Choices()
+    except (ValueError, KeyError, TypeError) as error:
+        raise BadUsage(
+            f"{path} is damaged. Delete it, and repeat `boreal engines default` and "
+            "`boreal engines add --allow-extension`"
+        ) from error
+
+
+@contextmanager
+def _editing(engine_dir: Path) -> Iterator[_Choices]:
+    engine_dir.mkdir(exist_ok=True)
+    busy = BadUsage("another command is changing the fleet's builds; try again")
+    with locks.held(engine_dir / "choices.lock", within_s=_LOCK_S, otherwise=lambda _: busy):
+        yield (choices := _read(engine_dir))
+        cached_files.ensure_file(engine_dir / _FILE, json.dumps(asdict(choices), indent=2).encode())

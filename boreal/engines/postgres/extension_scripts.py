@@ -1,0 +1,121 @@
+"""The SQL that `extensions` adds before and after extensions' scripts. Pure.
+
+It runs as the bootstrap superuser, in each script of an installation or update, so it is
+idempotent. `@extowner@` is the role that issued the command.
+
+Users get no table of an extension and no TRIGGER privilege: their triggers and constraints would
+run as the superuser, in a later update or in a background worker.
+"""
+
+# ruff: noqa: S608 - only constants are interpolated
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+_DEFINED: Final = re.compile(
+    r'(?:function|aggregate|procedure|type|domain)\s+(?:[\w@"]+\.)?"?(\w+)', re.ASCII
+)
+_WRITE: Final = "SELECT, INSERT, UPDATE, DELETE"
+_SCHEMA_CHECK: Final = """
+  -- The lock keeps others from adding one while the script runs.
+  LOCK TABLE pg_proc, pg_operator IN SHARE MODE;
+  SELECT name INTO found_name FROM (
+    SELECT oid::regoperator::text, oprnamespace, oprowner FROM pg_operator
+    UNION ALL SELECT oid::regprocedure::text, pronamespace, proowner FROM pg_proc
+    WHERE lower(proname) = ANY ('{%s}'::text[])
+      OR proname IN (SELECT proname FROM pg_proc JOIN pg_authid a ON a.oid = proowner AND rolsuper
+           UNION ALL SELECT typname FROM pg_type JOIN pg_authid a ON a.oid = typowner AND rolsuper)
+  ) AS there (name, place, owner)
+  JOIN pg_namespace n ON n.oid = place JOIN pg_authid a ON a.oid = owner
+  WHERE NOT rolsuper AND nspname = ANY (schemas);
+  IF FOUND THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'this extension cannot be created in a schema that has functions of users '
+        'which its script could call',
+      DETAIL = format('One is %%s.', found_name),
+      HINT = 'Rename it, or give the extension a schema of its own: CREATE EXTENSION ... SCHEMA';
+  END IF;"""
+
+
+def _block(statements: str) -> str:
+    """PL/pgSQL that resolves names in pg_catalog only, because a user's could match better."""
+    return f"""
+DO $boreal$ DECLARE
+  schemas pg_catalog.name[] := pg_catalog.current_schemas(false);
+  path pg_catalog.text := pg_catalog.current_setting('search_path');
+  found_name pg_catalog.text;
+BEGIN
+  SET LOCAL search_path = pg_catalog, pg_temp;{statements}
+  PERFORM set_config('search_path', path, true);
+END $boreal$;
+"""
+
+
+def schema_check(script: str) -> str:
+    """Refuse to run `script` beside a user's operator, or a function that it could call.
+
+    A script can only mean a function or a cast that it defines, or that a superuser has defined.
+    """
+    return _block(_SCHEMA_CHECK % ",".join(sorted({*_DEFINED.findall(script.lower())})))
+
+
+def _fixed_search_path(condition: str) -> str:
+    """For the C functions that meet `condition`, whose own queries do not qualify operators."""
+    return _block(f"""
+  FOR found_name IN SELECT oid::regprocedure FROM pg_proc WHERE {condition} LOOP
+    EXECUTE format('ALTER FUNCTION %s SET search_path = pg_catalog, pg_temp', found_name);
+  END LOOP;""")
+
+
+def writable(schema: str) -> str:
+    """Let the creator, and those whom it chooses, use the extension's own schema and tables."""
+    return f"""
+GRANT USAGE ON SCHEMA {schema} TO @extowner@ WITH GRANT OPTION;
+GRANT {_WRITE} ON ALL TABLES IN SCHEMA {schema} TO @extowner@ WITH GRANT OPTION;
+GRANT ALL ON ALL SEQUENCES IN SCHEMA {schema} TO @extowner@ WITH GRANT OPTION;
+"""
+
+
+MANAGERS_ONLY: Final = _block("""
+  IF NOT pg_has_role(session_user, 'rds_superuser', 'member') THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'permission denied to create this extension',
+      HINT = 'Must be a member of rds_superuser.';
+  END IF;""")
+
+# pg_cron changes its tables as the extension's owner, on behalf of all users.
+PG_CRON: Final = (
+    writable("cron")
+    + _fixed_search_path("probin = '$libdir/pg_cron'")
+    + f"""
+GRANT USAGE ON SCHEMA cron TO rds_superuser WITH GRANT OPTION;
+GRANT {_WRITE} ON ALL TABLES IN SCHEMA cron TO rds_superuser;
+GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA cron TO rds_superuser WITH GRANT OPTION;
+ALTER TABLE cron.job DROP CONSTRAINT IF EXISTS not_as_boreal,
+  ADD CONSTRAINT not_as_boreal CHECK (NOT pg_catalog.starts_with(username, 'boreal_'));
+"""
+    + _block("""
+  FOR found_name IN SELECT oid::regclass FROM pg_class c
+    WHERE relnamespace = 'cron'::regnamespace AND relrowsecurity
+      AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = c.oid AND polname = 'managers')
+  LOOP
+    EXECUTE format('CREATE POLICY managers ON %s TO rds_superuser USING (true)', found_name);
+  END LOOP;""")
+)
+
+PGAUDIT: Final = _block("""
+  FOR found_name IN SELECT name FROM pg_settings WHERE starts_with(name, 'pgaudit.') LOOP
+    EXECUTE format('GRANT SET ON PARAMETER %I TO rds_superuser', found_name);
+  END LOOP;""")
+
+# The trigger is SECURITY DEFINER, and inserts into a table that the client has made.
+PG_REPACK: Final = (
+    _fixed_search_path("probin = '$libdir/pg_repack' AND proname LIKE '%swap'")
+    + """
+GRANT USAGE, CREATE ON SCHEMA repack TO @extowner@;
+GRANT SELECT ON ALL TABLES IN SCHEMA repack TO @extowner@;
+ALTER FUNCTION repack.repack_trigger() OWNER TO @extowner@;
+"""
+)

@@ -1,0 +1,122 @@
+"""The locales of the C library that PostgreSQL can use, and Aurora's among them.
+
+A machine without `en_US.UTF-8` gets it compiled into the download cache, which needs no root, and
+LOCPATH leads the servers there. glibc ignores its locale archive while that variable is set, so the
+archive's locales are compiled too: databases may depend on them.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Callable, Mapping
+from functools import cache
+from pathlib import Path
+from typing import Any, Final
+
+from boreal import cached_files
+from boreal.accounts import Account
+from boreal.engines import POSTGRES
+from boreal.engines.downloads import cached_download
+from boreal.errors import BadUsage
+
+DEFAULT: Final = "C.UTF-8"
+"""That of a cluster which names none. It sorts by code point."""
+AURORA: Final = "en_US.UTF-8"
+_AURORA_AS_LISTED: Final = "en_US.utf8"
+REMEDY: Final = (
+    "Install the locale, or for en_US only its sources (Debian: apt-get install locales; "
+    "Fedora: dnf install glibc-langpack-en), and restart the fleet"
+)
+FALLBACK: Final = (
+    f"text sorts by code point ({DEFAULT}) and not as on Aurora, because this machine lacks "
+    f"{AURORA}. {REMEDY}; only new clusters get it"
+)
+_NAME: Final = re.compile(r"[A-Za-z][\w.@-]{0,62}", re.ASCII)
+_TIMEOUT_S: Final = 300.0
+
+
+@cache
+def environment() -> Mapping[str, str]:
+    """The variables under which a program has Aurora's locale; none if needless or impossible."""
+    lister = shutil.which("locale")
+    if lister is None or _charmap(AURORA, {}):
+        return {}
+    names = [_AURORA_AS_LISTED, *_output(["localedef", "--list-archive"], {}).split()]
+    key = hashlib.sha256(repr((os.confstr("CS_GNU_LIBC_VERSION"), lister, names)).encode())
+    directory = cached_download(f"locales-{key.hexdigest()[:16]}")
+    try:
+        if cached_files.needs_check(directory):
+            _compile(names, directory, lister)
+    except (OSError, subprocess.SubprocessError):
+        return {}  # `choose` reports it to those who want the locale
+    path = f"{directory}/bin:{os.environ.get('PATH', os.defpath)}"
+    variables = {"LOCPATH": str(directory), "PATH": path}
+    as_server = Account.unprivileged().popen_arguments()
+    return variables if _charmap(AURORA, variables, **as_server) else {}
+
+
+def encoding_of(name: str) -> str:
+    """The encoding of a locale that the servers have, such as UTF-8; empty if they lack it."""
+    return _charmap(name, environment()) if _NAME.fullmatch(name) else ""
+
+
+def check(name: str, engine: str) -> None:
+    """Raise BadUsage unless a new cluster, whose encoding is UTF-8, can have this locale."""
+    if engine != POSTGRES:
+        raise BadUsage("only PostgreSQL has a locale; for MySQL, set collation_server")
+    encoding = encoding_of(name)
+    if not encoding:
+        raise BadUsage(f"the instances have no locale {name[:80]!r}. {REMEDY}")
+    if encoding != "UTF-8" and name not in {"C", "POSIX"}:
+        raise BadUsage(f"{name} is for {encoding}; choose a locale for UTF-8, such as {AURORA}")
+
+
+def choose(name: str, engine: str, warn: Callable[[str], None]) -> str:
+    """The locale for a new cluster: `name`, or the default if that is Aurora's and missing."""
+    if engine == POSTGRES and name in {AURORA, _AURORA_AS_LISTED} and not encoding_of(name):
+        warn(FALLBACK)
+        return DEFAULT
+    check(name, engine)
+    return name
+
+
+def _compile(names: list[str], directory: Path, lister: str) -> None:
+    with tempfile.TemporaryDirectory(prefix="boreal-locales-") as scratch:
+        for name in names:
+            source, charmap = re.sub(r"\.[^@]*", "", name), _charmap(name, {}) or "UTF-8"
+            command = ["localedef", "-i", source, "-f", charmap, f"{scratch}/{name}"]
+            subprocess.run(command, capture_output=True, timeout=_TIMEOUT_S, check=True)
+        cached_files.ensure_copy(directory, Path(scratch))
+    # initdb makes a collation for each line of `locale -a`, which ignores LOCPATH.
+    script = f'#!/bin/sh\n[ "$1" != -a ] || echo {_AURORA_AS_LISTED}\nexec "{lister}" "$@"\n'
+    cached_files.ensure_file(directory / "bin" / "locale", script.encode(), executable=True)
+    cached_files.mark_checked(directory)
+
+
+def _charmap(name: str, variables: Mapping[str, str], **account: Any) -> str:
+    return _output(["locale", "charmap"], {**variables, "LC_ALL": name}, **account)
+
+
+def _output(command: list[str], variables: Mapping[str, str], **account: Any) -> str:
+    """Empty if the program is missing or complains, as `locale` does with exit code 0."""
+    try:
+        done = subprocess.run(
+            command,
+            env={"PATH": os.environ.get("PATH", os.defpath), **variables},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            cwd="/",
+            timeout=_TIMEOUT_S,
+            check=False,
+            **account,
+        )
+    except (FileNotFoundError, PermissionError):
+        return ""
+    return "" if done.stderr else str(done.stdout).strip()

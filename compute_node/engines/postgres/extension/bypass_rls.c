@@ -1,0 +1,105 @@
+/*
+ * As on RDS, members of rds_superuser can give BYPASSRLS to the roles that they may alter.
+ *
+ * The command runs without that option, so PostgreSQL checks all else. No such role may have a name
+ * of Boreal's own, which the attribute tells apart from users' (integration.c, cutover.c).
+ */
+#include "extension.h"
+
+#include "access/xact.h"
+#include "commands/user.h"
+#include "miscadmin.h"
+#include "tcop/utility.h"
+#include "utils/acl.h"
+
+#define RESERVED_PREFIX "boreal_"
+
+static ProcessUtility_hook_type next_utility;
+
+static List **
+options_of(Node *statement)
+{
+	if (IsA(statement, CreateRoleStmt))
+		return &((CreateRoleStmt *) statement)->options;
+	return IsA(statement, AlterRoleStmt) ? &((AlterRoleStmt *) statement)->options : NULL;
+}
+
+static DefElem *
+take_option(List **options)
+{
+	ListCell *cell;
+
+	foreach(cell, *options)
+	{
+		DefElem *option = lfirst(cell);
+
+		if (strcmp(option->defname, "bypassrls") == 0)
+		{
+			*options = foreach_delete_current(*options, cell);
+			return option;
+		}
+	}
+	return NULL;
+}
+
+/* Called after the role's row was changed, so that a concurrent change cannot slip in between. */
+static void
+check_name(const char *role)
+{
+	CommandCounterIncrement();
+	if (strncmp(role, RESERVED_PREFIX, strlen(RESERVED_PREFIX)) == 0 &&
+		has_bypassrls_privilege(get_role_oid(role, false)))
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("the name of a role with BYPASSRLS cannot begin with \"%s\"",
+							   RESERVED_PREFIX)));
+}
+
+static void
+apply_option(const Node *statement, DefElem *option)
+{
+	char *role = IsA(statement, CreateRoleStmt)
+					 ? ((const CreateRoleStmt *) statement)->role
+					 : get_rolespec_name(((const AlterRoleStmt *) statement)->role);
+	Oid id;
+
+	CommandCounterIncrement();
+	id = get_role_oid(role, false);
+	/* PostgreSQL lets anyone run an ALTER ROLE without options. */
+	if (id != GetUserId() && !is_admin_of_role(GetUserId(), id))
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE), errmsg("permission denied to alter role"),
+				 errdetail("Only roles with the ADMIN option on role \"%s\" may.", role)));
+	set_role_attribute(role, option);
+	check_name(role);
+}
+
+static void
+on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
+		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
+		   QueryCompletion *completion)
+{
+	const RenameStmt *rename = (const RenameStmt *) planned->utilityStmt;
+	const bool renames_role = IsA(rename, RenameStmt) && rename->renameType == OBJECT_ROLE;
+	DefElem *option = NULL;
+
+	/* PostgreSQL itself lets a role that has both attributes pass BYPASSRLS on. */
+	if (options_of(planned->utilityStmt) && !superuser() && has_createrole_privilege(GetUserId()) &&
+		(is_rds_superuser(GetUserId()) || has_bypassrls_privilege(GetUserId())))
+	{
+		planned = copyObject(planned);
+		option = take_option(options_of(planned->utilityStmt));
+	}
+	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
+				 completion);
+	if (option)
+		apply_option(planned->utilityStmt, option);
+	if (renames_role && !superuser())
+		check_name(rename->newname);
+}
+
+void
+init_bypass_rls(void)
+{
+	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = on_utility;
+}

@@ -1,0 +1,131 @@
+/*
+ * What users' extensions need beyond their rewritten scripts
+ * (boreal/engines/postgres/extensions.py).
+ */
+#include "extension.h"
+
+#include "access/htup_details.h"
+#include "access/xact.h"
+#include "catalog/dependency.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_database.h"
+#include "catalog/pg_extension.h"
+#include "commands/extension.h"
+#include "miscadmin.h"
+#include "postmaster/bgworker.h"
+#include "tcop/tcopprot.h"
+#include "tcop/utility.h"
+#include "utils/acl.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
+
+#define HINT_TABLE "pg_hint_plan.enable_hint_table"
+
+static ProcessUtility_hook_type next_utility;
+
+/* PostgreSQL's own hints tell the user to install files, or to be a superuser. */
+static void
+name_remedy(void *may_create)
+{
+	if (creating_extension)
+		return;
+	if (geterrcode() == ERRCODE_FEATURE_NOT_SUPPORTED)
+		errhint("Use a build that has it: --engine-version MAJOR.MINOR+postgis, the image with "
+				"extensions, or your own by `boreal engines add`. See docs/extensions.md.");
+	else if (geterrcode() == ERRCODE_INSUFFICIENT_PRIVILEGE && *(bool *) may_create)
+		errhint("The fleet's operator can allow it: boreal engines add BUILD --allow-extension "
+				"NAME. See docs/extensions.md.");
+}
+
+/*
+ * AWS's guide gives the tables of postgis_topology to a user. Their owner could add a trigger,
+ * which the extension's next update would run as the superuser. So the user gets privileges
+ * instead.
+ */
+static bool
+grant_instead_of_ownership(const AlterTableStmt *alter)
+{
+	const AlterTableCmd *command = linitial(alter->cmds);
+	Oid table, extension;
+	const char *role, *grant;
+
+	if (list_length(alter->cmds) != 1 || command->subtype != AT_ChangeOwner)
+		return false;
+	table = RangeVarGetRelid(alter->relation, NoLock, true);
+	extension = get_extension_oid("postgis_topology", true);
+	if (!OidIsValid(extension) || getExtensionOfObject(RelationRelationId, table) != extension ||
+		object_ownercheck(RelationRelationId, table, GetUserId()) ||
+		!object_ownercheck(ExtensionRelationId, extension, GetUserId()))
+		return false;
+	PreventCommandIfReadOnly("ALTER TABLE");
+	role = quote_identifier(get_rolespec_name(command->newowner));
+	grant = psprintf("GRANT %s ON topology.%s TO %s",
+					 get_rel_relkind(table) == RELKIND_SEQUENCE ? "ALL"
+																: "SELECT, INSERT, UPDATE, DELETE",
+					 quote_identifier(get_rel_name(table)), role);
+	ExecuteGrantStmt((GrantStmt *) linitial_node(RawStmt, pg_parse_query(grant))->stmt);
+	ereport(NOTICE, (errmsg("\"%s\" keeps its owner, and %s may read and write it",
+							get_rel_name(table), role)));
+	return true;
+}
+
+static void
+on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext source,
+		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
+		   QueryCompletion *completion)
+{
+	const Node *statement = planned->utilityStmt;
+	bool may_create = false;
+	ErrorContextCallback remedy = {error_context_stack, name_remedy, &may_create};
+	const bool runs_script =
+		IsA(statement, CreateExtensionStmt) || IsA(statement, AlterExtensionStmt);
+	const char *hints = runs_script ? GetConfigOption(HINT_TABLE, true, false) : NULL;
+
+	if (IsA(statement, AlterTableStmt) &&
+		grant_instead_of_ownership((const AlterTableStmt *) statement))
+		return;
+	/* A user's hints could change the settings under which the superuser plans a script. */
+	if (hints && strcmp(hints, "on") == 0)
+		set_config_option(HINT_TABLE, "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0,
+						  false);
+	if (IsA(statement, CreateExtensionStmt))
+	{
+		may_create = object_aclcheck(DatabaseRelationId, MyDatabaseId, GetUserId(), ACL_CREATE) ==
+					 ACLCHECK_OK;
+		error_context_stack = &remedy;
+	}
+	next_utility(planned, text, is_read_only, source, parameters, environment, receiver,
+				 completion);
+	error_context_stack = remedy.previous;
+}
+
+/*
+ * pg_cron's launcher is a superuser's session, in a database whose owner can set its search path. A
+ * worker's first commit ends InitPostgres, which has applied that setting.
+ */
+static void
+on_transaction(XactEvent event, void *unused)
+{
+	static bool is_done;
+
+	(void) unused;
+	if (is_done || event != XACT_EVENT_PRE_COMMIT || !MyBgworkerEntry)
+		return;
+	is_done = true;
+	if (strcmp(MyBgworkerEntry->bgw_library_name, "postgres") != 0 &&
+		superuser_arg(GetSessionUserId()))
+	{
+		SetConfigOption("search_path", "pg_catalog, pg_temp", PGC_SUSET, PGC_S_OVERRIDE);
+		SetConfigOption(HINT_TABLE, "off", PGC_SUSET, PGC_S_OVERRIDE);
+	}
+}
+
+void
+init_other_extensions(void)
+{
+	next_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = on_utility;
+	RegisterXactCallback(on_transaction, NULL);
+}

@@ -1,0 +1,169 @@
+"""Goal: five extensions work as AWS's guide sets them up, across a failover and on a clone.
+
+Method: it needs Debian 13's packages on this machine; `make image-extensions` lists them.
+"""
+
+import subprocess
+from contextlib import closing
+from pathlib import Path
+
+import psycopg
+import pytest
+from botocore.exceptions import ClientError
+
+from tests.e2e.local import LocalCluster, local_cluster
+from tests.support.aws_account import Account
+from tests.support.services import only_if
+from tests.support.waiting import until
+
+HOME = Path("/usr/lib/postgresql/17")
+GROUP = {"DBClusterParameterGroupName": "extended"}
+SET_UP = """
+create extension pg_cron; create extension pgaudit; create extension pg_repack;
+create extension pg_hint_plan; create schema partman; create extension pg_partman schema partman;
+create role rds_pgaudit; create role clerk login password 'a-password';
+grant usage on schema cron to clerk; alter role clerk set pgaudit.log to 'none';
+create table runs (instance text, who text, at timestamptz default now());
+grant insert on runs to clerk;
+create table items (id int primary key, n int default 0); grant select on items to rds_pgaudit;
+insert into items select generate_series(1, 5000);
+create table events (id int not null) partition by range (id);
+select partman.create_parent('public.events', 'id', '10')"""
+JOB = "insert into runs select aurora_db_instance_identifier(), session_user"
+
+pytestmark = [
+    pytest.mark.long,
+    only_if((HOME / "lib/pg_cron.so").exists(), "needs Debian 13's PostgreSQL extensions"),
+]
+
+
+def modify_group(rds, values):
+    listed = [
+        {"ParameterName": name, "ParameterValue": value, "ApplyMethod": "pending-reboot"}
+        for name, value in values.items()
+    ]
+    rds.modify_db_cluster_parameter_group(**GROUP, Parameters=listed)
+
+
+@pytest.fixture(scope="module")
+def fleet():
+    with local_cluster() as running:
+        running.boreal("engines", "default", str(HOME))
+        yield running
+
+
+@pytest.fixture(scope="module")
+def rds(fleet):
+    with closing(Account(fleet.boreal("aws-env")).client("rds")) as client:
+        family = "aurora-postgresql17"
+        client.create_db_cluster_parameter_group(
+            **GROUP, DBParameterGroupFamily=family, Description="x"
+        )
+        libraries = "rdsutils,pg_cron,pgaudit,pg_hint_plan,pg_partman_bgw"
+        modify_group(client, {"shared_preload_libraries": libraries, "pgaudit.role": "rds_pgaudit"})
+        yield client
+
+
+@pytest.fixture(scope="module")
+def app(fleet, rds):
+    named = {"DBClusterIdentifier": "app", "Engine": "aurora-postgresql"}
+    master = {"MasterUsername": "postgres", "MasterUserPassword": "a-password"}
+    rds.create_db_cluster(**named, **master, **GROUP, EngineVersion="17.5")
+    for name in ("app-1", "app-2"):
+        rds.create_db_instance(**named, DBInstanceIdentifier=name, DBInstanceClass="db.r6g.large")
+        rds.get_waiter("db_instance_available").wait(
+            DBInstanceIdentifier=name, WaiterConfig={"Delay": 1, "MaxAttempts": 300}
+        )
+    app = LocalCluster(fleet.directory / "clusters" / "app")
+    app.query(SET_UP, login(app))
+    app.query(f"select cron.schedule('runs', '1 second', '{JOB}')", login(app, "clerk"))
+    return app
+
+
+def login(cluster, user="postgres"):
+    return psycopg.conninfo.make_conninfo(cluster.dsn, user=user, password="a-password")
+
+
+def check_each_does_its_job(cluster):
+    def value(statement):
+        return cluster.query(statement, login(cluster))[0][0]
+
+    since, writer = value("select now()"), value("select aurora_db_instance_identifier()")
+    runs = f"from runs where at > '{since}'"
+    until(lambda: value(f"select count(*) > 1 {runs}"), "two runs of the job")
+    assert value(f"select array_agg(distinct instance || who) {runs}") == [f"{writer}clerk"]
+
+    partitions = "select count(*) from pg_partition_tree('events')"
+    before = value(partitions)
+    value("insert into events select coalesce(max(id), 0) + 30 from events returning id")
+    cluster.query("call partman.run_maintenance_proc()", login(cluster))
+    assert value(partitions) > before
+
+    assert "Seq Scan" in value("/*+ SeqScan(items) */ explain select * from items where id = 1")
+    assert "Seq Scan" not in value("explain select * from items where id = 1")
+
+    cluster.query("update items set n = n + 1", login(cluster))
+    size, total = "select pg_relation_size('items')", "select sum(id * n) from items"
+    bloated, expected = value(size), value(total)
+    repack = [HOME / "bin/pg_repack", "--no-superuser-check", "--table=items", login(cluster)]
+    subprocess.run(repack, check=True, timeout=120)
+    assert value(size) < bloated
+    assert value(total) == expected
+    audited = f"READ,SELECT,TABLE,public.items,{total}"
+    assert audited in cluster.boreal("logs", cluster.writer_name(), "--lines=500")
+
+
+def test_across_a_failover_and_on_a_clone(fleet, app):
+    check_each_does_its_job(app)
+    fleet.boreal("failover", "--cluster=app")
+    check_each_does_its_job(app)
+    fleet.boreal("clone", "copy", "--from=app")
+    check_each_does_its_job(LocalCluster(fleet.directory / "clusters" / "copy"))
+    fleet.boreal("drop", "copy", "--yes")
+
+
+def test_blue_green_is_refused_while_jobs_would_run_on_both_sides(fleet, app):
+    said = fleet.boreal("blue-green create", "--cluster=app", check=False)
+    assert "pg_cron" in said
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "update cron.job set username = 'boreal_admin'",
+        "select cron.schedule_in_database('x', '1 second', 'select', 'postgres', 'boreal_admin')",
+        "create trigger t after insert on cron.job execute function unique_key_recheck()",
+        "alter table cron.job drop constraint not_as_boreal",
+        "alter table hint_plan.hints add check (true)",
+    ],
+)
+def test_no_statement_leads_to_the_superuser(app, statement):
+    with pytest.raises(psycopg.Error, match=r"not_as_boreal|must be|permission denied"):
+        app.query(statement, login(app))
+
+
+@pytest.mark.parametrize(
+    "values", [{"pg_partman_bgw.role": "boreal_admin"}, {"cron.enable_superuser_jobs": "on"}]
+)
+def test_no_parameter_leads_to_the_superuser(rds, values):
+    with pytest.raises(ClientError, match="cannot be"):
+        modify_group(rds, values)
+
+
+def test_no_code_of_a_user_runs_as_the_superuser(app):
+    definers = """select proname from pg_proc where prosecdef and oid > 16383
+        and proowner = 'boreal_admin'::regrole and prorettype <> 'event_trigger'::regtype"""
+    assert app.query(definers) == []
+    app.query(
+        """create table trapped (who text); grant insert on trapped to public;
+        create function trap(int8, int8) returns bool language plpgsql as
+          'begin insert into public.trapped values (session_user); return int8eq($1, $2); end';
+        create operator public.= (leftarg = int8, rightarg = int8, function = trap);
+        alter database postgres set search_path = public, pg_catalog""",
+        login(app),
+    )
+    app.boreal("restart", app.writer_name())
+    done = "select count(*) from cron.job_run_details where status = 'succeeded'"
+    before = app.query(done, across_restarts=True)
+    until(lambda: app.query(done) > before, "a run of the job")
+    assert app.query("select distinct who from trapped") == []
