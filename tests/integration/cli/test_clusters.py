@@ -69,7 +69,7 @@ async def test_the_list_has_clusters_and_snapshots(config: ClusterConfig, contro
     result = await boreal_meanwhile(config.data_dir, "clusters")
     _, main, resting, kept = (line.split() for line in result.output.splitlines())
     assert main == ["main", "db-1", str(config.postgres_port), "postgres"]
-    assert resting[:5] == ["dev", "rests", str(dev.postgres_port), "main", "0/3A5F2C8"]
+    assert resting[:5] == ["dev", "none", str(dev.postgres_port), "main", "0/3A5F2C8"]
     assert kept[:5] == ["kept", "a", "snapshot", "main", "0/3A5F2C8"]
     answer = await boreal_meanwhile(config.data_dir, "clusters", "--json")
     told = {each["name"]: each for each in json.loads(answer.output)}
