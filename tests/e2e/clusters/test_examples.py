@@ -53,6 +53,7 @@ def test_appsync():
     assert output_of("appsync", "python", "demo.py").count("""{"id":1,"text":"it's stored"}""") == 3
 
 
+@pytest.mark.expects("failover")  # the writer may be destroyed first
 def test_terraform(cluster, tmp_path):
     exports = cluster.boreal("aws-env", "--strict")
     with copied("terraform") as files, opentofu(files / "main.tf", exports, tmp_path) as tofu:
