@@ -15,10 +15,6 @@ from typing import Final
 from boreal.engines.postgres.redo import gin_page, gin_pending, gin_posting_tree
 from boreal.engines.postgres.redo.items import (
     RedoMismatch,
-    add_item,
-    delete_item,
-    index_tuples,
-    item_range,
 )
 from boreal.engines.postgres.wal import BlockRef, WalRecord
 
@@ -32,16 +28,12 @@ DELETE_LIST_PAGES = 0x80
 VACUUM_DATA_LEAF_PAGE = 0x90
 """VACUUM_PAGE, 0x40, is an image and nothing else."""
 
-_IS_DATA, _IS_LEAF = 0x01, 0x02
-"""GIN_INSERT_*."""
+_IS_LEAF = 0x02
+"""GIN_INSERT_ISLEAF."""
 _FLAGS = struct.Struct("<H")
 """ginxlogInsert."""
 _RIGHT_CHILD = struct.Struct("<6x4s")
 """The second of the two blocks that follow if it is an inner page: the child's halves."""
-_ENTRY = struct.Struct("<HBx")
-"""ginxlogInsertEntry: offset, isDelete; the tuple follows."""
-_NO_OFFSET = bytes(2)
-_TID_BYTES = 6
 
 
 def apply(page: bytearray, record: WalRecord, block: BlockRef) -> None:
@@ -56,31 +48,13 @@ def apply(page: bytearray, record: WalRecord, block: BlockRef) -> None:
 
 
 def _insert(page: bytearray, record: WalRecord, block: BlockRef) -> None:
-    """Into either tree, at any level (ginRedoInsert)."""
+    """Into a posting tree, at any level (ginRedoInsertData). native/gin.c has the entry tree."""
     (flags,) = _FLAGS.unpack_from(record.main_data)
-    (right_child,) = (b"",) if flags & _IS_LEAF else _RIGHT_CHILD.unpack(record.main_data)
-    if not flags & _IS_DATA:
-        _insert_entry(page, block.data, right_child)
-    elif flags & _IS_LEAF:
+    if flags & _IS_LEAF:
         gin_posting_tree.recompress(page, block.data)
     else:
+        (right_child,) = _RIGHT_CHILD.unpack(record.main_data)
         gin_posting_tree.insert_downlink(page, block.data, right_child)
-
-
-def _insert_entry(page: bytearray, data: bytes, right_child: bytes) -> None:
-    """ginRedoInsertEntry. On an inner page the item there leads to the right child from now on."""
-    leaf = 0 if right_child else gin_page.LEAF
-    gin_page.require(page, gin_page.DATA | gin_page.LEAF, leaf)
-    number, replaces = _ENTRY.unpack_from(data)
-    if number == 0:  # add_item would look for room
-        raise RedoMismatch("the record does not say where its entry goes")
-    if right_child:
-        start, _ = item_range(page, number)
-        page[start : start + _TID_BYTES] = right_child + _NO_OFFSET
-    if replaces:
-        delete_item(page, number)
-    (entry,) = index_tuples(data, _ENTRY.size)
-    add_item(page, entry, number)
 
 
 def _finish_split(page: bytearray, _record: WalRecord, _block: BlockRef) -> None:

@@ -1,4 +1,4 @@
-"""Redo in C for the most common records: HEAP, HEAP2 and B-tree inserts.
+"""Redo in C for the most common records: HEAP, HEAP2, and inserts of B-tree and GIN entries.
 
 `redo` applies one record that Python has decoded. `batch_redo` applies consecutive records of a
 page, reading them from the WAL itself. These records have no Python implementation.
@@ -15,7 +15,7 @@ from boreal.engines.native_redo import BatchRedo, SegmentAt
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
 from boreal.types import PAGE_BYTES
 
-RMGRS = frozenset((Rmgr.HEAP, Rmgr.HEAP2, Rmgr.BTREE))
+RMGRS = frozenset((Rmgr.HEAP, Rmgr.HEAP2, Rmgr.BTREE, Rmgr.GIN))
 
 _Page = ctypes.c_char * PAGE_BYTES
 

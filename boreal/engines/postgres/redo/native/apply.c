@@ -14,7 +14,8 @@ redo(uint8_t *page, struct change *change)
 	uint8_t operation = change->info & HEAP_OPERATION;
 	bool heap = change->rmgr == RMGR_HEAP || change->rmgr == RMGR_HEAP2;
 
-	if (!heap && !(change->rmgr == RMGR_BTREE && is_btree_insertion(change)))
+	if (!heap && !(change->rmgr == RMGR_BTREE && is_btree_insertion(change)) &&
+		!(change->rmgr == RMGR_GIN && is_gin_entry_insertion(change)))
 		return UNSUPPORTED;
 	if (heap && change->id > 1)
 		return mismatch(change, "such a record has no block %u", change->id);
@@ -30,6 +31,8 @@ redo(uint8_t *page, struct change *change)
 			return redo_heap(page, change);
 		case RMGR_HEAP2:
 			return redo_heap2(page, change);
+		case RMGR_GIN:
+			return insert_gin_entry(page, change);
 		default:
 			return insert_into_btree(page, change);
 	}
@@ -82,6 +85,8 @@ change_page(const struct run *run, uint8_t *page, const uint8_t *record, const s
 	}
 	if (!block)
 		return false;
+	if (record[17] == RMGR_GIN && block->image_bytes)
+		return false; /* it may be an after-image of an earlier release (dispatch.py) */
 	if (block->image_info & IMAGE_APPLY)
 	{
 		if (record[17] != RMGR_XLOG && record[17] != RMGR_HEAP && record[17] != RMGR_HEAP2 &&

@@ -219,9 +219,13 @@ const struct block *block_of_id(const struct parts *parts, uint8_t id);
  */
 enum outcome redo_heap(uint8_t *page, struct change *change);
 enum outcome redo_heap2(uint8_t *page, struct change *change);
+enum outcome insert_gin_entry(uint8_t *page, struct change *change);
 enum outcome insert_into_btree(uint8_t *page, struct change *change);
 
 /* Whether a BTREE record puts a tuple on the page of this block, and does nothing else to it. */
 bool is_btree_insertion(const struct change *change);
+
+enum { RMGR_GIN = 13 };
+bool is_gin_entry_insertion(const struct change *change);
 
 #endif
