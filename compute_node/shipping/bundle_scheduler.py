@@ -20,9 +20,8 @@ _AGE_S = 30.0
 _MIN_BYTES = 64 * 1024
 """After _AGE_S this much WAL is enough. A bundle's own checkpoint is less."""
 _REPLAY_BYTES = 256 * 1024
-_BUSY_REPLAY_BYTES = 4 * 1024 * 1024
-"""After a pause this much is enough, because clients wait for its replay after a crash. A bundle
-slows commits for about a second, so a busy writer waits for more.
+"""After a pause this much is enough, because clients wait for its replay after a crash. Not so for a
+busy writer, whose checkpoint would write about a page for each transaction.
 """
 _BUSY_BYTES = 128 * 1024
 """The WAL between two checks from which a writer is busy."""
@@ -118,5 +117,5 @@ def is_due(written: int, since_s: float, took_s: float, *, busy: bool) -> bool:
     if written >= _WAL_BYTES:
         return True
     rested = since_s >= max(_PAUSE_S, _PAUSE_FACTOR * took_s)
-    enough = _BUSY_REPLAY_BYTES if busy else _REPLAY_BYTES
-    return (written >= enough and rested) or (written >= _MIN_BYTES and since_s >= _AGE_S)
+    is_cheap = written >= _REPLAY_BYTES and rested and not busy
+    return is_cheap or (written >= _MIN_BYTES and since_s >= _AGE_S)

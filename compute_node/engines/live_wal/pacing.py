@@ -10,11 +10,11 @@ import math
 
 _BASE_S = 0.003
 _PER_READER_S = 0.0014
-_BUSY_BYTES_PER_S = 256 * 1024
-"""About 800 small transactions a second. Above it the pause grows with the rate, because the
+_BUSY_BYTES_PER_S = 64 * 1024
+"""About 200 small transactions a second. Above it the pause grows with the rate, because the
 writer's agent then needs its time for commits.
 """
-_MAX_STRETCH = 4.0
+_MAX_STRETCH = 6.0
 MAX_PAUSE_S = 0.04
 _AVERAGE_OVER_S = 0.5
 
@@ -22,7 +22,7 @@ _AVERAGE_OVER_S = 0.5
 class Pacing:
     """Tracks the rate of the WAL.
 
-    The pause is 6 ms with two readers and 24 ms with fifteen; under heavy load, 23 and 40 ms.
+    The pause is 6 ms with two readers and 24 ms with fifteen; under heavy load, 35 and 40 ms.
     """
 
     def __init__(self) -> None:

@@ -16,7 +16,7 @@ from compute_node.shipping.bundle_scheduler import is_due
         (1, 5, False, True),
         (2, 10, True, False),
         (2, 30, True, True),
-        (4, 10, True, True),
+        (32, 10, True, False),
         (64, 1, True, True),
     ],
 )

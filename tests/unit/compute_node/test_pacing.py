@@ -22,8 +22,8 @@ def settled_pause_s(pacing, *, readers, commits_per_s, now=0.0):
 @pytest.mark.parametrize(("readers", "lag_goal_s"), [(2, 0.02), (15, 0.05)])
 def test_a_heavy_load_lengthens_the_pause_only_while_it_lasts(readers, lag_goal_s):
     pacing = Pacing()
-    light_s = settled_pause_s(pacing, readers=readers, commits_per_s=500)
+    light_s = settled_pause_s(pacing, readers=readers, commits_per_s=150)
     heavy_s = settled_pause_s(pacing, readers=readers, commits_per_s=1_000_000, now=11.0)
     assert light_s < lag_goal_s / 2
     assert 1.5 * light_s < heavy_s <= MAX_PAUSE_S
-    assert settled_pause_s(pacing, readers=readers, commits_per_s=500, now=22.0) == light_s
+    assert settled_pause_s(pacing, readers=readers, commits_per_s=150, now=22.0) == light_s

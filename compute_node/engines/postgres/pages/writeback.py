@@ -20,8 +20,8 @@ from boreal.threads import in_thread
 from boreal.waiting import until_beat_s
 
 STEPS: Final = 80
-_STEP_S: Final = 0.1
-"""A sweep takes about as long as a busy writer's pause between two checkpoints."""
+_STEP_S: Final = 0.25
+"""A sweep takes less than a busy writer's pause between two checkpoints, and the kernel's."""
 _IDLE_S: Final = 4.0
 MIN_FILE_BYTES: Final = 16 * 1024 * 1024
 """Smaller files are left to the kernel, which writes their pages less often."""
