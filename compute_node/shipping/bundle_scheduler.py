@@ -20,8 +20,8 @@ _AGE_S = 30.0
 _MIN_BYTES = 64 * 1024
 """After _AGE_S this much WAL is enough. A bundle's own checkpoint is less."""
 _REPLAY_BYTES = 256 * 1024
-"""After a pause this much is enough, because clients wait for its replay after a crash. Not so for a
-busy writer, whose checkpoint would write about a page for each transaction.
+"""After a pause this much is enough, because clients wait for its replay after a crash. Not so for
+a busy writer, whose checkpoint would write about a page for each transaction.
 """
 _BUSY_BYTES = 128 * 1024
 """The WAL between two checks from which a writer is busy."""
