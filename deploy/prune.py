@@ -17,6 +17,8 @@ AWS_MODELS = {
     *("lambda", "s3", "sqs"),
     # botocore calls these to get an archive's credentials.
     *("signin", "sso", "sso-oidc"),
+    # The AWS CLI does not start without these.
+    *("codedeploy", "config", "sagemaker-runtime", "sdb"),
 }
 UNUSED_WIDGETS = ("aggrid", "codemirror", "json_editor", "mermaid", "plotly", "scene")
 _UNUSED_IN_PACKAGES = (
@@ -41,7 +43,8 @@ _PROGRAM_HEADER = struct.Struct("<8xQ16xQ16x")  # p_offset, p_filesz
 def prune_packages(site_packages: Path) -> None:
     """Prune the Python packages that Boreal depends on."""
     _remove_matches(site_packages, _UNUSED_IN_PACKAGES)
-    for model in list((site_packages / "botocore" / "data").iterdir()):
+    # The AWS CLI, which init scripts use, has its own copy of botocore.
+    for model in [*site_packages.glob("botocore/data/*"), *site_packages.glob("*/botocore/data/*")]:
         if model.is_dir() and model.name not in AWS_MODELS:
             shutil.rmtree(model)
     for library in site_packages.rglob("*.so*"):

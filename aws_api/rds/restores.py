@@ -13,6 +13,7 @@ from aws_api.rds.refusals import naming_import, require_runtime
 from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Database, Inventory
 from aws_api.wire.errors import AwsError
 from boreal.client.recovery_target import RecoveryTarget
+from boreal.engines.versions import ask_for_build
 from boreal.errors import BadUsage
 from boreal.former_majors import major_at
 from boreal.rpc.generated.catalog_pb2 import ArchiveOrigin, Origin
@@ -166,6 +167,7 @@ async def _restore(
     )
     spec.origin.CopyFrom(origin)
     if origin.HasField("archive"):
+        ask_for_build(spec, source.spec.build.source)
         backup = inventory.archived_as(source)  # a fleet may encrypt all of its clusters
         encrypted = backup.master_key if backup else source.options["StorageEncrypted"]
         spec.encrypted = bool(encrypted or (source.archived and encryption))

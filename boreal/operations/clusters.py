@@ -19,8 +19,8 @@ from boreal.local.command_lines import control_plane_runs
 from boreal.local.data_dir import delete_files
 from boreal.local.processes import LocalProcesses
 from boreal.names import FIRST, PUBLISHED_PORT, check_name, connection_string
+from boreal.operations.engine_choice import check_prerequisites
 from boreal.operations.pausing import choose_pause_after_s
-from boreal.operations.prepare import check_prerequisites
 from boreal.operations.reporter import Reporter
 from boreal.operations.starting import Start
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, Origin

@@ -7,14 +7,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from boreal import libraries, locales
-from boreal.accounts import Account
 from boreal.capacity import STEP_ACU, CapacityRange
-from boreal.engines import MYSQL, POSTGRES, majors
-from boreal.engines.mysql import installation as mysql_installation
+from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.postgres import build_choices
-from boreal.engines.postgres import installation as postgres_installation
-from boreal.engines.versions import chosen_build, chosen_major, is_version, release_of
+from boreal.engines.versions import chosen_build
 from boreal.errors import BadUsage
 from boreal.local import (
     allocation,
@@ -41,25 +37,23 @@ from boreal.names import (
     ENGINE_TITLES,
     REPLICATOR,
     ZONES,
-    check_engine,
+)
+from boreal.operations.engine_choice import (
+    check_prerequisites,
+    engine_of,
+    first_postgres,
+    locale_of,
+    major_of,
+    mysql_of,
+    postgres_of,
 )
 from boreal.operations.given_secrets import PASSWORD_VARIABLE
 from boreal.operations.reporter import Reporter
-from boreal.operations.tested_versions import check_installation, default_postgres
+from boreal.operations.tested_versions import check_installation
 from boreal.regions import DEFAULT_REGION
 from boreal.waiting import wait_until
 
 _PORT_FREE_BOUND_S = 3.0
-_LIBRARIES = (
-    "native",
-    "redo",
-    "append",
-    "shim_16",
-    "module_16",
-    "innodb",
-    "mysql_shim",
-    "mysql_plugin",
-)
 _AS_ASKED = (
     "history_bytes",
     "history_s",
@@ -171,13 +165,13 @@ def prepare_config(
     """Apply the options and save the result. BadUsage if the cluster cannot start with them."""
     before = former(options.data_dir)
     engine = engine_of(options.engine, before)
-    postgres, mysql = postgres_of(options, before), _mysql_of(options, before)
+    postgres, mysql = postgres_of(options, before), mysql_of(options, before)
     engine_dir = before.fleet.engine_dir if before else options.data_dir
     allow, had = options.allow_untested, before.fleet if before else None
     check_installation(POSTGRES, postgres, had.postgres if had else None, reporter, allow=allow)
     check_installation(MYSQL, mysql, had.mysql if had else None, reporter, allow=allow)
     major = major_of(options, before)
-    locale = _locale_of(options, engine, before, reporter)
+    locale = locale_of(options, engine, before, reporter)
     for source in build_choices.from_environment():
         check_installation(POSTGRES, source, None, reporter, allow=allow)
         build_choices.set_default(options.data_dir / ENGINE, source)
@@ -313,36 +307,6 @@ def _with_retention(
     return config.with_fleet(retention_days=days)
 
 
-def engine_of(asked: str | None, before: ClusterConfig | None) -> str:
-    """The engine for `up`. BadUsage if the cluster exists and another one is asked for."""
-    engine = asked or (before.engine if before else POSTGRES)
-    check_engine(engine)
-    if before and engine != before.engine:
-        raise BadUsage(
-            f"this is a {ENGINE_TITLES[before.engine]} cluster, and its engine cannot be changed. "
-            f"Make another one with `boreal create{cluster.where_option(before.fleet.directory)} "
-            f"NAME --engine {engine}`, or choose another --data-dir"
-        )
-    return engine
-
-
-def major_of(options: UpOptions, before: ClusterConfig | None) -> int:
-    """The `ClusterSpec.major` for `up`. BadUsage if the cluster exists, or must have another."""
-    fixed = before or (
-        cluster.load(options.secondary_of.absolute()) if options.secondary_of else None
-    )
-    engine = options.engine or (fixed.engine if fixed else None)
-    asked = chosen_major(engine, options.engine_version)
-    if fixed and options.engine_version and asked != fixed.major:
-        raise BadUsage(
-            f"{'this cluster' if before else 'its primary'} runs PostgreSQL "
-            f"{majors.numbered(fixed.major).number}. For another major version, "
-            f"use `boreal create NAME --engine-version {options.engine_version}`, or `boreal "
-            "upgrade --allow-major-version-upgrade`"
-        )
-    return fixed.major if fixed else asked
-
-
 def _init_scripts(options: UpOptions, reporter: Reporter) -> init_progress.InitProgress:
     scripts = []
     for path in sorted(options.init_dir.absolute().iterdir()) if options.init_dir else ():
@@ -355,66 +319,6 @@ def _init_scripts(options: UpOptions, reporter: Reporter) -> init_progress.InitP
     if scripts and options.secondary_of:
         raise BadUsage("a secondary gets its data from its primary; leave out --init")
     return init_progress.InitProgress(scripts)
-
-
-def _locale_of(
-    options: UpOptions, engine: str, before: ClusterConfig | None, reporter: Reporter
-) -> str:
-    if not options.locale:
-        return ""
-    if before or options.secondary_of:
-        reporter.notice("--locale is only for a new, empty cluster; this one keeps its locale")
-        return ""
-    return locales.choose(options.locale, engine, reporter.notice)
-
-
-def first_postgres(options: UpOptions, before: ClusterConfig | None) -> str:
-    """The installation of PostgreSQL that the first cluster will run."""
-    major = majors.numbered(major_of(options, before))
-    if before:
-        own = "" if options.postgres else next((each.build for each in before.compute), "")
-    else:
-        default = build_choices.default_source(options.data_dir / ENGINE, major)
-        own = chosen_build(options.engine_version) or default
-    return own or (postgres_of(options, before) if major is majors.DEFAULT else major.bundled)
-
-
-def postgres_of(options: UpOptions, before: ClusterConfig | None) -> str:
-    """The PostgreSQL to run: the requested one, else the recorded one. BadUsage if unusable."""
-    if before and not options.postgres:
-        return before.fleet.postgres
-    if not options.postgres:
-        return default_postgres()
-    chosen = postgres_installation.resolve(options.postgres)
-    if chosen != postgres_installation.BUNDLED:
-        version = (
-            chosen if is_version(chosen) else postgres_installation.locate(Path(chosen)).version
-        )
-        if release_of(version)[0] in majors.MAJORS.keys() - {majors.DEFAULT.number}:
-            raise BadUsage(
-                f"--postgres names the fleet's PostgreSQL {majors.DEFAULT.number}, and this is "
-                f"{version}. Use --engine-version {release_of(version)[0]}; `boreal engines add` "
-                "and `boreal upgrade --to` then move a cluster to your own build"
-            )
-    return chosen
-
-
-def _mysql_of(options: UpOptions, before: ClusterConfig | None) -> str:
-    if before and not options.mysql:
-        return before.fleet.mysql
-    return mysql_installation.resolve(options.mysql)
-
-
-def check_prerequisites(engine: str, installation: str, engine_dir: Path) -> None:
-    """Download the engine if necessary. BadUsage if the processes would lack anything."""
-    for name in _LIBRARIES:
-        libraries.path(f"boreal_{name}")
-    Account.unprivileged()
-    if engine == MYSQL:
-        mysql_installation.obtain(installation)
-    else:
-        postgres_installation.obtain(installation, engine_dir)
-        locales.environment()
 
 
 def _with_first_key(config: ClusterConfig, options: UpOptions) -> ClusterConfig:

@@ -10,13 +10,9 @@ from boreal.engines.postgres.binaries import find_binaries
 from boreal.engines.postgres.settings import check
 from boreal.local.cluster import ClusterConfig
 from boreal.local.fleet import ENGINE
+from boreal.operations.engine_choice import engine_of, first_postgres
 from boreal.operations.pausing import resumed
-from boreal.operations.prepare import (
-    UpOptions,
-    engine_of,
-    first_postgres,
-    former,
-)
+from boreal.operations.prepare import UpOptions, former
 from boreal.rpc.generated import control_pb2
 
 

@@ -14,8 +14,8 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.master_key import ensure_master_key
 from boreal.names import FIRST, check_name, connection_string
 from boreal.operations import clusters
+from boreal.operations.engine_choice import check_prerequisites
 from boreal.operations.interrupt import on_interrupt
-from boreal.operations.prepare import check_prerequisites
 from boreal.operations.printable import printable
 from boreal.operations.regions import following, links
 from boreal.operations.reporter import Reporter

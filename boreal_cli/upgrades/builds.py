@@ -11,6 +11,7 @@ from typing import Any
 
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.engines import POSTGRES, majors
+from boreal.engines.downloads import image_home
 from boreal.engines.postgres.build_choices import DEFAULTS_VARIABLE, default_source
 from boreal.engines.versions import POSTGIS, check_tested, is_version, release_of
 from boreal.errors import BadUsage
@@ -110,9 +111,16 @@ def to_lines(found: Sequence[dict[str, Any]], width: int) -> list[Line]:
         (
             each["engine"],
             each["version"] + (" (default)" if each["default"] else ""),
-            "conda-forge" if is_version(each["source"]) else printable(each["source"]),
+            _origin(each["engine"], each["source"]),
             ", ".join(each["clusters"]),
         )
         for each in found
     ]
     return table(_COLUMNS, rows, width)
+
+
+def _origin(engine: str, source: str) -> str:
+    if not is_version(source):
+        return printable(source)
+    home = image_home(engine, source)
+    return str(home.readlink()) if home.is_symlink() else "conda-forge"

@@ -267,8 +267,9 @@ def up(
 ) -> None:
     """Start the cluster, or what is missing of it; return when SQL is served."""
     from boreal.engines import lookup
+    from boreal.operations.engine_choice import engine_of
     from boreal.operations.lifecycle import bring_up
-    from boreal.operations.prepare import UpOptions, engine_of, former
+    from boreal.operations.prepare import UpOptions, former
     from boreal_cli import init_scripts
     from boreal_cli.summary import Terminal, card
 
@@ -345,7 +346,7 @@ def _start_other(
 
     from boreal.operations.capacity import set_capacity
     from boreal.operations.clusters import directory, start
-    from boreal.operations.prepare import engine_of
+    from boreal.operations.engine_choice import engine_of
     from boreal_cli.summary import Terminal
 
     config = cluster.load(directory(data_dir, name))

@@ -76,3 +76,9 @@ def test_each_service_of_the_aws_api_keeps_its_model():
 def test_the_console_uses_no_pruned_widget():
     source = "".join(each.read_text() for each in (REPOSITORY / "boreal_console").rglob("*.py"))
     assert [widget for widget in UNUSED_WIDGETS if f"ui.{widget}" in source] == []
+
+
+def test_it_has_auroras_locale_and_the_aws_cli(image):
+    assert "en_US.utf8" in inside(image, "locale", "-a")
+    aws = ("env", "AWS_EC2_METADATA_DISABLED=true", "aws", "--endpoint-url=http://127.0.0.1:1")
+    assert "Engine" in inside(image, *aws, "rds", "create-db-cluster", "--generate-cli-skeleton")

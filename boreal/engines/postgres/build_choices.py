@@ -49,7 +49,8 @@ def default_source(engine_dir: Path, major: majors.Major) -> str:
 
 def from_environment() -> list[str]:
     """The builds in `DEFAULTS_VARIABLE`."""
-    return os.environ.get(DEFAULTS_VARIABLE, "").split()
+    names = os.environ.get(DEFAULTS_VARIABLE, "").split()
+    return [name if is_version(name) else str(Path(name).absolute()) for name in names]
 
 
 def version_at(source: str) -> str:

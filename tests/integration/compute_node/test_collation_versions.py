@@ -8,7 +8,9 @@ import psycopg
 import pytest
 
 from boreal import locales
+from boreal.errors import ProcessFailed
 from compute_node.config import MASTER
+from compute_node.engines.postgres.server.admin_session import open_session
 from tests.support.prepared_postgres import prepared_postgres
 from tests.support.waiting import until
 
@@ -102,3 +104,13 @@ def test_a_subscription_stops_instead_of_missing_rows(postgres, moved):
         )
         admin.execute("drop subscription words")
     assert moved.execute("select from words").rowcount == len(WORDS)
+
+
+async def test_a_missing_locale_is_named_with_the_remedy(postgres):
+    change = "update pg_database set datcollate = '{}' where datname = 'postgres'"
+    postgres.run(change.format("xx_XX.UTF-8"), database="template1")
+    try:
+        with pytest.raises(ProcessFailed, match=r'"xx_XX\.UTF-8".*Install the locale'):
+            await open_session(host=postgres.socket_directory, port=5432, application="test")
+    finally:
+        postgres.run(change.format(locales.DEFAULT), database="template1")

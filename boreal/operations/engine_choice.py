@@ -1,0 +1,142 @@
+"""The engine, build and locale that `boreal up` gives the first cluster."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from boreal import libraries, locales
+from boreal.accounts import Account
+from boreal.engines import MYSQL, POSTGRES, majors
+from boreal.engines.mysql import installation as mysql_installation
+from boreal.engines.postgres import build_choices
+from boreal.engines.postgres import installation as postgres_installation
+from boreal.engines.versions import chosen_build, chosen_major, is_version, release_of
+from boreal.errors import BadUsage
+from boreal.local import (
+    cluster,
+)
+from boreal.local.cluster import ClusterConfig
+from boreal.local.fleet import ENGINE
+from boreal.names import (
+    ENGINE_TITLES,
+    check_engine,
+)
+from boreal.operations.reporter import Reporter
+from boreal.operations.tested_versions import default_postgres
+
+if TYPE_CHECKING:
+    from boreal.operations.prepare import UpOptions
+
+_LIBRARIES = (
+    "native",
+    "redo",
+    "append",
+    "shim_16",
+    "module_16",
+    "innodb",
+    "mysql_shim",
+    "mysql_plugin",
+)
+
+
+def engine_of(asked: str | None, before: ClusterConfig | None) -> str:
+    """The engine for `up`. BadUsage if the cluster exists and another one is asked for."""
+    engine = asked or (before.engine if before else POSTGRES)
+    check_engine(engine)
+    if before and engine != before.engine:
+        raise BadUsage(
+            f"this is a {ENGINE_TITLES[before.engine]} cluster, and its engine cannot be changed. "
+            f"Make another one with `boreal create{cluster.where_option(before.fleet.directory)} "
+            f"NAME --engine {engine}`, or choose another --data-dir"
+        )
+    return engine
+
+
+def major_of(options: UpOptions, before: ClusterConfig | None) -> int:
+    """The `ClusterSpec.major` for `up`. BadUsage if the cluster exists, or must have another."""
+    fixed = before or (
+        cluster.load(options.secondary_of.absolute()) if options.secondary_of else None
+    )
+    engine = options.engine or (fixed.engine if fixed else None)
+    asked = chosen_major(engine, options.engine_version)
+    if fixed and options.engine_version and asked != fixed.major:
+        raise BadUsage(
+            f"{'this cluster' if before else 'its primary'} runs PostgreSQL "
+            f"{majors.numbered(fixed.major).number}. For another major version, "
+            f"use `boreal create NAME --engine-version {options.engine_version}`, or `boreal "
+            "upgrade --allow-major-version-upgrade`"
+        )
+    return fixed.major if fixed else asked
+
+
+def locale_of(
+    options: UpOptions, engine: str, before: ClusterConfig | None, reporter: Reporter
+) -> str:
+    """The locale of a new cluster; empty for the default, or for one that exists. BadUsage."""
+    if not options.locale:
+        return ""
+    if before or options.secondary_of:
+        reporter.notice("--locale is only for a new, empty cluster; this one keeps its locale")
+        return ""
+    return locales.choose(options.locale, engine, reporter.notice)
+
+
+def first_postgres(options: UpOptions, before: ClusterConfig | None) -> str:
+    """The installation of PostgreSQL that the first cluster will run."""
+    major = majors.numbered(major_of(options, before))
+    if before:
+        own = "" if options.postgres else _working_build(before)
+    else:
+        default = build_choices.default_source(options.data_dir / ENGINE, major)
+        own = chosen_build(options.engine_version) or default
+    return own or (postgres_of(options, before) if major is majors.DEFAULT else major.bundled)
+
+
+def _working_build(config: ClusterConfig) -> str:
+    """The build that its instances name. A broken one must not keep the control plane down."""
+    for build in filter(None, (each.build for each in config.compute)):
+        with suppress(BadUsage):
+            postgres_installation.locate(postgres_installation.home_of(build))
+            return build
+    return ""
+
+
+def postgres_of(options: UpOptions, before: ClusterConfig | None) -> str:
+    """The PostgreSQL to run: the requested one, else the recorded one. BadUsage if unusable."""
+    if before and not options.postgres:
+        return before.fleet.postgres
+    if not options.postgres:
+        return default_postgres()
+    chosen = postgres_installation.resolve(options.postgres)
+    if chosen != postgres_installation.BUNDLED:
+        version = (
+            chosen if is_version(chosen) else postgres_installation.locate(Path(chosen)).version
+        )
+        if release_of(version)[0] in majors.MAJORS.keys() - {majors.DEFAULT.number}:
+            raise BadUsage(
+                f"--postgres names the fleet's PostgreSQL {majors.DEFAULT.number}, and this is "
+                f"{version}. Use --engine-version {release_of(version)[0]}; `boreal engines add` "
+                "and `boreal upgrade --to` then move a cluster to your own build"
+            )
+    return chosen
+
+
+def mysql_of(options: UpOptions, before: ClusterConfig | None) -> str:
+    """The MySQL to run: the requested one, else the recorded one. BadUsage if unusable."""
+    if before and not options.mysql:
+        return before.fleet.mysql
+    return mysql_installation.resolve(options.mysql)
+
+
+def check_prerequisites(engine: str, installation: str, engine_dir: Path) -> None:
+    """Download the engine if necessary. BadUsage if the processes would lack anything."""
+    for name in _LIBRARIES:
+        libraries.path(f"boreal_{name}")
+    Account.unprivileged()
+    if engine == MYSQL:
+        mysql_installation.obtain(installation)
+    else:
+        postgres_installation.obtain(installation, engine_dir)
+        locales.environment()
