@@ -18,7 +18,7 @@ AWS_MODELS = {
     # botocore calls these to get an archive's credentials.
     *("signin", "sso", "sso-oidc"),
     # The AWS CLI does not start without these.
-    *("codedeploy", "config", "sagemaker-runtime", "sdb"),
+    *("codedeploy", "config", "sagemaker-runtime", "sdb", "sms-voice"),
 }
 UNUSED_WIDGETS = ("aggrid", "codemirror", "json_editor", "mermaid", "plotly", "scene")
 _UNUSED_IN_PACKAGES = (
