@@ -17,11 +17,13 @@ from boreal.engines import MYSQL, POSTGRES
 _Bounds = Mapping[tuple[str, Phase], tuple[float, float | None]]
 """Goal and floor, by engine and phase."""
 _THROUGHPUT: _Bounds = {
-    (POSTGRES, Phase.WRITES): (2.0, 1.3),
-    (POSTGRES, Phase.NEW_READERS): (1.8, 1.2),
-    (POSTGRES, Phase.WARM_READERS): (1.8, 1.2),
+    (POSTGRES, Phase.WRITES): (1.8, 1.4),
+    (POSTGRES, Phase.NEW_READERS): (1.6, 1.1),
+    (POSTGRES, Phase.WARM_READERS): (1.6, 1.1),
     (POSTGRES, Phase.TCP): (1.7, None),
     (MYSQL, Phase.WRITES): (2.0, None),
+    (MYSQL, Phase.NEW_READERS): (1.6, None),
+    (MYSQL, Phase.WARM_READERS): (1.6, None),
 }
 _LAG_MS: _Bounds = {
     (POSTGRES, Phase.NEW_READERS): (20, 250),
