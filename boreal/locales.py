@@ -43,7 +43,7 @@ _TIMEOUT_S: Final = 300.0
 @cache
 def environment() -> Mapping[str, str]:
     """The variables under which a program has Aurora's locale; none if needless or impossible."""
-    lister = shutil.which("locale")
+    lister = shutil.which("locale", path=_search_path())
     if lister is None or _charmap(AURORA, {}):
         return {}
     names = [_AURORA_AS_LISTED, *_output(["localedef", "--list-archive"], {}).split()]
@@ -54,8 +54,7 @@ def environment() -> Mapping[str, str]:
             _compile(names, directory, lister)
     except (OSError, subprocess.SubprocessError):
         return {}  # `choose` reports it to those who want the locale
-    path = f"{directory}/bin:{os.environ.get('PATH', os.defpath)}"
-    variables = {"LOCPATH": str(directory), "PATH": path}
+    variables = {"LOCPATH": str(directory), "PATH": f"{directory}/bin:{_search_path()}"}
     as_server = Account.unprivileged().popen_arguments()
     return variables if _charmap(AURORA, variables, **as_server) else {}
 
@@ -69,10 +68,12 @@ def check(name: str, engine: str) -> None:
     """Raise BadUsage unless a new cluster, whose encoding is UTF-8, can have this locale."""
     if engine != POSTGRES:
         raise BadUsage("only PostgreSQL has a locale; for MySQL, set collation_server")
+    if name in {DEFAULT, "C", "POSIX"}:
+        return
     encoding = encoding_of(name)
     if not encoding:
         raise BadUsage(f"the instances have no locale {name[:80]!r}. {REMEDY}")
-    if encoding != "UTF-8" and name not in {"C", "POSIX"}:
+    if encoding != "UTF-8":
         raise BadUsage(f"{name} is for {encoding}; choose a locale for UTF-8, such as {AURORA}")
 
 
@@ -90,12 +91,23 @@ def _compile(names: list[str], directory: Path, lister: str) -> None:
         for name in names:
             source, charmap = re.sub(r"\.[^@]*", "", name), _charmap(name, {}) or "UTF-8"
             command = ["localedef", "-i", source, "-f", charmap, f"{scratch}/{name}"]
-            subprocess.run(command, capture_output=True, timeout=_TIMEOUT_S, check=True)
+            subprocess.run(
+                command,
+                env={"PATH": _search_path()},
+                capture_output=True,
+                timeout=_TIMEOUT_S,
+                check=True,
+            )
         cached_files.ensure_copy(directory, Path(scratch))
     # initdb makes a collation for each line of `locale -a`, which ignores LOCPATH.
     script = f'#!/bin/sh\n[ "$1" != -a ] || echo {_AURORA_AS_LISTED}\nexec "{lister}" "$@"\n'
     cached_files.ensure_file(directory / "bin" / "locale", script.encode(), executable=True)
     cached_files.mark_checked(directory)
+
+
+def _search_path() -> str:
+    """The sort order must not depend on the PATH with which a fleet was started."""
+    return f"{os.environ.get('PATH') or os.defpath}:{os.defpath}"
 
 
 def _charmap(name: str, variables: Mapping[str, str], **account: Any) -> str:
@@ -107,7 +119,7 @@ def _output(command: list[str], variables: Mapping[str, str], **account: Any) ->
     try:
         done = subprocess.run(
             command,
-            env={"PATH": os.environ.get("PATH", os.defpath), **variables},
+            env={"PATH": _search_path(), **variables},
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

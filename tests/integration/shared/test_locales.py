@@ -16,11 +16,13 @@ def test_programs_sort_as_on_aurora():
 
 def test_without_it_the_default_is_chosen_with_the_remedy(monkeypatch):
     monkeypatch.setenv("PATH", "/nonexistent")
+    monkeypatch.setattr("os.defpath", "/nonexistent")
     locales.environment.cache_clear()
     try:
         warnings = []
         assert locales.choose(locales.AURORA, POSTGRES, warnings.append) == locales.DEFAULT
         assert "apt-get install locales" in warnings[0]
+        assert locales.choose(locales.DEFAULT, POSTGRES, pytest.fail) == locales.DEFAULT
     finally:
         locales.environment.cache_clear()
 
