@@ -110,9 +110,63 @@ PGAUDIT: Final = _block("""
     EXECUTE format('GRANT SET ON PARAMETER %I TO rds_superuser', found_name);
   END LOOP;""")
 
+# The server swaps only a copy with the same layout (`repack.c` of Boreal's extension).
+# pg_repack's own copies lack NOT NULL, and have an integer in place of each dropped column.
+_REPACK_COPY: Final = """
+CREATE OR REPLACE FUNCTION repack.get_columns_for_create_as(oid) RETURNS text
+LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
+  SELECT array_to_string(ARRAY(
+    SELECT CASE WHEN NOT attisdropped THEN '' ELSE format('NULL::%s AS ', coalesce((
+        SELECT min(oid)::regtype FROM pg_type
+        WHERE (typtype, typlen, typalign) = ('b', attlen, attalign)), 'int'))
+      END || quote_ident(attname)
+    FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 ORDER BY attnum), ', ') $$;
+
+ALTER FUNCTION repack.create_table RENAME TO create_nullable_table;
+CREATE FUNCTION repack.create_table(oid, name) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE required name;
+BEGIN
+  PERFORM repack.create_nullable_table($1, $2);
+  FOR required IN SELECT attname FROM pg_attribute
+    WHERE attrelid = $1 AND attnum > 0 AND attnotnull
+  LOOP
+    EXECUTE format('ALTER TABLE repack.table_%s ALTER %I SET NOT NULL', $1, required);
+  END LOOP;
+END $$;
+"""
+
+# The original, in C, trusts the types and the values that the caller's statements return.
+_REPACK_APPLY: Final = """
+DROP FUNCTION repack.repack_apply;
+CREATE FUNCTION repack.repack_apply(
+  peek text, inserts text, deletes text, updates text, pop text, wanted int
+) RETURNS int LANGUAGE plpgsql STRICT AS $$
+DECLARE change record; batch bigint[]; applied int := 0;
+BEGIN
+  DISCARD PLANS;  -- they have the row type of the last call's table
+  LOOP
+    batch := '{}';
+    FOR change IN EXECUTE peek USING least(nullif(wanted, 0) - applied, 1000) LOOP
+      -- IS NULL would also hold for a row whose fields are all NULL.
+      IF num_nulls(change.pk) = 1 THEN EXECUTE inserts USING change."row";
+      ELSIF num_nulls(change."row") = 1 THEN EXECUTE deletes USING change.pk;
+      ELSE EXECUTE updates USING change.pk, change."row";
+      END IF;
+      batch := batch || change.id;
+    END LOOP;
+    IF batch = '{}' THEN RETURN applied; END IF;
+    EXECUTE pop || array_to_string(batch, ',') || ')';
+    applied := applied + cardinality(batch);
+  END LOOP;
+END $$;
+"""
+
+# pg_repack has no update scripts, so this need not be idempotent.
 # The trigger is SECURITY DEFINER, and inserts into a table that the client has made.
 PG_REPACK: Final = (
     _fixed_search_path("probin = '$libdir/pg_repack' AND proname LIKE '%swap'")
+    + _REPACK_COPY
+    + _REPACK_APPLY
     + """
 GRANT USAGE, CREATE ON SCHEMA repack TO @extowner@;
 GRANT SELECT ON ALL TABLES IN SCHEMA repack TO @extowner@;

@@ -1,23 +1,26 @@
 """Goal: five extensions work as AWS's guide sets them up, across a failover and on a clone.
 
-Method: it needs Debian 13's packages on this machine; `make image-extensions` lists them.
+None lets a user act as a superuser.
+
+Method: a cluster of the AWS API, on a build with Debian 13's packages.
 """
 
+import itertools
 import subprocess
 from contextlib import closing
-from pathlib import Path
 
 import psycopg
 import pytest
 from botocore.exceptions import ClientError
 
 from tests.e2e.local import LocalCluster, local_cluster
+from tests.support import debian_extensions
 from tests.support.aws_account import Account
-from tests.support.services import only_if
 from tests.support.waiting import until
 
-HOME = Path("/usr/lib/postgresql/17")
+BUILD = "engine/extended"
 GROUP = {"DBClusterParameterGroupName": "extended"}
+APP = {"DBClusterIdentifier": "app", "Engine": "aurora-postgresql"}
 SET_UP = """
 create extension pg_cron; create extension pgaudit; create extension pg_repack;
 create extension pg_hint_plan; create schema partman; create extension pg_partman schema partman;
@@ -31,11 +34,6 @@ create table events (id int not null) partition by range (id);
 select partman.create_parent('public.events', 'id', '10')"""
 JOB = "insert into runs select aurora_db_instance_identifier(), session_user"
 
-pytestmark = [
-    pytest.mark.long,
-    only_if((HOME / "lib/pg_cron.so").exists(), "needs Debian 13's PostgreSQL extensions"),
-]
-
 
 def modify_group(rds, values):
     listed = [
@@ -48,7 +46,8 @@ def modify_group(rds, values):
 @pytest.fixture(scope="module")
 def fleet():
     with local_cluster() as running:
-        running.boreal("engines", "default", str(HOME))
+        debian_extensions.install(running.directory / BUILD)
+        running.boreal("engines", "default", str(running.directory / BUILD))
         yield running
 
 
@@ -66,18 +65,25 @@ def rds(fleet):
 
 @pytest.fixture(scope="module")
 def app(fleet, rds):
-    named = {"DBClusterIdentifier": "app", "Engine": "aurora-postgresql"}
     master = {"MasterUsername": "postgres", "MasterUserPassword": "a-password"}
-    rds.create_db_cluster(**named, **master, **GROUP, EngineVersion="17.5")
-    for name in ("app-1", "app-2"):
-        rds.create_db_instance(**named, DBInstanceIdentifier=name, DBInstanceClass="db.r6g.large")
-        rds.get_waiter("db_instance_available").wait(
-            DBInstanceIdentifier=name, WaiterConfig={"Delay": 1, "MaxAttempts": 300}
-        )
+    rds.create_db_cluster(**APP, **master, **GROUP, EngineVersion="17.5")
+    add_instance(rds, "app-1")
     app = LocalCluster(fleet.directory / "clusters" / "app")
     app.query(SET_UP, login(app))
     app.query(f"select cron.schedule('runs', '1 second', '{JOB}')", login(app, "clerk"))
     return app
+
+
+def add_instance(rds, name):
+    rds.create_db_instance(**APP, DBInstanceIdentifier=name, DBInstanceClass="db.r6g.large")
+    rds.get_waiter("db_instance_available").wait(
+        DBInstanceIdentifier=name, WaiterConfig={"Delay": 1, "MaxAttempts": 300}
+    )
+
+
+def repack(cluster, *options):
+    client = cluster.directory.parents[1] / BUILD / "bin/pg_repack"
+    return [client, "--no-superuser-check", *options, login(cluster)]
 
 
 def login(cluster, user="postgres"):
@@ -105,16 +111,20 @@ def check_each_does_its_job(cluster):
     cluster.query("update items set n = n + 1", login(cluster))
     size, total = "select pg_relation_size('items')", "select sum(id * n) from items"
     bloated, expected = value(size), value(total)
-    repack = [HOME / "bin/pg_repack", "--no-superuser-check", "--table=items", login(cluster)]
-    subprocess.run(repack, check=True, timeout=120)
+    subprocess.run(repack(cluster, "--table=items"), check=True, timeout=120)
     assert value(size) < bloated
     assert value(total) == expected
     audited = f"READ,SELECT,TABLE,public.items,{total}"
     assert audited in cluster.boreal("logs", cluster.writer_name(), "--lines=500")
 
 
-def test_across_a_failover_and_on_a_clone(fleet, app):
+def test_each_does_its_job(app):
     check_each_does_its_job(app)
+
+
+@pytest.mark.long
+def test_across_a_failover_and_on_a_clone(fleet, rds, app):
+    add_instance(rds, "app-2")
     fleet.boreal("failover", "--cluster=app")
     check_each_does_its_job(app)
     fleet.boreal("clone", "copy", "--from=app")
@@ -148,6 +158,68 @@ def test_no_statement_leads_to_the_superuser(app, statement):
 def test_no_parameter_leads_to_the_superuser(rds, values):
     with pytest.raises(ClientError, match="cannot be"):
         modify_group(rds, values)
+
+
+def test_repack_keeps_concurrent_changes_to_altered_tables(app):
+    tables = ("first", "second", "untouched")
+    with app.connect(login(app)) as session:
+
+        def on_each(statements):
+            session.execute(";".join(statements.format(name) for name in tables))
+
+        on_each(
+            """create table {0} (id int primary key, gone text, also uuid, n int not null);
+            insert into {0} select n, n, gen_random_uuid(), n from generate_series(1, 9000) n;
+            alter table {0} drop gone, drop also, add note text not null default 'x';
+            create index on {0} using gist (to_tsvector('simple', note) tsvector_ops (siglen = 8));
+            create index on {0} (lower(note)) include (n)"""
+        )
+        files = "select relfilenode from pg_class where relname ~ '^(first|second)_'"
+        keys = itertools.count(1)
+        for options in ((), ("--only-indexes",)):
+            before = {*session.execute(files)}
+            with subprocess.Popen(repack(app, "-tfirst", "-tsecond", *options)) as client:
+                while client.poll() is None and (key := next(keys)) < 100_000:
+                    on_each(
+                        f"insert into {{0}} values (-{key}, 0); delete from {{0}} where id = {key};"
+                        f"update {{0}} set n = n + 1 where id = {key} * 2"
+                    )
+            assert client.returncode == 0
+            assert before.isdisjoint(session.execute(files))
+        first, second, untouched = (sorted(session.execute(f"table {name}")) for name in tables)
+        assert first == second == untouched
+
+
+COPY = "create table repack.table_{table} (a int not null, gone text, b text);"
+DROP = "alter table repack.table_{table} drop gone;"
+INDEX = "create index index_{index} on repack.table_{table} (b);"
+SWAP = "lock kept, repack.table_{table}; select repack.repack_swap({table})"
+SWAP_INDEX = "; select repack.repack_index_swap({index})"
+
+
+@pytest.mark.parametrize(
+    ("statements", "reason"),
+    [
+        (COPY.replace("a int", "a real") + DROP + INDEX + SWAP, "columns differ"),
+        (COPY.replace("gone text", "gone int") + DROP + INDEX + SWAP, "columns differ"),
+        (COPY.replace(" not null", "") + DROP + INDEX + SWAP, "columns differ"),
+        (COPY.replace("create", "create unlogged") + DROP + INDEX + SWAP, "kinds differ"),
+        (COPY + DROP + INDEX.replace("(b)", "(a)") + SWAP, "columns differ"),
+        ("create index index_{index} on kept using hash (b)" + SWAP_INDEX, "kinds differ"),
+        ("create index index_{index} on kept (b text_pattern_ops)" + SWAP_INDEX, "keys differ"),
+        ("create index index_{index} on runs (who)" + SWAP_INDEX, "another table"),
+        ("select repack.repack_index_swap({table})", "another kind"),
+    ],
+)
+def test_repack_swaps_only_a_copy_with_the_same_layout(app, statements, reason):
+    with app.connect(login(app)) as session, session.transaction(force_rollback=True):
+        session.execute(
+            """create table kept (a int not null, gone text, b text);
+            alter table kept drop gone; create index kept_b on kept (b)"""
+        )
+        ((table, index),) = session.execute("select 'kept'::regclass::oid, 'kept_b'::regclass::oid")
+        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match=reason):
+            session.execute(statements.format(table=table, index=index))
 
 
 def test_no_code_of_a_user_runs_as_the_superuser(app):

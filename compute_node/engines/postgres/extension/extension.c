@@ -6,6 +6,7 @@
  *	membership.c		the REPLICATION attribute follows membership of rds_replication
  *	bypass_rls.c		members of rds_superuser can give the BYPASSRLS attribute
  *	other_extensions.c	remedies for a missing extension; guards for pg_cron and pg_hint_plan
+ *	repack.c			pg_repack swaps only the files of relations with the same layout
  *	collation_versions.c	indexes are not used under another version of their collation
  *	replication.c		users get logical replication only
  *	subscriptions.c		holds subscriptions back after a promotion
@@ -76,6 +77,7 @@ _PG_init(void)
 	init_group_commit();
 	init_bypass_rls();
 	init_other_extensions();
+	init_repack();
 	init_collation_versions();
 	init_commands();
 	init_disk_full();

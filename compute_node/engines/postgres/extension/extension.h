@@ -53,6 +53,7 @@ extern void init_table_copy(void);
 extern void init_bypass_rls(void);
 extern void init_collation_versions(void);
 extern void init_other_extensions(void);
+extern void init_repack(void);
 
 /* Whether the role has the privileges of rds_superuser. */
 extern bool is_rds_superuser(Oid role);
