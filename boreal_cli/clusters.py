@@ -13,6 +13,7 @@ from boreal.errors import Failed, UnknownCall
 from boreal.identifiers import find_instance, identifier_of
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
+from boreal.migration.record import Stage, record_of
 from boreal.names import FIRST
 from boreal.operations.clusters import drop
 from boreal.operations.printable import printable
@@ -20,7 +21,6 @@ from boreal.operations.reporter import Reporter
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal.types import format_lsn
-from boreal_cli.imports.record import Stage, record_of
 from boreal_cli.table import Cell, Column, Line, table
 
 _SECONDS = len("2026-12-20 14:05:07")

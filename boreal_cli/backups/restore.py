@@ -30,12 +30,12 @@ from boreal.operations.lifecycle import bring_up
 from boreal.operations.prepare import UpOptions
 from boreal.operations.printable import printable
 from boreal.operations.reporter import Reporter, Silent
+from boreal.operations.retention import default_retention
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess, Backup, BackupListing
 from boreal.types import format_lsn
 from boreal_cli.backups import choice
 from boreal_cli.backups.archives import Direct, ThroughFleet, access_to, fingerprint
-from boreal_cli.backups.defaults import default_retention
 from boreal_cli.backups.progress import restore_progress
 from boreal_cli.backups.windows import time_text
 

@@ -1,5 +1,1 @@
-"""`boreal import`: moves an existing database into a new cluster.
-
-`source` is the interface of a kind of source, and each subpackage is one kind. `run` takes a source
-through the stages of `record`.
-"""
+"""The terminal side of `boreal import`. `boreal.migration` does the work."""

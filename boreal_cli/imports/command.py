@@ -12,12 +12,13 @@ from boreal.capacity import CapacityRange
 from boreal.engines import MYSQL, POSTGRES, majors
 from boreal.engines.versions import chosen_build, chosen_major
 from boreal.errors import BadUsage
+from boreal.migration import run
+from boreal.migration.destination import Destination
+from boreal.migration.kinds import checked_source
+from boreal.migration.record import Stage
+from boreal.migration.source import LiveSource, Method, Severity
 from boreal_cli.common import agrees
-from boreal_cli.imports import run, view
-from boreal_cli.imports.destination import Destination
-from boreal_cli.imports.kinds import checked_source
-from boreal_cli.imports.record import Stage
-from boreal_cli.imports.source import LiveSource, Method, Severity
+from boreal_cli.imports import view
 from boreal_cli.summary import Terminal
 
 

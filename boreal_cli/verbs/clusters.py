@@ -137,7 +137,7 @@ def create(
     from boreal.engines.versions import ask_for_build, chosen_major
     from boreal.operations.clusters import create as run
     from boreal.operations.clusters import new_spec
-    from boreal_cli.backups.defaults import default_retention
+    from boreal.operations.retention import default_retention
     from boreal_cli.summary import Terminal
 
     spec, place = new_spec(name, "", None), place_of(data_dir)
@@ -344,10 +344,10 @@ def drop(data_dir: Path, name: str, yes: bool) -> None:
     """
     import asyncio
 
+    from boreal.migration.destination import Destination
+    from boreal.migration.run import release_source
     from boreal.names import FIRST
     from boreal.operations.clusters import drop as run
-    from boreal_cli.imports.destination import Destination
-    from boreal_cli.imports.run import release_source
     from boreal_cli.summary import Terminal
 
     place = place_of(data_dir)

@@ -108,9 +108,9 @@ def import_(
     Checks the source first, and lists what would be left behind. The cluster follows a running
     server until --finish. Without options, shows the stage and the lag of an unfinished import.
     """
+    from boreal.migration.destination import Destination
+    from boreal.migration.source import Method
     from boreal_cli.imports.command import Command
-    from boreal_cli.imports.destination import Destination
-    from boreal_cli.imports.source import Method
 
     check_name(name)
     if finish and abort:

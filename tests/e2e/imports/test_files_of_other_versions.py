@@ -13,7 +13,7 @@ import pytest
 
 from boreal.accounts import Account
 from boreal.engines.postgres.binaries import PostgresBinaries
-from boreal_cli.imports.postgres.programs import home_of
+from boreal.migration.postgres.programs import home_of
 from tests.e2e.imports.postgres_files import DATABASE, assert_imports, client, fill
 from tests.support.stock_postgres import stock_postgres
 

@@ -10,8 +10,8 @@ import subprocess
 
 import pytest
 
-from boreal_cli.imports.destination import Destination
-from boreal_cli.imports.mysql.live import LiveMysql
+from boreal.migration.destination import Destination
+from boreal.migration.mysql.live import LiveMysql
 from boreal_cli.summary import Terminal
 from tests.e2e.imports.mysql_source import (
     SHOP,

@@ -15,11 +15,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pymysql
 import pytest
 
+from boreal.migration.destination import Destination
+from boreal.migration.mysql.agent import Agent
+from boreal.migration.mysql.live import LiveMysql
 from boreal.operations.reporter import Silent
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest
-from boreal_cli.imports.destination import Destination
-from boreal_cli.imports.mysql.agent import Agent
-from boreal_cli.imports.mysql.live import LiveMysql
 from tests.e2e.backups.helpers import await_restorable
 from tests.e2e.imports.json_output import checked_json
 from tests.e2e.imports.mysql_source import (

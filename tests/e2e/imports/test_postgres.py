@@ -16,12 +16,12 @@ import psycopg
 import pytest
 
 from boreal.local.cluster import directory_of
+from boreal.migration import run
+from boreal.migration.destination import Destination
+from boreal.migration.postgres.programs import client_for
+from boreal.migration.postgres.server import Server
+from boreal.migration.postgres.verification import Verification
 from boreal.operations.reporter import Silent
-from boreal_cli.imports import run
-from boreal_cli.imports.destination import Destination
-from boreal_cli.imports.postgres.programs import client_for
-from boreal_cli.imports.postgres.server import Server
-from boreal_cli.imports.postgres.verification import Verification
 from tests.e2e.imports.json_output import checked_json
 from tests.e2e.imports.postgres_source import (
     PASSWORD,

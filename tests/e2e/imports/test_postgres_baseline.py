@@ -5,8 +5,8 @@ Method: on one stock server, names are exchanged between two readings of the bas
 
 from __future__ import annotations
 
-from boreal_cli.imports.postgres.server import run, value
-from boreal_cli.imports.postgres.verification import NAME_VERSIONS
+from boreal.migration.postgres.server import run, value
+from boreal.migration.postgres.verification import NAME_VERSIONS
 from tests.e2e.imports.postgres_source import running_source
 
 SCHEMA = """create schema a; create table a.t (n int primary key); create table a.u (like a.t);

@@ -11,11 +11,11 @@ from boreal.comparison.server import Pair, Table
 from boreal.comparison.table import Verdict
 from boreal.engines.postgres.compared_server import PostgresServer, connector
 from boreal.errors import Failed
+from boreal.migration.comparison import compare
+from boreal.migration.postgres.copies import Copies
+from boreal.migration.postgres.server import Server, run
+from boreal.migration.postgres.tables import read_tables
 from boreal.operations.reporter import Silent
-from boreal_cli.imports.comparison import compare
-from boreal_cli.imports.postgres.copies import Copies
-from boreal_cli.imports.postgres.server import Server, run
-from boreal_cli.imports.postgres.tables import read_tables
 from tests.e2e.imports.postgres_source import running_source
 
 VALUES = {

@@ -12,8 +12,8 @@ from boreal.engines.postgres import installation
 from boreal.engines.versions import untested
 from boreal.errors import BadUsage
 from boreal.local.builds import BUNDLED_VERSIONS
+from boreal.migration.postgres.physical.checks import check_minor_version
 from boreal.operations.tested_versions import check_installation, default_postgres
-from boreal_cli.imports.postgres.physical.checks import check_minor_version
 from boreal_cli.summary import Terminal
 from control_plane.runtime.local_builds import LocalBuilds
 from tests.support.engine_builds import fake_build

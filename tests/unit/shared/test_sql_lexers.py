@@ -13,8 +13,8 @@ import pytest
 from boreal.engines.mysql import lexer as mysql
 from boreal.engines.postgres import lexer as postgres
 from boreal.engines.sql_spans import Kind
-from boreal_cli.imports.files.script import items
-from boreal_cli.imports.mysql.script import Script
+from boreal.migration.files.script import items
+from boreal.migration.mysql.script import Script
 from compute_node.engines.mysql.disk_full import is_write
 from tests.support.sql_examples import MYSQL_EXAMPLES, POSTGRES_EXAMPLES
 

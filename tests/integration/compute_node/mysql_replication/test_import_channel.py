@@ -12,16 +12,16 @@ from types import SimpleNamespace
 import pytest
 
 from boreal.errors import Failed
+from boreal.migration.mysql import cutover, inventory
+from boreal.migration.mysql.accounts import read_accounts
+from boreal.migration.mysql.address import parse
+from boreal.migration.mysql.baseline import Baseline
+from boreal.migration.mysql.channel import Channel
+from boreal.migration.mysql.session import target_session
+from boreal.migration.source import Target
 from boreal.operations.reporter import Silent
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportSource
-from boreal_cli.imports.mysql import cutover, inventory
-from boreal_cli.imports.mysql.accounts import read_accounts
-from boreal_cli.imports.mysql.address import parse
-from boreal_cli.imports.mysql.baseline import Baseline
-from boreal_cli.imports.mysql.channel import Channel
-from boreal_cli.imports.mysql.session import target_session
-from boreal_cli.imports.source import Target
 from tests.integration.compute_node.mysql_replication.servers import (
     as_admin,
     new_channel,

@@ -10,14 +10,14 @@ from types import SimpleNamespace
 import pytest
 
 from boreal.errors import BadUsage, Failed
+from boreal.migration.mysql import cutover, definitions, inventory, labels, rows
+from boreal.migration.mysql.address import parse
+from boreal.migration.mysql.load import load_dump
+from boreal.migration.mysql.schema import Schema
+from boreal.migration.mysql.session import SqlFailed, target_session
+from boreal.migration.source import Target
 from boreal.operations.reporter import Silent
 from boreal.rpc.generated.compute_pb2 import ControlImportRequest
-from boreal_cli.imports.mysql import cutover, definitions, inventory, labels, rows
-from boreal_cli.imports.mysql.address import parse
-from boreal_cli.imports.mysql.load import load_dump
-from boreal_cli.imports.mysql.schema import Schema
-from boreal_cli.imports.mysql.session import SqlFailed, target_session
-from boreal_cli.imports.source import Target
 from tests.integration.compute_node.mysql_replication.servers import as_admin
 from tests.integration.compute_node.mysql_replication.test_import_channel import following
 from tests.support.prepared_mysql import PASSWORD

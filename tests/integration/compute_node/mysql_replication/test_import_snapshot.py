@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from boreal.errors import NotNow
-from boreal_cli.imports.mysql.address import parse
-from boreal_cli.imports.mysql.snapshot import Snapshot
+from boreal.migration.mysql.address import parse
+from boreal.migration.mysql.snapshot import Snapshot
 from tests.support.waiting import until
 
 

@@ -1,0 +1,82 @@
+"""Runs the comparison of tables (`boreal.comparison`) for `--verify` and `--finish`."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from contextlib import aclosing
+
+from boreal.comparison.all_tables import Progress, compare_tables
+from boreal.comparison.server import Pair, Table
+from boreal.comparison.table import Result, Verdict
+from boreal.errors import Failed
+from boreal.migration.source import Job
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
+
+BASELINE = "baseline"
+"""A key of `Job.notes`: the servers' state at the last comparison that left all tables equal."""
+_UNCONFIRMED = "unconfirmed"
+"""A key of `Job.notes` of an earlier release, which compared large tables after the cut-over."""
+_WATCH_S = 0.1
+_PROGRESS_S = 5.0
+_CANCEL_S = 2.0
+
+
+def compare(
+    pair: Pair,
+    sizes_bytes: Mapping[Table, int],
+    reporter: Reporter,
+    watch: Callable[[], None] = lambda: None,
+) -> dict[Table, Verdict]:
+    """Compare the tables with progress, and close `pair`. Raises as `compare_tables` does.
+
+    `watch` is called several times a second, and ends the comparison by raising.
+    """
+    if not sizes_bytes:
+        return {}
+    began = time.monotonic()
+    results = asyncio.run(_compare(pair, sizes_bytes, reporter, watch))
+    for table, result in results.items():
+        if result.definitions is None and result.verdict is not Verdict.CHANGING:
+            remedy = "Undo its renaming, or use --abort and import again"
+            raise Failed(printable(f"the source or the new cluster lacks {table}. {remedy}"))
+    reporter.phase(f"compared the checksums of {len(results):,} tables", time.monotonic() - began)
+    return {table: result.verdict for table, result in results.items()}
+
+
+async def _compare(
+    pair: Pair, sizes_bytes: Mapping[Table, int], reporter: Reporter, watch: Callable[[], None]
+) -> dict[Table, Result]:
+    current, shown_at = "waiting for the new cluster to catch up", time.monotonic()
+
+    def advance(progress: Progress) -> None:
+        nonlocal current
+        current = printable(str(progress))
+
+    async with aclosing(pair):
+        comparing = asyncio.create_task(compare_tables(pair, sizes_bytes, advance))
+        try:
+            while not (await asyncio.wait({comparing}, timeout=_WATCH_S))[0]:
+                watch()
+                if current and time.monotonic() - shown_at > _PROGRESS_S:
+                    reporter.notice(current)
+                    current, shown_at = "", time.monotonic()
+            return comparing.result()
+        finally:
+            while comparing.cancel():  # after the first time, psycopg waits for the server
+                await asyncio.wait({comparing}, timeout=_CANCEL_S)
+
+
+def report_still_equal(reporter: Reporter, tables: int) -> None:
+    """Say how many tables the cut-over does not read again."""
+    if tables:
+        reporter.notice(f"{tables:,} tables were equal, and cannot have diverged since")
+
+
+def report_earlier_cutover(job: Job) -> None:
+    """Say what a repeated `--finish` cannot make up for."""
+    job.reporter.notice("an earlier --finish has cut over; later writes are not here")
+    if job.notes.get(_UNCONFIRMED):
+        job.reporter.notice("WARNING: it found tables that differ, or did NOT compare all of them")

@@ -1,0 +1,44 @@
+"""A file for the `mysql` client: a dump, an export or a script."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from boreal.migration.files.compression import chunks_of, with_progress
+from boreal.migration.files.text import Text
+from boreal.migration.mysql.dump import Dump
+from boreal.migration.mysql.load import DEFAULT_DATABASE, load_dump
+from boreal.migration.mysql.script import Script
+from boreal.migration.source import Finding, Job, left_behind, note
+from boreal.migration.truncation import UNVERIFIED
+
+
+class MysqlDump:
+    """Reads the file once to check it, and again to load it."""
+
+    def __init__(self, path: Path, *, is_script: bool) -> None:
+        self._path, self._is_script = path, is_script
+
+    def check(self) -> Sequence[Finding]:
+        """What would be skipped or changed. BorealError if the file is truncated or damaged."""
+        dump = Dump((), enable_events=True)
+        with with_progress("checking the dump", self._path) as content:
+            text = Text(content)
+            script = Script(chunks_of(text.content))
+            for statement in script:
+                dump.translate(statement)
+                script.backslash_escapes = dump.backslash_escapes
+        databases = sorted({name or DEFAULT_DATABASE for name in dump.databases})
+        return [
+            *map(left_behind, dump.end()),
+            *text.findings(),
+            *([] if dump.sections.has_any else [note(UNVERIFIED)]),
+            *([note("databases", databases)] if databases else []),
+        ]
+
+    def copy(self, job: Job) -> None:
+        """Load it."""
+        with with_progress("loading the dump", self._path) as content:
+            chunks = chunks_of(Text(content).content)
+            load_dump(chunks, job.target, job.reporter, is_script=self._is_script)

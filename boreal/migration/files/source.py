@@ -1,0 +1,90 @@
+"""A file or a directory as a source: recognizes it, and hands it to the reader of its kind."""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Collection, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Protocol
+
+from boreal.client.control import Place
+from boreal.engines import MYSQL
+from boreal.engines.majors import DEFAULT, Major
+from boreal.migration.files import unpack
+from boreal.migration.files.base_backup import BaseBackup, unpack_tars
+from boreal.migration.files.mysql_dump import MysqlDump
+from boreal.migration.files.postgres_dump import PostgresDump
+from boreal.migration.files.recognize import Kind, base_tar, recognize
+from boreal.migration.files.scratch import Scratch, scratch
+from boreal.migration.source import Finding, Job, note
+
+_UNPACKED: Collection[Kind] = (Kind.BASE_BACKUP, Kind.TAR_BASE_BACKUP, Kind.PACKED_DIRECTORY)
+
+
+class _Reader(Protocol):
+    def check(self) -> Sequence[Finding]: ...
+    def copy(self, job: Job) -> None: ...
+
+
+class FileSource:
+    """A `Source`. What `check` unpacks or starts lasts until `copy` or this process has ended."""
+
+    def __init__(self, path: Path, place: Place, engine: str = "", major: Major = DEFAULT) -> None:
+        self._path, self._place, self._major = path.absolute(), place, major
+        self._kind = recognize(self._path, engine=engine)
+        self._temporary = ExitStack()
+        self._reader: _Reader | None = None
+        weakref.finalize(self, self._temporary.close)
+
+    @property
+    def engine(self) -> str:
+        """The engine that wrote the file."""
+        return self._kind.engine
+
+    @property
+    def address(self) -> str:
+        """The absolute path."""
+        return str(self._path)
+
+    def check(self) -> Sequence[Finding]:
+        """Read all of it. BorealError if it is truncated or damaged."""
+        findings = self._opened().check()
+        return [note(f"{self._path.name} is {self._kind.value}"), *findings]
+
+    def copy(self, job: Job) -> None:
+        """Fill the new cluster."""
+        with self._temporary:
+            self._opened().copy(job)
+
+    def _opened(self) -> _Reader:
+        self._reader = self._reader or self._open()
+        return self._reader
+
+    def _open(self) -> _Reader:
+        path = self._path
+        if self.engine == MYSQL:
+            return MysqlDump(path, is_script=self._kind is Kind.MYSQL_SCRIPT)
+        if self._kind in _UNPACKED:
+            home = self._temporary.enter_context(scratch())
+            path = self._unpack(home)
+            if self._kind is not Kind.DIRECTORY_DUMP:
+                return BaseBackup(path, home, self._place, self._major, self._temporary)
+        return PostgresDump(path, self._place, self._major, self._kind)
+
+    def _unpack(self, home: Scratch) -> Path:
+        """Make the private copy, and find out what a tar file holds."""
+        path, copy = self._path, home.path / "copy"
+        if self._kind is Kind.BASE_BACKUP:
+            unpack.copy_directory(path, copy)
+            return copy
+        if self._kind is Kind.PACKED_DIRECTORY:
+            unpack_tars(path, copy)
+            path = copy
+            while len(inside := list(path.iterdir())) == 1 and inside[0].is_dir():
+                path = inside[0]
+            self._kind = recognize(path, known_as=self._path)
+        if self._kind is Kind.TAR_BASE_BACKUP and (base := base_tar(path)):
+            path = home.path / "data"
+            unpack_tars(base, path)
+        return path

@@ -1,0 +1,74 @@
+"""Chooses the kind of source by the form of `--from`."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+
+from boreal.client.control import Place
+from boreal.engines.majors import Major
+from boreal.errors import BadUsage
+from boreal.migration.source import Checked, Method, Source
+
+_SCHEME = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://")
+_POSTGRES = ("postgres", "postgresql")
+
+
+def checked_source(
+    given: str,
+    place: Place,
+    method: Method,
+    major: Major,
+    *,
+    engine: str = "",
+    allow_untested: bool = False,
+) -> Checked:
+    """Open the source by the method that fits it, and check it."""
+    scheme = _scheme(given)
+    if method is Method.AUTO and scheme in _POSTGRES:
+        from boreal.migration.postgres.choice import choose
+
+        return choose(scheme + given[len(scheme) :], place, major, allow_untested=allow_untested)
+    method = Method.LOGICAL if method is Method.AUTO else method
+    source = open_source(given, place, method, major, engine=engine, allow_untested=allow_untested)
+    return Checked(source=source, method=method, findings=source.check())
+
+
+def open_source(
+    given: str,
+    place: Place,
+    method: Method,
+    major: Major,
+    *,
+    engine: str = "",
+    allow_untested: bool = False,
+) -> Source:
+    """The source that a URL or a path names. It connects to nothing yet. BadUsage."""
+    scheme = _scheme(given)
+    if method is Method.PHYSICAL:
+        if scheme not in _POSTGRES:
+            raise BadUsage("--method physical needs a running PostgreSQL: postgresql://...")
+        from boreal.migration.postgres.physical.source import PhysicalPostgres
+
+        return PhysicalPostgres(
+            scheme + given[len(scheme) :], place, major, allow_untested=allow_untested
+        )
+    if scheme in _POSTGRES:
+        from boreal.migration.postgres.live import LivePostgres
+
+        return LivePostgres(scheme + given[len(scheme) :], place, major)
+    if scheme == "mysql":
+        from boreal.migration.mysql.live import LiveMysql
+
+        return LiveMysql(given, place)
+    # `given` may hold a password, so no message repeats what resembles a connection string.
+    if not scheme and (not re.search("[@=]", given) or os.path.lexists(given)):
+        from boreal.migration.files.source import FileSource
+
+        return FileSource(Path(given), place, engine, major)
+    raise BadUsage("--from takes a postgresql:// or mysql:// URL, or the path of an existing file")
+
+
+def _scheme(given: str) -> str:
+    return found[1].lower() if (found := _SCHEME.match(given)) else ""

@@ -1,0 +1,178 @@
+"""Inspects a running MySQL before an import. It changes nothing."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+
+from boreal.engines.mysql.parameters import PARAMETERS
+from boreal.migration.mysql import definitions, full_text, grants, inventory, labels
+from boreal.migration.mysql.accounts import read_accounts
+from boreal.migration.mysql.address import Address
+from boreal.migration.mysql.inventory import USERS_SCHEMAS
+from boreal.migration.mysql.rows import EXPRESSION_SETTINGS
+from boreal.migration.mysql.session import Session, SqlFailed
+from boreal.migration.mysql.time_zone import check_time_zones
+from boreal.migration.source import Finding, left_behind, note, refused
+
+_OLDEST, _TOO_NEW = (8, 0, 22), (8, 5)
+_MAX_PASSWORD_BYTES = 32
+"""SOURCE_PASSWORD's."""
+_DAY_S = 24 * 3600
+_NO_SUCH_PROCEDURE = 1305
+_PRIVILEGES = (
+    "SELECT",
+    "SHOW VIEW",
+    "TRIGGER",
+    "EVENT",
+    "PROCESS",
+    "REPLICATION SLAVE",
+    "REPLICATION CLIENT",
+)
+_REQUIRED = {
+    "log_bin": "ON",
+    "binlog_format": "ROW",
+    "binlog_row_image": "FULL",
+    "lower_case_table_names": "0",
+    "show_gipk_in_create_table_and_information_schema": "ON",
+}
+_SETTINGS_OF_NOTE = (
+    "sql_mode",
+    "character_set_server",
+    "collation_server",
+    *EXPRESSION_SETTINGS,
+    *full_text.TOKEN_SETTINGS,
+    "transaction_isolation",
+    "auto_increment_increment",
+    "auto_increment_offset",
+)
+_REFUSED_OPTION = re.compile(
+    r"""row_format=compressed|key_block_size=|compression=["'](?!none|["'])|encryption=["']y""",
+    re.IGNORECASE,
+)
+_OWN_TABLESPACE = f"""
+    SELECT t.name FROM information_schema.innodb_tables t
+    JOIN information_schema.innodb_datafiles f USING (space)
+    WHERE substring_index(t.name, '/', 1) {USERS_SCHEMAS}
+        AND (t.space_type = 'General' OR t.space_type = 'Single' AND f.path NOT LIKE './%'
+             AND locate(@@datadir, f.path) != 1)"""  # noqa: S608
+_WITHOUT_KEY = f"""
+    SELECT concat(table_schema, '.', table_name) FROM information_schema.columns
+    JOIN information_schema.tables USING (table_schema, table_name)
+    WHERE table_type = 'BASE TABLE' AND table_schema {USERS_SCHEMAS}
+    GROUP BY table_schema, table_name HAVING NOT max(column_key = 'PRI')"""  # noqa: S608
+_TRIGGERS = f"""SELECT concat(trigger_schema, '.', trigger_name) FROM information_schema.triggers
+    WHERE trigger_schema {USERS_SCHEMAS}"""  # noqa: S608
+_EVENTS = """SELECT concat(event_schema, '.', event_name) FROM information_schema.events
+    WHERE status = 'ENABLED'"""
+
+
+def check(address: Address) -> list[Finding]:
+    """All findings. SqlFailed if the source cannot be read."""
+    with address.connect() as source:
+        # Without these, the other checks would see only a part of the source.
+        if findings := [*_version(source)] or [*_access(source, address)]:
+            return findings
+        settings = inventory.variables(source)
+        findings = [*_binlog(source, settings), *_retention(source, settings)]
+        findings += check_time_zones(source)
+        return findings + [each for each in _contents(source, settings) if each.objects]
+
+
+def _version(source: Session) -> Iterator[Finding]:
+    if not _OLDEST <= inventory.version(source) < _TOO_NEW:
+        found = source.value("SELECT version()")
+        yield refused(f"the source has version {found}, not MySQL 8.0.22 to 8.4; import a dump")
+
+
+def _access(source: Session, address: Address) -> Iterator[Finding]:
+    held = grants.global_privileges(source.column("SHOW GRANTS"))
+    missing = [each for each in _PRIVILEGES if each not in held]
+    missing += [] if held & {"RELOAD", "LOCK TABLES"} else ["RELOAD or LOCK TABLES"]
+    if missing:
+        yield refused(f"{address.user} needs these privileges ON *.*", missing)
+    if len(address.password.encode()) > _MAX_PASSWORD_BYTES:
+        yield refused(f"MySQL replicates only with a password of up to {_MAX_PASSWORD_BYTES} bytes")
+
+
+def _binlog(source: Session, settings: Mapping[str, str]) -> Iterator[Finding]:
+    for name, needed in _REQUIRED.items():
+        if settings.get(name, needed) != needed:
+            yield refused(f"{name} is {settings[name]} and must be {needed}; else import a dump")
+    if settings["log_bin"] != "ON":
+        return
+    if any(inventory.binlog_status(source)[2:4]):
+        yield refused("binlog-do-db or binlog-ignore-db keeps changes out of the binlog")
+    logs_updates = settings.get("log_replica_updates", settings.get("log_slave_updates")) == "ON"
+    if source.rows("SHOW REPLICA STATUS") and not logs_updates:
+        yield refused("the source is a replica, so it needs log_replica_updates")
+    if inventory.has_prepared_transactions(source):
+        yield note("there are prepared XA transactions; the copy begins at a moment without any")
+    if settings["gtid_mode"] != "ON":
+        yield note("gtid_mode is not ON, so changes are applied by one thread, which may lag")
+    if settings["sync_binlog"] != "1":
+        yield note("sync_binlog is not 1: if the source's machine crashes, begin the import again")
+
+
+def _retention(source: Session, settings: Mapping[str, str]) -> Iterator[Finding]:
+    if 0 < int(settings["binlog_expire_logs_seconds"]) < _DAY_S:
+        yield note("binlogs expire within a day; the import fails if the copy takes longer")
+    try:
+        configured = source.rows("CALL mysql.rds_show_configuration")
+    except SqlFailed as error:
+        if error.number != _NO_SUCH_PROCEDURE and not error.is_denial:
+            raise
+        return
+    if any(row[0] == "binlog retention hours" and row[1] is None for row in configured):
+        yield refused(
+            "the source purges binlogs at once; "
+            "CALL mysql.rds_set_configuration('binlog retention hours', 72) there"
+        )
+
+
+def _contents(source: Session, settings: Mapping[str, str]) -> Iterator[Finding]:
+    """Each applies only if it names an object."""
+    tables = inventory.tables(source)
+    yield refused(
+        "only InnoDB tables are consistent in a snapshot; ALTER TABLE ... ENGINE=InnoDB",
+        [f"{name} ({table.engine})" for name, table in tables.items() if table.engine != "InnoDB"],
+    )
+    yield refused(
+        "Boreal has no compressed or encrypted tables; remove the option with ALTER TABLE",
+        [str(name) for name, table in tables.items() if _REFUSED_OPTION.search(table.options)],
+    )
+    yield refused(
+        "Boreal has no general tablespaces and no DATA DIRECTORY; move these tables",
+        source.column(_OWN_TABLESPACE),
+    )
+    yield from labels.check_labels(source)
+    yield refused(
+        "the source prints ? for a character of these defaults; make each an expression, with "
+        "ALTER TABLE ... ALTER ... SET DEFAULT ('...')",
+        list(labels.lost_defaults(source)),
+    )
+    accounts = read_accounts(source)
+    yield from accounts.findings()
+    yield left_behind(
+        "definers that are not imported; the master user takes their place",
+        sorted({definer for _, definer in inventory.definers(source)} - {*accounts.imported}),
+    )
+    yield left_behind("loadable functions", source.column("SELECT name FROM mysql.func"))
+    yield left_behind(
+        "settings that differ from Boreal's defaults; `boreal settings` changes them",
+        [f"{n}={settings[n]}" for n in _SETTINGS_OF_NOTE if settings[n] != PARAMETERS[n].default],
+    )
+    yield note(
+        "each replicated change scans a table without a primary key", source.column(_WITHOUT_KEY)
+    )
+    yield note(
+        "these indexes may depend on a session's time zone or other settings; the cut-over "
+        "compares them, and refuses one that sessions have filled under their own",
+        [f"{table}.{index}" for table, index, _ in definitions.dependent_indexes(source)],
+    )
+    yield note(
+        "these triggers fire in the new cluster only after --finish; until then their changes "
+        "are replicated",
+        source.column(_TRIGGERS),
+    )
+    yield note("these events do not run in the new cluster before --finish", source.column(_EVENTS))

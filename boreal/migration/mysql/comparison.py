@@ -1,0 +1,159 @@
+"""Compares the tables of a cluster that follows its source, and copies those that differ again.
+
+The binlog lacks changes with `sql_log_bin=0`, and a replica computes DDL, cascades and generated
+columns again. So a table stays equal only while neither server changes it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import astuple, dataclass
+from typing import Any
+
+from boreal.comparison.server import Checksums, Pair, Table
+from boreal.comparison.table import Verdict
+from boreal.engines.mysql.compared_server import MysqlServer
+from boreal.migration.comparison import BASELINE, compare, report_still_equal
+from boreal.migration.mysql import inventory, rows
+from boreal.migration.mysql.baseline import Baseline
+from boreal.migration.mysql.dump import identifier
+from boreal.migration.mysql.inventory import USERS_SCHEMAS, Name
+from boreal.migration.mysql.schema import Schema
+from boreal.migration.mysql.session import Session, target_session
+from boreal.migration.source import Job, note
+from boreal.operations.printable import printable
+
+_SLOW_BYTES = 100_000_000
+"""Comparing this much makes the stall longer by seconds."""
+_COPYING = "copying_again"
+"""A key of `Job.notes`: the table that may lack rows and triggers, as JSON, or empty."""
+_TRIGGERS = """SELECT trigger_name FROM information_schema.triggers
+    WHERE event_object_schema = %s AND event_object_table = %s"""
+_VIRTUAL = f"""SELECT concat_ws('.', table_schema, table_name, column_name)
+    FROM information_schema.columns
+    WHERE extra LIKE '%VIRTUAL GENERATED%' AND table_schema {USERS_SCHEMAS} ORDER BY 1"""  # noqa: S608
+_COLUMNS = f"""SELECT table_schema, table_name, column_name, data_type
+    FROM information_schema.columns JOIN information_schema.tables USING (table_schema, table_name)
+    WHERE table_type = 'BASE TABLE' AND table_schema {USERS_SCHEMAS}"""  # noqa: S608
+
+
+class _InSession(MysqlServer):
+    """A side of the comparison that reads in a given session, and so in its snapshot."""
+
+    def __init__(self, session: Session) -> None:
+        super().__init__(user="")
+        self._session = session
+
+    async def checksums(self, table: Table, query: str) -> Checksums:
+        with self._session.savepoint():
+            return await super().checksums(table, query)
+
+    async def _execute(self, sql: str, arguments: Sequence[object] | None) -> list[Any]:
+        try:
+            return await asyncio.to_thread(self._session.scan, sql, arguments)
+        except asyncio.CancelledError:
+            self._session.disconnect()
+            raise
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Comparison:
+    """Two sessions, which the caller keeps at the same position of the source's binlog."""
+
+    job: Job
+    source: Session
+    target: Session
+    schema: Schema
+
+    def equalize_all(
+        self,
+        before_snapshot: Baseline,
+        tables: Mapping[Name, inventory.Table],
+        before_copy: Callable[[], None],
+    ) -> None:
+        """Make the tables of the source's snapshot equal, and record that. Failed."""
+        ours = Baseline.of(self.target)
+        truncated = self._equalize(tables, before_copy)
+        ours = ours._replace(ddl_statements=ours.ddl_statements + truncated)
+        self.job.remember({BASELINE: json.dumps([before_snapshot, ours])})
+
+    def equalize_changed(self) -> None:
+        """Make those tables equal that may have changed since `equalize_all`. Failed."""
+        tables, equal = inventory.tables(self.source), set[Name]()
+        if baselines := _baselines(self.job):
+            theirs, ours = baselines
+            equal = theirs.unchanged_tables(self.source) & ours.unchanged_tables(self.target)
+        report_still_equal(self.job.reporter, len(equal))
+        self._equalize({name: table for name, table in tables.items() if name not in equal})
+
+    def report_not_compared(self) -> None:
+        """Name the columns that no comparison reads."""
+        if names := self.source.column(_VIRTUAL):
+            self.job.reporter.notice(str(note("not compared: virtual columns", names)))
+
+    def _equalize(
+        self, tables: Mapping[Name, inventory.Table], before_copy: Callable[[], None] = lambda: None
+    ) -> int:
+        """Returns how many were copied again."""
+        source, target = _InSession(self.source), _InSession(self.target)
+        pair = Pair(source=source, replica=target, has_applied=None)
+        sizes_bytes = {Table(*astuple(name)): table.size_bytes for name, table in tables.items()}
+        verdicts = compare(pair, sizes_bytes, self.job.reporter)
+        differing = [Name(*table) for table in verdicts if verdicts[table] is not Verdict.EQUAL]
+        if interrupted := self.job.notes.get(_COPYING):
+            name = Name(*json.loads(interrupted))
+            if name in inventory.table_names(self.source):
+                differing = list(dict.fromkeys([name, *differing]))
+        if differing:
+            before_copy()
+        for name in differing:
+            self._copy_again(name)
+        return len(differing)
+
+    def _copy_again(self, name: Name) -> None:
+        began = time.monotonic()
+        self.job.remember({_COPYING: json.dumps(astuple(name))})
+        with target_session(self.job.target) as target:
+            target.rows("SET foreign_key_checks = OFF, lock_wait_timeout = 30")
+            for trigger in target.column(_TRIGGERS, astuple(name)):
+                target.rows(f"DROP TRIGGER {identifier(name.schema)}.{identifier(trigger)}")
+            target.rows(f"TRUNCATE TABLE {name.sql}")
+            rows.Loader(self.source, target).copy(name)
+        if self.source.rows(_TRIGGERS, astuple(name)):
+            self.schema.copy_triggers_of(self.job, name)
+        rows.check_copy(self.source, self.target, name)
+        self.job.remember({_COPYING: ""})
+        text = printable(f"{name} differed, and is copied again")
+        self.job.reporter.phase(text, time.monotonic() - began)
+
+
+def column_difference(source: Session, target: Session) -> str:
+    """Empty if both servers have the same tables with the same columns; else the problem."""
+    odd = set(source.rows(_COLUMNS)) ^ set(target.rows(_COLUMNS))
+    text = (
+        "only the source or only the new cluster has these tables, or a column of them. After DDL "
+        "with sql_log_bin=0, undo that on the source, or --abort and import again"
+    )
+    return str(note(text, sorted({str(Name(*row[:2])) for row in odd}))) if odd else ""
+
+
+def is_current(job: Job, source: Session, target: Session) -> bool:
+    """Whether the last comparison of all tables holds for those that were not written to."""
+    baselines = _baselines(job)
+    return bool(baselines) and all(map(Baseline.holds, baselines, (source, target)))
+
+
+def slow_cutover_notes(job: Job, source: Session, target: Session) -> tuple[str, ...]:
+    """A warning if the cut-over has much to compare."""
+    size_bytes = sum(table.size_bytes for table in inventory.tables(source).values())
+    if size_bytes < _SLOW_BYTES or is_current(job, source, target):
+        return ()
+    return (f"unless you run --verify first, --finish compares all {size_bytes / 1e6:,.0f} MB",)
+
+
+def _baselines(job: Job) -> list[Baseline]:
+    """The source's and the new cluster's, or none."""
+    return [Baseline(*fields) for fields in json.loads(job.notes.get(BASELINE) or "[]")]

@@ -1,0 +1,169 @@
+"""A running MySQL as a source: a snapshot of it, then its binlog."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from boreal.client.control import Place
+from boreal.engines import MYSQL
+from boreal.engines.mysql.installation import obtain
+from boreal.local.cluster import ClusterConfig
+from boreal.migration.mysql import address, comparison, cutover, inventory
+from boreal.migration.mysql.accounts import read_accounts
+from boreal.migration.mysql.agent import Agent
+from boreal.migration.mysql.channel import Channel
+from boreal.migration.mysql.check import check
+from boreal.migration.mysql.load import DEFAULT_DATABASE
+from boreal.migration.mysql.schema import Schema
+from boreal.migration.mysql.session import Session, SqlFailed, target_session
+from boreal.migration.mysql.snapshot import Snapshot
+from boreal.migration.mysql.time_zone import adopt_time_zones
+from boreal.migration.source import CopyInterrupted, Finding, Job, Status
+from boreal.operations.printable import printable
+from boreal.rpc.generated.compute_pb2 import ControlImportRequest, ImportChannel
+from boreal.waiting import wait_until
+
+_RESTART_S = 30.0
+
+
+class LiveMysql:
+    """See `LogicalSource`. It creates nothing on the source."""
+
+    engine = MYSQL
+
+    def __init__(self, url: str, place: Place) -> None:
+        self._address = address.parse(url)
+        self._place = place
+        self._installation = place.fleet.mysql if isinstance(place, ClusterConfig) else None
+        self.address = str(self._address)
+        self._schema = Schema(find_mysqldump=self._mysqldump, address=self._address)
+
+    def _mysqldump(self) -> Path:
+        return obtain(self._installation).home / "bin" / "mysqldump"
+
+    def check(self) -> Sequence[Finding]:
+        """See `Source.check`."""
+        return check(self._address)
+
+    def copy(self, job: Job) -> None:
+        """See `Source.copy`."""
+        try:
+            self._copy(job)
+        except SqlFailed as error:
+            if not error.is_disconnection:
+                raise
+            failure = error
+            wait_until(
+                lambda: self._both_answer(job),
+                timeout_s=_RESTART_S,
+                otherwise=lambda: failure,
+                poll_s=1.0,
+            )
+            raise CopyInterrupted(error.message) from None
+
+    def _both_answer(self, job: Job) -> bool:
+        try:
+            with self._address.connect(), target_session(job.target):
+                return True
+        except SqlFailed:
+            return False
+
+    def _copy(self, job: Job) -> None:
+        self._mysqldump()  # a download must not prolong the snapshot
+        agent = Agent(self._place, job.name)
+        agent.call(ControlImportRequest.DESCRIBE)  # if it cannot be reached, fail before the copy
+        with self._address.connect() as source:
+            adopt_time_zones(source, self._place, job)
+        began = time.monotonic()
+        with self._address.connect() as source, target_session(job.target) as target:
+            accounts = read_accounts(source)
+            snapshot = Snapshot(self._address, source)
+            databases = inventory.databases(source)
+            if DEFAULT_DATABASE in databases:
+                _adopt_collation(source, target)
+            with accounts.as_definers(target):
+                self._schema.copy_all_but_triggers(job, databases)
+            rows = snapshot.copy_rows(job, target)
+            self._schema.copy_triggers(job, databases)
+            snapshot.check_definitions()
+            source.rows("COMMIT")
+            accounts.grant(target, job.reporter)
+            copied = (
+                f"copied {rows:,} rows in {len(snapshot.tables):,} tables, with equal checksums"
+            )
+            job.reporter.phase(copied, time.monotonic() - began)
+
+            began = time.monotonic()
+            uuid, scheduler = source.rows("SELECT @@server_uuid, @@event_scheduler")[0]
+            job.remember(
+                {
+                    cutover.ACCOUNTS: accounts.digest(),
+                    cutover.SOURCE_UUID: uuid,
+                    cutover.SCHEDULER: scheduler,
+                    cutover.FIRST: str(snapshot.position),
+                }
+            )
+            Channel(target, agent).start(self._address, source, snapshot.position)
+            job.reporter.phase("following the source's binlog", time.monotonic() - began)
+
+    def status(self, job: Job) -> Status:
+        """See `LiveSource.status`."""
+        with target_session(job.target) as target:
+            channel = Channel(target, Agent(self._place, job.name))
+            described = channel.describe()
+            if described.state == ImportChannel.ABSENT and cutover.FINAL not in job.notes:
+                return Status(problems=(cutover.NOT_FOLLOWING,))
+            if described.state != ImportChannel.FOLLOWING:
+                return Status(problems=(printable(described.problem) or cutover.INTERRUPTED,))
+            problem = channel.failure() or channel.delay()
+            try:
+                with self._address.connect() as source:
+                    return _status(job, source, target, channel, problem)
+            except SqlFailed as error:
+                return Status(lag_s=channel.lag_s(), problems=(problem or error.message,))
+
+    def verify(self, job: Job, wait_s: float) -> None:
+        """See `LogicalSource.verify`. Tables that differ are copied again."""
+        with self._address.connect() as source, target_session(job.target) as target:
+            channel = Channel(target, Agent(self._place, job.name))
+            cutover.Cutover(job, source, target, channel, self._schema).verify(wait_s)
+
+    def finish(self, job: Job, wait_s: float) -> None:
+        """See `LiveSource.finish`."""
+        with self._address.connect() as source, target_session(job.target) as target:
+            channel = Channel(target, Agent(self._place, job.name))
+            cutover.Cutover(job, source, target, channel, self._schema).run(wait_s)
+
+    def abort(self, job: Job) -> None:
+        """Nothing is on the source, and the channel ends with the cluster."""
+
+    def cleanup_hint(self, token: str) -> str:  # noqa: ARG002
+        """There is nothing to clean up."""
+        return ""
+
+
+def _status(job: Job, source: Session, target: Session, channel: Channel, problem: str) -> Status:
+    if diverged := cutover.divergence(job, source, channel):
+        return Status(problems=(diverged,))
+    problems = (problem,) if problem else tuple(cutover.obstacles(source, target, channel))
+    notes = comparison.slow_cutover_notes(job, source, target)
+    if target.rows("XA RECOVER"):
+        notes += ("the source has prepared XA transactions, which must end before --finish",)
+    if hazard := channel.describe().hazard:
+        notes += (printable(f"{hazard}, so its result may differ here; --verify compares rows"),)
+    if channel.has_applied(inventory.position(source)):
+        return Status(lag_bytes=0, lag_s=0.0, problems=problems, notes=notes)
+    return Status(
+        lag_bytes=channel.lag_bytes(source), lag_s=channel.lag_s(), problems=problems, notes=notes
+    )
+
+
+def _adopt_collation(source: Session, target: Session) -> None:
+    """Every cluster has this database already, so the dump's CREATE DATABASE has no effect."""
+    collation = source.value(
+        "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = %s",
+        (DEFAULT_DATABASE,),
+    )
+    target.rows(f"ALTER DATABASE {DEFAULT_DATABASE} COLLATE %s", (collation,))

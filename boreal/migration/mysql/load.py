@@ -1,0 +1,107 @@
+"""Loads a dump or a script into the new cluster, as its master user."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from pymysql.constants import CLIENT, ER
+
+from boreal.errors import BadUsage
+from boreal.migration.mysql.dump import Dump, Labels
+from boreal.migration.mysql.script import Script
+from boreal.migration.mysql.session import Session, SqlFailed, target_session
+from boreal.migration.source import Target
+from boreal.operations.printable import printable
+from boreal.operations.reporter import Reporter
+
+DEFAULT_DATABASE = "boreal"
+_INCORRECT_STRING = "Incorrect string value"
+_ENCODING_HINT = "If the file is not UTF-8, name its encoding in it, as in SET NAMES latin1;"
+_DEPRECATED = (1287, 1681, 3719, 3720, 4095, 4096)
+"""Warnings about syntax, such as N'text' or the date '1999/1/2'."""
+_INVALID_CHARACTERS = 1300
+"""A warning about the statement's text, for binary strings. The value is stored as it is."""
+
+
+def load_dump(
+    chunks: Iterable[bytes],
+    target: Target,
+    reporter: Reporter,
+    *,
+    enable_events: bool = True,
+    is_script: bool = False,
+    labels: Labels | None = None,
+) -> None:
+    """Run a dump, given as pieces of any size. Whatever is not loaded as it is gets a notice.
+
+    A dump without USE goes into the database that its header names, else into `boreal`.
+    A script starts in the server's SQL mode, and a dump in none.
+    BadUsage if it is truncated, SqlFailed at the first statement that the server refuses.
+    """
+    # After DELIMITER, the text between two delimiters may be several statements.
+    with target_session(target, DEFAULT_DATABASE, client_flag=CLIENT.MULTI_STATEMENTS) as session:
+        if is_script:
+            session.rows("SET sql_mode = DEFAULT, time_zone = DEFAULT")
+        dump = Dump(_definers(session), enable_events=enable_events, labels=labels)
+        session.rows("SET restrict_fk_on_non_standard_key = OFF")  # MySQL 8.0 allows such keys
+        script = Script(chunks)
+        warned: list[str] = []
+        for statement in script:
+            for sql in dump.translate(statement):
+                try:
+                    warning = _run(session, sql)
+                except SqlFailed as error:
+                    _check_labels(dump, error.message)
+                    raise error.during(f"line {statement.line} of the dump") from None
+                _check_labels(dump, warning)
+                if warning and not warned:
+                    warned = [f"values may have changed, first at line {statement.line}: {warning}"]
+            script.backslash_escapes = session.backslash_escapes
+        notices = dump.end()
+        session.rows("COMMIT")  # a dump may turn autocommit off
+    for notice in (*notices, *warned):
+        reporter.notice(printable(notice))
+
+
+def _run(session: Session, sql: bytes) -> str:
+    """Run one statement, and return its first warning if it inserts rows."""
+    try:
+        _, warnings = session.run(sql)
+    except SqlFailed as error:
+        if _INCORRECT_STRING in error.message:
+            raise SqlFailed(f"{error.message}. {_ENCODING_HINT}", error.number) from None
+        if error.number != ER.BAD_DB_ERROR or not sql.startswith(b"USE "):
+            raise
+        # Nobody could create the database beforehand, as such a script expects.
+        session.run(b"CREATE DATABASE " + sql.removeprefix(b"USE "))
+        _, warnings = session.run(sql)
+    is_rows = sql[:7].upper().startswith((b"INSERT", b"REPLACE"))
+    warning = first_warning(session) if warnings and is_rows else ""
+    if _INCORRECT_STRING in warning:  # outside the strict mode, the value ends at that character
+        message = f"the new cluster: {warning}. {_ENCODING_HINT}"
+        raise SqlFailed(message, ER.TRUNCATED_WRONG_VALUE_FOR_FIELD)
+    return warning
+
+
+def _check_labels(dump: Dump, problem: str) -> None:
+    """BadUsage if a warning or an error is about a value for which the dump has no label."""
+    for column, table in dump.doubtful_columns.items() if problem else ():
+        if f"truncated for column '{column}'" in problem or f"value for '{column}'" in problem:
+            text = (
+                f"a value of {table}.{column} is not among its labels, in which a dump has ? for "
+                "characters such as emoji. Correct them in the dump, or import the running server"
+            )
+            raise BadUsage(printable(text))
+
+
+def _definers(session: Session) -> set[tuple[str, str]]:
+    """Boreal's and MySQL's own accounts have SYSTEM_USER, and the master user cannot name them."""
+    protected = "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'"
+    return set(session.rows(f"SELECT user, host FROM mysql.user EXCEPT {protected}"))  # noqa: S608
+
+
+def first_warning(session: Session) -> str:
+    """That of the last INSERT, if any. Outside the strict mode, it may have changed a value."""
+    shown = session.rows("SHOW WARNINGS")
+    harmless = (_INVALID_CHARACTERS, *_DEPRECATED)
+    return next((text for _, number, text in shown if number not in harmless), "")

@@ -1,0 +1,159 @@
+"""SQL sessions on the source and on the new cluster."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any, Self
+
+import pymysql
+from pymysql.constants import SERVER_STATUS
+from pymysql.cursors import DictCursor, SSCursor
+
+from boreal.errors import Failed
+from boreal.migration.mysql.script import MAX_STATEMENT_BYTES
+from boreal.migration.source import Target
+from boreal.operations.printable import printable
+
+Row = tuple[Any, ...]
+
+_ACCESS_DENIED = frozenset({1044, 1045, 1142, 1143, 1227, 1370, 1698})
+_DISCONNECTED = frozenset({1053, 2003, 2006, 2013})
+_CONNECT_TIMEOUT_S = 15
+_TARGET_TIMEOUT_S = 24 * 3600
+"""A dump may hold a statement that builds a large index."""
+_SCAN_TIMEOUT_S = 24 * 3600
+_SETTINGS = (
+    "SET SESSION sql_mode = '', time_zone = '+00:00', max_execution_time = 0, "
+    "sql_select_limit = 18446744073709551615, information_schema_stats_expiry = 0, "
+    "sql_quote_show_create = ON, wait_timeout = 604800, net_write_timeout = 3600"
+)
+"""The server's own values of these would change what is read."""
+
+
+class SqlFailed(Failed):
+    """A server refused a statement, or the connection failed."""
+
+    def __init__(self, message: str, number: int) -> None:
+        super().__init__(message)
+        self.number = number
+        self.is_denial = number in _ACCESS_DENIED
+        self.is_disconnection = number in _DISCONNECTED
+
+    def during(self, what: str) -> SqlFailed:
+        """The same error, with what was being done."""
+        return SqlFailed(printable(f"{what} failed on {self.message}"), self.number)
+
+
+class Session:
+    """A connection in autocommit mode. Every method raises SqlFailed."""
+
+    def __init__(self, server: str, **options: Any) -> None:
+        """`server` names it in messages, and `options` are PyMySQL's."""
+        self._server = server
+        with self._translated():
+            self._connection = pymysql.connect(
+                autocommit=True,
+                connect_timeout=_CONNECT_TIMEOUT_S,
+                max_allowed_packet=MAX_STATEMENT_BYTES,
+                init_command=_SETTINGS,
+                **options,
+            )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._connection.open:
+            self._connection.close()
+
+    def rows(self, sql: str, arguments: Sequence[object] | None = None) -> list[Row]:
+        """Run one statement."""
+        with self._translated(), self._connection.cursor() as cursor:
+            cursor.execute(sql, arguments)
+            return list(cursor.fetchall())
+
+    def column(self, sql: str, arguments: Sequence[object] | None = None) -> list[Any]:
+        """The first value of each row."""
+        return [row[0] for row in self.rows(sql, arguments)]
+
+    def value(self, sql: str, arguments: Sequence[object] | None = None) -> Any:
+        """The first value of the first row."""
+        return self.rows(sql, arguments)[0][0]
+
+    def records(self, sql: str) -> list[dict[str, Any]]:
+        """The rows, by the names of their columns."""
+        with self._translated(), self._connection.cursor(DictCursor) as cursor:
+            cursor.execute(sql)
+            return list(cursor.fetchall())
+
+    def scan(self, sql: str, arguments: Sequence[object] | None = None) -> list[Row]:
+        """Run a query that reads a whole table before it answers, past the read timeout."""
+        connection: Any = self._connection
+        usual_s, connection._read_timeout = connection._read_timeout, _SCAN_TIMEOUT_S  # noqa: SLF001
+        try:
+            return self.rows(sql, arguments)
+        finally:
+            connection._read_timeout = usual_s  # noqa: SLF001
+
+    @contextmanager
+    def savepoint(self) -> Iterator[None]:
+        """Release the block's metadata locks, for which DDL would wait until a transaction ends."""
+        self.rows("SAVEPOINT reading")
+        status: int = self._connection.server_status  # type: ignore[attr-defined]
+        yield
+        if status & SERVER_STATUS.SERVER_STATUS_IN_TRANS:
+            self.rows("ROLLBACK TO SAVEPOINT reading")
+
+    def disconnect(self) -> None:
+        """Make the statement of another thread fail at once."""
+        if connected := self._connection._sock:  # type: ignore[attr-defined]  # noqa: SLF001
+            with suppress(OSError):  # it has just been closed
+                socket.socket.shutdown(connected, socket.SHUT_RDWR)
+
+    def stream(self, sql: str) -> Iterator[Row]:
+        """The rows as they arrive. Unless all are read, the session can only be closed."""
+        with self._translated():
+            cursor = self._connection.cursor(SSCursor)
+            cursor.execute(sql)
+            try:
+                yield from iter(cursor.fetchone, None)
+            except BaseException:
+                # PyMySQL would read the rest of the table before it lets go of the result.
+                if result := cursor._result:  # type: ignore[attr-defined]  # noqa: SLF001
+                    result.unbuffered_active = False
+                raise
+
+    def run(self, sql: bytes) -> tuple[int, int]:
+        """Run text in the session's character set; return the rows changed and the warnings."""
+        with self._translated(), self._connection.cursor() as cursor:
+            return cursor.execute(sql), cursor.warning_count
+
+    @property
+    def backslash_escapes(self) -> bool:
+        """Whether the SQL mode lacks NO_BACKSLASH_ESCAPES."""
+        status: int = self._connection.server_status  # type: ignore[attr-defined]
+        return not status & SERVER_STATUS.SERVER_STATUS_NO_BACKSLASH_ESCAPES
+
+    @contextmanager
+    def _translated(self) -> Iterator[None]:
+        try:
+            yield
+        except pymysql.Error as error:
+            number, text = error.args if len(error.args) == 2 else (0, "the connection is closed")
+            raise SqlFailed(printable(f"{self._server}: {text} (error {number})"), number) from None
+
+
+def target_session(target: Target, database: str | None = None, **options: Any) -> Session:
+    """Connect to the new cluster as its master user."""
+    return Session(
+        "the new cluster",
+        host=target.host,
+        port=target.port,
+        user=target.user,
+        password=target.password.encode(),
+        database=database,
+        read_timeout=_TARGET_TIMEOUT_S,
+        **options,
+    )

@@ -1,0 +1,107 @@
+"""A view of the source as of one binlog position, and the copy of all rows in it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection
+
+from boreal.engines.mysql.compared_server import LONG_STATEMENTS
+from boreal.errors import NotNow
+from boreal.migration.mysql import inventory
+from boreal.migration.mysql.address import Address
+from boreal.migration.mysql.inventory import Name, Position
+from boreal.migration.mysql.rows import Loader, check_copy
+from boreal.migration.mysql.session import Session, SqlFailed, target_session
+from boreal.migration.progress import progress
+from boreal.migration.source import Job
+
+_LOCK_ATTEMPTS = 10
+_LOCK_WAIT_TIMEOUT = 1205
+_DEFINITION_CHANGES = """SHOW GLOBAL STATUS WHERE variable_name IN ('Com_alter_table',
+    'Com_rename_table', 'Com_create_trigger', 'Com_drop_trigger')"""
+"""After one of these, the copy might be wrong although the binlog applies without an error."""
+
+
+class Snapshot:
+    """A read-only transaction on the source, and the position that it corresponds to."""
+
+    def __init__(self, address: Address, source: Session) -> None:
+        """Begin it in the session `source`. The source's writes wait for a few round trips."""
+        self._source = source
+        self._definition_changes = source.rows(_DEFINITION_CHANGES)
+        source.rows("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+        with address.connect() as lock:
+            # The server ends this session, and so its lock, if this process is suspended.
+            lock.rows("SET lock_wait_timeout = 1, wait_timeout = 10")
+            _block_writes(lock, source)
+            source.rows("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY")
+            self.position: Position = inventory.position(lock)
+            lock.rows("UNLOCK TABLES")
+        self.tables = inventory.tables(source)
+
+    def copy_rows(self, job: Job, target: Session) -> int:
+        """Fill the cluster's tables, which have no triggers yet, and compare them; count rows."""
+        total_bytes = sum(table.size_bytes for table in self.tables.values())
+        rows = done_bytes = 0
+        with target_session(job.target) as loading, progress("rows", total_bytes) as show:
+
+            def advance(size_bytes: int) -> None:
+                nonlocal done_bytes
+                done_bytes += size_bytes
+                show(min(done_bytes, total_bytes))
+
+            loader = Loader(self._source, loading)
+            for name in self.tables:
+                with self._source.savepoint():
+                    rows += loader.copy(name, advance)
+                    check_copy(self._source, target, name)
+        return rows
+
+    def check_definitions(self) -> None:
+        """NotNow if a table's definition may have changed since the snapshot began."""
+        if self._source.rows(_DEFINITION_CHANGES) != self._definition_changes:
+            raise NotNow(
+                "a table or trigger of the source was altered or renamed during the copy; "
+                "import again while its schema does not change"
+            )
+
+
+def _block_writes(lock: Session, source: Session) -> None:
+    """Lock all tables, at a moment without a prepared XA transaction."""
+    for _ in range(_LOCK_ATTEMPTS):
+        tables = inventory.table_names(source)
+        try:
+            # A global lock that waits for a long statement blocks the source.
+            if not lock.rows(LONG_STATEMENTS):
+                _lock(lock, tables)
+                covers_all = inventory.table_names(source) == tables
+                if covers_all and not inventory.has_prepared_transactions(source):
+                    return
+                lock.rows("UNLOCK TABLES")
+        except SqlFailed as error:
+            if error.number != _LOCK_WAIT_TIMEOUT:
+                raise
+        time.sleep(1)
+    raise NotNow(
+        "the snapshot needs a brief read lock, which long statements, or long or prepared XA "
+        "transactions on the source have prevented; import again when they have ended"
+    )
+
+
+def _lock(lock: Session, tables: Collection[Name]) -> None:
+    """Take the first lock that the account may. Steady writes can starve the last kind."""
+    names = sorted(name.sql for name in tables)
+    for statement in (
+        "FLUSH TABLES WITH READ LOCK",
+        f"FLUSH TABLES {', '.join(names)} WITH READ LOCK",
+    ):
+        try:
+            lock.rows(statement)
+        except SqlFailed as error:
+            if not error.is_denial:
+                raise
+            if not names:
+                return
+        else:
+            return
+    lock.rows("LOCK TABLES " + ", ".join(f"{name} READ" for name in names))

@@ -1,0 +1,269 @@
+"""A running PostgreSQL: copied as of a replication slot's snapshot, then followed."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+
+from boreal.client.control import Place
+from boreal.engines.majors import Major
+from boreal.errors import BadUsage, BorealError, Failed, NotNow, ProcessFailed, Unreachable
+from boreal.migration.comparison import report_earlier_cutover
+from boreal.migration.postgres import live_checks
+from boreal.migration.postgres.checks import check_extension_tables
+from boreal.migration.postgres.contents import BEGIN_SNAPSHOT, copy_database, major_version, phase
+from boreal.migration.postgres.cutover import Cutover
+from boreal.migration.postgres.databases import read_database, reset_read_only, set_read_only
+from boreal.migration.postgres.oneshot import OLDEST_VERSION, OneShot
+from boreal.migration.postgres.replication import (
+    Replication,
+    read_suspended,
+    subscription_conninfo,
+)
+from boreal.migration.postgres.roles import ADMIN
+from boreal.migration.postgres.server import (
+    Server,
+    Session,
+    column,
+    explained,
+    literal,
+    run,
+    value,
+)
+from boreal.migration.postgres.tables import Table, read_sequences, read_tables, set_sequences
+from boreal.migration.postgres.verification import Verification
+from boreal.migration.source import DATABASE_NOTE, CopyInterrupted, Finding, Job, Status, note
+from boreal.waiting import wait_until
+
+_RESTART_S = 120.0
+_CONNECT_S = 30.0
+_STEADY_S = 0.3
+_SCHEMA, _ROLES, _VERIFIED = "schema", "roles", "verified"
+"""Keys of `Job.notes`."""
+_SUSPENDED = "comparison"
+"""A key of `Job.notes` that is present once all of `Suspended` is. Earlier releases named it."""
+_SCHEMA_CHANGED = (
+    "the source's schema has changed since the copy, or it has large objects now. Logical "
+    "replication carries neither; use --abort and import again"
+)
+_NOT_SUBSCRIBED = "the subscription {} in the new cluster was dropped; use --abort and import again"
+_OLD_PREPARED = """
+select gid from pg_prepared_xacts
+where database = current_database() and prepared < now() - interval '5 s'
+"""
+_OTHER_SESSIONS = """
+select count(*) from pg_stat_activity where datname = current_database() and usesysid is not null
+and application_name !~ '^boreal[ _]import'
+"""
+
+
+class LivePostgres(OneShot):
+    """A `LiveSource`: one database."""
+
+    def __init__(self, url: str, place: Place, major: Major) -> None:
+        super().__init__(url, place, major)
+        if not self._server.database:
+            raise BadUsage("--from must name a database: postgresql://USER@HOST:PORT/DATABASE")
+
+    def check(self) -> Sequence[Finding]:
+        """Inspect the database, and whether it can be followed."""
+        findings = list(super().check())
+        with self._server.session() as source:
+            if major_version(source) >= OLDEST_VERSION:
+                findings += live_checks.check_replication(self._server, source)
+        return findings
+
+    def copy(self, job: Job) -> None:
+        """Copy and subscribe. A snapshot ends with its session, so a restart means a new copy."""
+        try:
+            self._copy(job)
+        except (Unreachable, ProcessFailed) as error:
+            if isinstance(error, ProcessFailed) and "connection" not in error.message:
+                raise
+            job.reporter.notice(f"{error.message}; waiting for the server")
+            failure = Unreachable(error.message)
+            for server in (self._server, Server.of(job.target)):
+                wait_until(
+                    server.answers, timeout_s=_RESTART_S, otherwise=lambda: failure, poll_s=0.5
+                )
+            raise CopyInterrupted(error.message) from error
+
+    def _copy(self, job: Job) -> None:
+        replication = Replication(job.token)
+        with self._server.session() as source:
+            conninfo = subscription_conninfo(self._server, source)
+            with Server.of(job.target).session() as target:  # fail now, not after the copy
+                replication.subscribe(target, conninfo, enabled=False)
+                replication.unsubscribe(target)
+            snapshot = self._begin_snapshot(source, replication, job)
+            digest = live_checks.schema_digest(
+                self._server, source, replication, f"--snapshot={snapshot}"
+            )
+            job.remember({_SCHEMA: digest, _ROLES: live_checks.roles_digest(source)})
+            job.remember({DATABASE_NOTE: self._server.database})
+            suspended = read_suspended(source)
+            self._copy_roles(job)
+            copy_database(self._server, source, job, self._capabilities)
+            with self._target(job).session() as target, phase(job.reporter, "following the source"):
+                for statement in suspended.suspend:
+                    run(target, statement)
+                _rehearse_cutover(source, target, suspended.resume)
+                job.remember({_SUSPENDED: "yes"})
+                set_read_only(target, self._server.database)
+                replication.subscribe(target, conninfo)
+                wait_until(
+                    lambda: replication.sender(source),
+                    timeout_s=_CONNECT_S,
+                    otherwise=lambda: NotNow("the new cluster does not connect to the source"),
+                )
+
+    def _begin_snapshot(self, source: Session, replication: Replication, job: Job) -> str:
+        """Publish, create the slot, and begin a transaction in its snapshot; export that."""
+        tables = read_tables(source)
+        replication.publish(source, tables)
+        if value(source, "select count(backend_xid) from pg_stat_activity"):
+            job.reporter.notice("the replication slot waits for the source's open transactions")
+        with replication.new_slot(self._server) as snapshot:
+            run(source, BEGIN_SNAPSHOT)
+            run(source, f"set transaction snapshot {literal(snapshot)}")
+        if _plan(read_tables(source)) != _plan(tables):
+            raise NotNow("the source's tables changed as the import began; try again")
+        return str(value(source, "select pg_export_snapshot()"))
+
+    def status(self, job: Job) -> Status:
+        """The lag is the source's WAL that is not applied yet, including other databases'."""
+        replication = Replication(job.token)
+        try:
+            with self._server.session() as source, self._target(job).session() as target:
+                enabled = replication.is_enabled(target)
+                if enabled is None and _VERIFIED in job.notes:
+                    return Status(problems=("the cut-over was interrupted; repeat --finish",))
+                lag_bytes = replication.lag_bytes(source)
+                problems = []
+                if enabled is None:
+                    problems.append(_NOT_SUBSCRIBED.format(replication.name))
+                elif not enabled:
+                    problems.append(f"enable the subscription {replication.name} again")
+                elif not _keeps_streaming(source, replication):
+                    problems.append(
+                        "the new cluster does not receive or cannot apply changes; "
+                        f"`boreal logs --cluster {job.name} db-1` says why"
+                    )
+                if self._has_schema_changed(source, job):
+                    problems.append(_SCHEMA_CHANGED)
+                if prepared := column(source, _OLD_PREPARED):
+                    text = "commit or roll back these prepared transactions, which block --finish"
+                    problems.append(str(note(text, prepared)))
+                return Status(lag_bytes=lag_bytes, problems=tuple(problems))
+        except BorealError as error:
+            return Status(problems=(error.message,))
+
+    def verify(self, job: Job, wait_s: float) -> None:
+        """See `LogicalSource.verify`."""
+        if problems := self.status(job).problems:
+            raise Failed("; ".join(problems))
+        with self._server.session() as source, self._target(job).session() as target:
+            _upgrade(source, target, job)
+            check_extension_tables(source, target)
+            Verification(job, self._server, source, target).verify(wait_s)
+
+    def finish(self, job: Job, wait_s: float) -> None:
+        """Cut over. Dropping the subscription is the commit; the rest can be repeated."""
+        replication = Replication(job.token)
+        with self._server.session() as source, self._target(job).session() as target:
+            if replication.is_enabled(target) is not None:
+                self._cut_over(source, target, job, wait_s)
+            elif _VERIFIED in job.notes:
+                report_earlier_cutover(job)
+            else:
+                raise BadUsage(_NOT_SUBSCRIBED.format(replication.name))
+            with phase(job.reporter, "slot and publications are removed"):
+                replication.remove(source)
+            if live_checks.roles_digest(source) != job.notes[_ROLES]:
+                job.reporter.notice(
+                    "left behind: changes since the copy to roles, or to the database's owner, "
+                    "privileges or settings"
+                )
+            if sessions := value(target, _OTHER_SESSIONS + f" and usename <> '{ADMIN}'"):
+                job.reporter.notice(
+                    f"sessions connected to {job.name}: {sessions}. Those from before the cut-over "
+                    "stay read-only until they reconnect"
+                )
+            if sessions := value(source, _OTHER_SESSIONS):
+                job.reporter.notice(
+                    f"sessions still connected to the source: {sessions}. It accepts writes, and "
+                    f"they no longer reach {job.name}"
+                )
+
+    def _cut_over(self, source: Session, target: Session, job: Job, wait_s: float) -> None:
+        replication = Replication(job.token)
+        replication.lag_bytes(source)  # raises if the slot is lost
+        _upgrade(source, target, job)
+
+        def check_schema() -> None:
+            if self._has_schema_changed(source, job):
+                raise BadUsage(_SCHEMA_CHANGED)
+            check_extension_tables(source, target)
+
+        def commit() -> None:
+            job.remember({_VERIFIED: "yes"})
+            with target.transaction():
+                replication.unsubscribe(target)
+                reset_read_only(target, read_database(source))
+                for statement in read_suspended(source).resume:
+                    run(target, statement)
+
+        with self._server.session() as observer:
+            cutover = Cutover(
+                replication,
+                Verification(job, self._server, observer, target),
+                source=source,
+                observer=observer,
+                target=target,
+                reporter=job.reporter,
+                wait_s=wait_s,
+            )
+            cutover.run(check_schema, commit)
+
+    def abort(self, job: Job) -> None:
+        """Drop the slot and the publications."""
+        with self._server.session() as source:
+            Replication(job.token).remove(source)
+
+    def cleanup_hint(self, token: str) -> str:
+        """The statements of `abort`."""
+        return Replication(token).removal_hint()
+
+    def _target(self, job: Job) -> Server:
+        return Server.of(job.target, self._server.database)
+
+    def _has_schema_changed(self, source: Session, job: Job) -> bool:
+        digest = live_checks.schema_digest(self._server, source, Replication(job.token))
+        return digest != job.notes[_SCHEMA]
+
+
+def _upgrade(source: Session, target: Session, job: Job) -> None:
+    """An import that an earlier release began has its NOT VALID checks."""
+    if _SUSPENDED not in job.notes:
+        for statement in read_suspended(source).suspend:
+            run(target, statement)
+        job.remember({_SUSPENDED: "yes"})
+
+
+def _rehearse_cutover(source: Session, target: Session, resume: Sequence[str]) -> None:
+    """Fail now if the cut-over's statements would, as for a lack of privileges."""
+    with explained("the cut-over would fail"), target.transaction(force_rollback=True):
+        set_sequences(target, read_sequences(source))
+        for statement in resume:
+            run(target, statement)
+
+
+def _plan(tables: Sequence[Table]) -> list[tuple[str, str]]:
+    return [(table.name, table.published) for table in tables]
+
+
+def _keeps_streaming(source: Session, replication: Replication) -> bool:
+    """A subscription that fails to apply a change connects again several times a second."""
+    first = replication.sender(source)
+    time.sleep(_STEADY_S)
+    return first is not None and replication.sender(source) == first

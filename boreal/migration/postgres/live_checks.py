@@ -1,0 +1,123 @@
+"""What logical replication needs of a source, and the detection of what it does not carry."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator
+from dataclasses import replace
+
+from boreal.engines.postgres.relations import RELATIONS
+from boreal.errors import Unreachable
+from boreal.migration.postgres import schema
+from boreal.migration.postgres.checks import matching, relations
+from boreal.migration.postgres.contents import LARGE_OBJECTS, major_version
+from boreal.migration.postgres.databases import read_database
+from boreal.migration.postgres.replication import Replication
+from boreal.migration.postgres.roles import read_roles
+from boreal.migration.postgres.server import Server, Session, column, value
+from boreal.migration.postgres.tables import read_tables
+from boreal.migration.source import Finding, note, refused
+
+# ruff: noqa: S608 - the queries are composed of constants
+
+_REQUIRED = (
+    (
+        "current_setting('wal_level') = 'logical'",
+        (
+            "the source's wal_level is not `logical`; set it (on RDS: rds.logical_replication) and "
+            "restart the source"
+        ),
+    ),
+    ("not pg_is_in_recovery()", "the source is a standby; name its primary"),
+    (
+        "count(*) < current_setting('max_replication_slots')::int from pg_replication_slots",
+        "the source has no free replication slot; raise max_replication_slots",
+    ),
+    (
+        "has_database_privilege(current_database(), 'create')",
+        "the source's user cannot create publications; grant it CREATE on the database",
+    ),
+    (
+        f"({LARGE_OBJECTS}) = 0",
+        "logical replication does not carry large objects; import a pg_dump of this database",
+    ),
+)
+_CHECKS = (
+    (
+        refused("only their owner can publish these tables; grant that role to the source's user"),
+        relations("relkind = 'r' and condition is null and not pg_has_role(relowner, 'usage')"),
+    ),
+    (
+        refused("the owner of these tables has revoked its own privileges; grant them again"),
+        relations(
+            "relkind = 'r' and relacl is not null and not array(select privilege_type"
+            " from aclexplode(relacl) where grantee = relowner)"
+            " @> '{SELECT,INSERT,UPDATE,DELETE,TRUNCATE}'"
+        ),
+    ),
+    (
+        refused("event triggers that are enabled ALWAYS or REPLICA would fire during the import"),
+        "select evtname from pg_event_trigger where evtenabled in ('A', 'R')",
+    ),
+    (
+        note(
+            "materialized views are compared while writes stall at the cut-over, and refreshed if "
+            "they differ"
+        ),
+        relations("relkind = 'm' and relispopulated"),
+    ),
+)
+_HISTORY = f"""
+select format('%s %s %s', r.oid, attnum, a.xmin) from ({RELATIONS}) r
+join pg_attribute a on attrelid = r.oid and attnum > 0 where relkind = 'r'
+union all
+select format('%s %s %s', p.oid, p.xmin, m.oid)
+from pg_publication p left join pg_publication_rel m on prpubid = p.oid
+where starts_with(pubname, '{{}}')
+union all select ({LARGE_OBJECTS})::text order by 1
+"""
+"""Changes that leave the definition as it was: a table created again, a column rewritten by ALTER
+TYPE ... USING, a table taken out of its publication for a while."""
+
+
+def check_replication(server: Server, source: Session) -> Iterator[Finding]:
+    """Whether the new cluster can follow this database."""
+    for condition, remedy in _REQUIRED:
+        if not value(source, f"select {condition}"):
+            yield refused(remedy)
+    yield from matching(source, *_CHECKS)
+    try:
+        with server.connect(replication="database") as sender:
+            if not sender.pgconn.used_password:
+                yield refused(
+                    "the source does not ask for a password, which a subscription needs unless a "
+                    "superuser owns it; use scram-sha-256 for this user in its pg_hba.conf"
+                )
+    except Unreachable as error:
+        yield refused(
+            "the source's user needs REPLICATION (on RDS: the role rds_replication) and a free WAL "
+            f"sender: {error.message}"
+        )
+    if compared := [table for table in read_tables(source) if not table.is_exact]:
+        yield note(
+            "tables that are unlogged, lack a primary key or have generated columns are compared "
+            "while writes stall at the cut-over, so it takes longer the larger they are",
+            [f"{each.name} ({each.size_bytes / 1e6:.0f} MB)" for each in compared],
+        )
+    yield note("the source keeps its WAL for the import until --finish or --abort")
+
+
+def schema_digest(server: Server, source: Session, replication: Replication, *options: str) -> str:
+    """It changes with the database's schema. `options` are pg_dump's."""
+    history = column(source, _HISTORY.format(replication.name))
+    return _hash((history, schema.digest(server, major_version(source), *options)))
+
+
+def roles_digest(source: Session) -> str:
+    """It changes with the roles and the database's own properties, but not with passwords."""
+    roles = [replace(role, password=None) for role in read_roles(source)]
+    return _hash((roles, read_database(source)))
+
+
+def _hash(state: object) -> str:
+    return hashlib.sha256(repr(state).encode()).hexdigest()[:32]

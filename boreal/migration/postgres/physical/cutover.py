@@ -1,0 +1,86 @@
+"""The proof that the new cluster has every commit of the source. It locks nothing there.
+
+Every write takes a transaction id. So if none is in progress at some LSN, and the next id is still
+unused later, the WAL up to that LSN has all commits so far.
+"""
+
+from __future__ import annotations
+
+import itertools
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+from boreal.errors import NotNow
+from boreal.migration.postgres.server import Session, column, run, value
+from boreal.operations.reporter import Reporter
+from boreal.types import Lsn, parse_lsn, record_end_before
+
+_T = TypeVar("_T")
+
+_QUIET_S = 1.0
+_RETRY_S = 0.1
+_WRITERS = """
+select distinct coalesce('pid ' || pid, 'a prepared transaction') from pg_locks
+where locktype = 'transactionid' and mode = 'ExclusiveLock'
+"""
+
+
+class StillWritten(NotNow):
+    """The message says how that shows."""
+
+
+class Quiet:
+    """A moment at which no transaction wrote to the source. Raises StillWritten."""
+
+    def __init__(self, source: Session) -> None:
+        self._source = source
+        self._xid = int(value(source, "select txid_current()"))
+        if writers := column(source, _WRITERS):
+            raise StillWritten(f"by {', '.join(writers[:5])}")
+        self._since = time.monotonic()
+        self.lsn = self.check()
+        """The WAL up to here has all commits. The commit after it makes the source flush that."""
+
+    def check(self) -> Lsn:
+        """Raise StillWritten if a transaction has begun to write since the last check."""
+        ((xid, lsn),) = run(
+            self._source, "select txid_current(), pg_current_wal_insert_lsn()::text"
+        )
+        others, self._xid = xid - self._xid - 1, xid
+        if others:
+            raise StillWritten(f"{others} new transaction{'s' * (others > 1)}")
+        return record_end_before(parse_lsn(lsn))
+
+    def hold(self) -> None:
+        """Return once it has lasted long enough to tell a stop from a pause between writes."""
+        while time.monotonic() < self._since + _QUIET_S:
+            time.sleep(_RETRY_S)
+            self.check()
+
+
+def when_quiet(
+    source: Session, wait_s: float, reporter: Reporter, prove: Callable[[Quiet], _T]
+) -> tuple[Quiet, _T]:
+    """Repeat `prove` until no write has begun while it ran. NotNow after `wait_s`."""
+    deadline = time.monotonic() + wait_s
+    for attempt in itertools.count():
+        try:
+            quiet = Quiet(source)
+            time.sleep(_RETRY_S)  # under load, `prove` would only add to it
+            quiet.check()
+            result = prove(quiet)
+            quiet.check()
+        except StillWritten as error:
+            if time.monotonic() > deadline:
+                why = error.message
+                break
+            if attempt == 0:
+                reporter.notice(f"waiting for writes to stop ({error.message})")
+            time.sleep(_RETRY_S)
+        else:
+            return quiet, result
+    raise NotNow(
+        f"the source is still written to ({why}). Stop its clients and repeat --finish; the import "
+        "goes on meanwhile"
+    )

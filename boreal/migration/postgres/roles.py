@@ -1,0 +1,192 @@
+"""Roles and their memberships. A superuser becomes a member of `rds_superuser`.
+
+The master user becomes a member of every imported role, so that it can assign their objects.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from boreal.migration.postgres.server import (
+    Session,
+    explained,
+    identifier,
+    literal,
+    run,
+    run_secret,
+    value,
+)
+from boreal.migration.source import Finding, left_behind, note
+from boreal.names import MASTER_USER
+
+ADMIN = "boreal_admin"
+MANAGERS = "rds_superuser"
+INTEGRATION = "boreal_integration"
+"""A cluster gets it with its first integration, and with the privileges that it needs."""
+BUILT_IN = frozenset({MASTER_USER, ADMIN, INTEGRATION, MANAGERS, "rds_replication", "rds_iam"})
+_GRANTABLE = frozenset(
+    {
+        *(MANAGERS, "rds_replication", "pg_monitor", "pg_read_all_settings", "pg_read_all_stats"),
+        *("pg_stat_scan_tables", "pg_signal_backend", "pg_checkpoint", "pg_create_subscription"),
+        "pg_use_reserved_connections",
+    }
+)
+"""Not `rds_iam`: through its memberships the master user would need a token to log in."""
+_SCRAM = "SCRAM-SHA-256$"
+_ROLES = """
+select rolname, rolsuper, rolcanlogin, rolinherit, rolcreatedb, rolcreaterole, rolreplication,
+  rolbypassrls, rolconnlimit, rolvaliduntil::text, shobj_description(oid, 'pg_authid'), {hash}
+from {catalog} where rolname !~ '^pg_' order by 1
+"""
+_MEMBERSHIPS = """
+select pg_get_userbyid(member), pg_get_userbyid(roleid), bool_or(admin_option),
+  bool_or((to_jsonb(m) ->> 'inherit_option')::bool), bool_or((to_jsonb(m) ->> 'set_option')::bool)
+from pg_auth_members m group by 1, 2 order by 1, 2
+"""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Membership:
+    """A role that another one is a member of."""
+
+    group: str
+    admin: bool = False
+    inherit: bool | None = None
+    set_role: bool | None = None
+    """None before PostgreSQL 16, like `inherit`: the default."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Role:
+    """A role of the source."""
+
+    name: str
+    superuser: bool = False
+    login: bool = False
+    inherit: bool = True
+    createdb: bool = False
+    createrole: bool = False
+    replication: bool = False
+    bypassrls: bool = False
+    connection_limit: int = -1
+    valid_until: str | None = None
+    comment: str | None = None
+    password: str | None = field(default=None, repr=False)
+    """Its hash. Empty: it has none. None: it cannot be read."""
+    memberships: tuple[Membership, ...] = ()
+
+
+def is_built_in(name: str) -> bool:
+    """Whether every new cluster has this role."""
+    return name in BUILT_IN or name.startswith("pg_")
+
+
+def read_roles(source: Session) -> list[Role]:
+    """All but the built-in ones."""
+    groups: dict[str, list[Membership]] = {}
+    for member, group, admin, inherit, set_role in run(source, _MEMBERSHIPS):
+        membership = Membership(group=group, admin=admin, inherit=inherit, set_role=set_role)
+        groups.setdefault(member, []).append(membership)
+    if value(source, "select has_table_privilege('pg_authid', 'select')"):
+        query = _ROLES.format(catalog="pg_authid", hash="coalesce(rolpassword, '')")
+    else:
+        query = _ROLES.format(catalog="pg_roles", hash="null")
+    names = Role.__slots__[:-1]
+    return [
+        Role(**dict(zip(names, row, strict=True)), memberships=tuple(groups.get(row[0], ())))
+        for row in run(source, query)
+        if not is_built_in(row[0])
+    ]
+
+
+def check_roles(roles: Sequence[Role]) -> list[Finding]:
+    """What `create_roles` cannot carry over."""
+    logins = [role for role in roles if role.login]
+    findings = (
+        note(
+            f"superusers become members of {MANAGERS}; their SECURITY DEFINER functions and their "
+            "sessions have only its rights",
+            [role.name for role in roles if role.superuser],
+        ),
+        left_behind(
+            "passwords that the source's user cannot read; set them with ALTER ROLE",
+            [role.name for role in logins if role.password is None],
+        ),
+        left_behind(
+            "MD5 passwords; set them again with ALTER ROLE",
+            [role.name for role in logins if role.password and not _is_scram(role)],
+        ),
+        left_behind(
+            "the attribute BYPASSRLS",
+            [
+                role.name
+                for role in roles
+                if role.bypassrls and not (role.superuser or _keeps_bypassrls(role))
+            ],
+        ),
+        left_behind(
+            "memberships that the import cannot grant",
+            [
+                f"{role.name} in {each.group}"
+                for role in roles
+                for each in role.memberships
+                if not _is_grantable(each)
+            ],
+        ),
+    )
+    return [finding for finding in findings if finding.objects]
+
+
+def create_roles(target: Session, roles: Sequence[Role]) -> None:
+    """Create them, in a session that `Server.of` has opened. Built-in names are skipped."""
+    new = [role for role in roles if not is_built_in(role.name)]
+    with target.transaction():
+        for role in new:
+            with explained(f"cannot create the role {role.name}"):
+                run_secret(target, _creation(role))
+                if role.comment:
+                    name = identifier(role.name)
+                    run(target, f"comment on role {name} is {literal(role.comment)}")
+        for role in new:
+            managers = [Membership(group=MANAGERS, inherit=True)] if role.superuser else []
+            for each in filter(_is_grantable, (*role.memberships, *managers)):
+                with explained(f"cannot grant {each.group} to {role.name}"):
+                    run(target, _grant(role, each))
+
+
+def _is_scram(role: Role) -> bool:
+    return (role.password or "").startswith(_SCRAM)
+
+
+def _is_grantable(membership: Membership) -> bool:
+    return membership.group in _GRANTABLE or not is_built_in(membership.group)
+
+
+def _creation(role: Role) -> str:
+    attributes = {
+        "login": role.login,
+        "inherit": role.inherit,
+        "createdb": role.createdb or role.superuser,
+        "createrole": role.createrole or role.superuser,
+        "replication": role.replication,
+        "bypassrls": _keeps_bypassrls(role),
+    }
+    options = [name if has else f"no{name}" for name, has in attributes.items()]
+    options.append(f"connection limit {role.connection_limit:d}")
+    if role.valid_until:
+        options.append(f"valid until {literal(role.valid_until)}")
+    if role.password and _is_scram(role):
+        options.append(f"password {literal(role.password)}")
+    return f"create role {identifier(role.name)} {' '.join(options)}"
+
+
+def _grant(role: Role, membership: Membership) -> str:
+    options = {"admin": membership.admin, "inherit": membership.inherit, "set": membership.set_role}
+    chosen = ", ".join(f"{name} {on}" for name, on in options.items() if on is not None)
+    return f"grant {identifier(membership.group)} to {identifier(role.name)} with {chosen}"
+
+
+def _keeps_bypassrls(role: Role) -> bool:
+    """The attribute marks Boreal's own roles, so no other role with such a name can have it."""
+    return role.bypassrls and not role.superuser and not role.name.startswith("boreal_")
