@@ -14,7 +14,8 @@ from typing import Final, NoReturn
 from grpc import aio
 
 from aws_api.rds.context import RdsContext
-from aws_api.rds.resources import Instance, Inventory
+from aws_api.rds.inventory import Inventory
+from aws_api.rds.resources import Instance
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.rpc.edge import calling

@@ -32,10 +32,11 @@ from control_plane import wire
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator
 from control_plane.cluster.decide import reader_epoch
+from control_plane.cluster.durable_state import InstanceMember
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.membership import HANDING_OVER
 from control_plane.cluster.replica_control import ReplicaControl
-from control_plane.cluster.state import ControlState, InstanceMember
+from control_plane.cluster.state import ControlState
 from control_plane.cluster.view import RecoveryTarget, ReplicaStage, SwitchView
 from control_plane.cluster.volume_switch import NOTHING_LATER_S
 from control_plane.cluster.withheld_routes import WithheldRoutes

@@ -8,10 +8,10 @@ from boreal.errors import MalformedRequest
 from boreal.rpc.edge import lineage_from_wire, lineage_to_wire, volume_ref
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
+from control_plane.cluster.durable_state import DurableState, InstanceMember
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.instance_reports import InstanceReport
 from control_plane.cluster.routing import Route
-from control_plane.cluster.state import DurableState, InstanceMember
 from control_plane.cluster.view import (
     InstanceState,
     Order,

@@ -8,7 +8,7 @@ import ssl
 import time
 from collections import deque
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Final, Protocol
 
 from boreal.rpc.generated.proxy_pb2 import ProxyConfig, ProxyEvent
 from db_proxy.connection import Connection, Key, Server
@@ -16,15 +16,29 @@ from db_proxy.credentials import Credentials
 from db_proxy.errors import Rejection
 from db_proxy.pool import Pool
 
-if TYPE_CHECKING:
-    from db_proxy.session import Session
-
 LOGIN_S: Final = 30.0
 """For a client to authenticate."""
 SESSION_IDS: Final = range(1 << 30, 1 << 31)
 """Clients take them for process or thread ids. The database's own are lower."""
 _EVENTS: Final = 200
 """For each report. Older ones are dropped."""
+
+
+class ClientSession(Protocol):
+    """What the proxy, and other clients that cancel or kill it, need of a session."""
+
+    endpoint: Endpoint
+    key: Key
+    is_pinned: bool
+
+    def check_idle(self) -> None:
+        """End the session if it has been idle for too long."""
+
+    def fail(self, rejection: Rejection) -> None:
+        """End the session with an error."""
+
+    async def cancel(self) -> None:
+        """Cancel its running statement."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -38,7 +52,7 @@ class Shared:
     """Of the last connection that was opened to MySQL."""
     now: float = 0.0
     """Monotonic time, to a quarter of a second."""
-    sessions: dict[int, Session[Any]] = field(default_factory=dict)
+    sessions: dict[int, ClientSession] = field(default_factory=dict)
     events: deque[ProxyEvent] = field(default_factory=lambda: deque(maxlen=_EVENTS))
     _last_id: int = field(default_factory=lambda: secrets.randbelow(len(SESSION_IDS)))
 

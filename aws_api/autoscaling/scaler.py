@@ -22,7 +22,8 @@ from aws_api.autoscaling.model import (
 )
 from aws_api.autoscaling.store import ScalingStore
 from aws_api.rds.context import RdsContext
-from aws_api.rds.resources import Cluster, Instance, Inventory
+from aws_api.rds.inventory import Inventory
+from aws_api.rds.resources import Cluster, Instance
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
 from boreal.names import MAX_INSTANCES

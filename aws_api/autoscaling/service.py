@@ -22,8 +22,9 @@ from aws_api.autoscaling.model import (
 from aws_api.autoscaling.scaler import Scaler
 from aws_api.names import ACCOUNT
 from aws_api.rds.context import Parameters, RdsContext, Result
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.refusals import require_runtime
-from aws_api.rds.resources import Cluster, Inventory
+from aws_api.rds.resources import Cluster
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
 from boreal.names import FIRST

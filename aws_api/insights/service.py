@@ -17,7 +17,8 @@ from aws_api.insights.queries import StoredSource
 from aws_api.insights.requests import INVALID, LOADS, Parameters, invalid
 from aws_api.insights.schema import TIERS
 from aws_api.insights.store import InsightsStore
-from aws_api.rds.resources import Instance, Inventory
+from aws_api.rds.inventory import Inventory
+from aws_api.rds.resources import Instance
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
 

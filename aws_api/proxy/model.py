@@ -9,7 +9,8 @@ from typing import Any, Final
 
 from aws_api import engines, names
 from aws_api.engines.interface import Engine
-from aws_api.rds.resources import Cluster, Inventory
+from aws_api.rds.inventory import Inventory
+from aws_api.rds.resources import Cluster
 from aws_api.records import Records
 from aws_api.wire.errors import AwsError
 from boreal.engines import MYSQL, POSTGRES

@@ -10,7 +10,8 @@ from aws_api.proxy.model import DEFAULT, DbProxy, DbProxyTargetGroup
 from aws_api.proxy.supervisor import Supervisor
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.describe import at
-from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance, Inventory
+from aws_api.rds.inventory import Inventory
+from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance
 from aws_api.wire.errors import AwsError
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.proxy_pb2 import ProxyReport

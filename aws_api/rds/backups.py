@@ -12,9 +12,11 @@ from typing import Final
 from aws_api import names
 from aws_api.rds import backup_deletions, describe, master_user, provisioning, restore_windows
 from aws_api.rds.context import Parameters, RdsContext, Result
+from aws_api.rds.conversion import taken_of
 from aws_api.rds.filters import matches
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.options import RETENTION
-from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Inventory, Snapshot, taken_of
+from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Snapshot
 from aws_api.wire.errors import AwsError
 from boreal.errors import Refused
 from boreal.observability import logs

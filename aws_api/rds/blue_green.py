@@ -16,10 +16,11 @@ from aws_api.rds import describe, instances, maintenance, options, provisioning
 from aws_api.rds.attributes import Transition, fields_of, options_of, set_fields, set_options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.major_upgrade import OF_THE_VERSION, changes_major, postponed
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, check_group
 from aws_api.rds.refusals import require_runtime
-from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance, Inventory, key_of
+from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance, key_of
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 from boreal.client.blue_green import (

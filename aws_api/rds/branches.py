@@ -12,8 +12,9 @@ from aws_api.rds import describe, instances, options, provisioning
 from aws_api.rds.attributes import BranchFields, fields_of
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.refusals import require_runtime
-from aws_api.rds.resources import AVAILABLE, DELETING, SERVERLESS, Cluster, Inventory
+from aws_api.rds.resources import AVAILABLE, DELETING, SERVERLESS, Cluster
 from aws_api.rds.validation import MAXIMUM, MINIMUM, PAUSE
 from aws_api.wire.errors import AwsError
 from boreal.client.capacity import PAUSE_AFTER_S

@@ -31,6 +31,7 @@ from aws_api.rds.attributes import (
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import listed, with_identifier
 from aws_api.rds.global_database import members
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.options import SCALING
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, apply_group, check_group
 from aws_api.rds.refusals import (
@@ -38,7 +39,7 @@ from aws_api.rds.refusals import (
     require_primary,
     require_runtime,
 )
-from aws_api.rds.resources import AVAILABLE, DELETING, RESTORE_FAILED, STOPPED, Cluster, Inventory
+from aws_api.rds.resources import AVAILABLE, DELETING, RESTORE_FAILED, STOPPED, Cluster
 from aws_api.rds.validation import MINIMUM
 from aws_api.wire.errors import AwsError
 from boreal.client.blue_green import is_deployed

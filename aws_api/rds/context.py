@@ -15,18 +15,10 @@ from aws_api.emulator import Emulator
 from aws_api.engines.interface import EngineParameters, Login
 from aws_api.iam.directory import Directory
 from aws_api.rds import auto_upgrade, sizes
+from aws_api.rds.conversion import from_backup, from_entry
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.last_answers import LastAnswers
-from aws_api.rds.resources import (
-    AVAILABLE,
-    UPGRADING,
-    Cluster,
-    Endpoint,
-    Instance,
-    Integration,
-    Inventory,
-    from_backup,
-    from_entry,
-)
+from aws_api.rds.resources import AVAILABLE, UPGRADING, Cluster, Endpoint, Instance, Integration
 from aws_api.records import BackupDeletion, ClusterRoles, Private, Records
 from aws_api.redshift.warehouse import Warehouse
 from aws_api.regions.account import Account

@@ -12,8 +12,9 @@ from aws_api.data.postgres.target import PostgresTarget
 from aws_api.engines import postgres
 from aws_api.rds import master_user
 from aws_api.rds.context import RdsContext
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.refusals import require_own_region, require_primary
-from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Inventory
+from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
 from boreal.engines import MYSQL

@@ -9,8 +9,9 @@ from aws_api import names
 from aws_api.rds.attributes import set_fields
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches, with_identifier
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.refusals import require_runtime
-from aws_api.rds.resources import AVAILABLE, DELETING, STOPPED, Cluster, Endpoint, Inventory
+from aws_api.rds.resources import AVAILABLE, DELETING, STOPPED, Cluster, Endpoint
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 from boreal.rpc.generated.catalog_pb2 import CustomEndpoint

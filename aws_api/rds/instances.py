@@ -18,17 +18,10 @@ from aws_api.rds.attributes import (
 )
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import listed, with_identifier
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.parameter_groups import INSTANCE, apply_instance_group, check_group
 from aws_api.rds.refusals import require_managed, require_monitoring_role, require_runtime
-from aws_api.rds.resources import (
-    AVAILABLE,
-    DELETING,
-    SERVERLESS,
-    STOPPED,
-    Cluster,
-    Instance,
-    Inventory,
-)
+from aws_api.rds.resources import AVAILABLE, DELETING, SERVERLESS, STOPPED, Cluster, Instance
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError

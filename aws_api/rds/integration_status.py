@@ -8,7 +8,8 @@ from datetime import UTC, datetime
 from typing import Final
 
 from aws_api.rds.context import RdsContext
-from aws_api.rds.resources import DELETING, Integration, Inventory
+from aws_api.rds.inventory import Inventory
+from aws_api.rds.resources import DELETING, Integration
 from boreal.errors import BorealError
 from boreal.rpc.generated.catalog_pb2 import IntegrationSpec
 from boreal.rpc.generated.warehouse_pb2 import IntegrationStatus

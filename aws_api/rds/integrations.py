@@ -9,8 +9,9 @@ from aws_api import names
 from aws_api.rds import filters, options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.integration_status import CREATING, Observed, join, observe, report
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.refusals import require_primary
-from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Integration, Inventory
+from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Integration
 from aws_api.rds.tagging import given_tags
 from aws_api.redshift import resource_policy
 from aws_api.redshift.model import Namespace, namespace_arn, with_arn

@@ -10,8 +10,9 @@ from aws_api.engines.interface import Engine
 from aws_api.rds import describe
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.major_upgrade import changes_major
-from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Inventory
+from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster
 from aws_api.wire.errors import AwsError
 from boreal.client.upgrades import UNDER_WAY
 from boreal.engines import POSTGRES

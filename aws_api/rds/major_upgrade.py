@@ -7,8 +7,9 @@ from typing import Any, Final
 
 from aws_api.rds.attributes import fields_of, set_fields, set_options
 from aws_api.rds.context import RdsContext
+from aws_api.rds.conversion import runs_major_of
 from aws_api.rds.options import CLUSTER_GROUP, INSTANCE_GROUP, STANDALONE
-from aws_api.rds.resources import Cluster, runs_major_of
+from aws_api.rds.resources import Cluster
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 OF_THE_VERSION: Final = ("EngineVersion", CLUSTER_GROUP, STANDALONE)

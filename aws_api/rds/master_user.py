@@ -16,7 +16,8 @@ from typing import Final
 from aws_api.engines.interface import Engine, MasterUser, WrongPassword
 from aws_api.rds.attributes import set_fields
 from aws_api.rds.context import Parameters, RdsContext
-from aws_api.rds.resources import Cluster, Database, Inventory, Snapshot
+from aws_api.rds.inventory import Inventory
+from aws_api.rds.resources import Cluster, Database, Snapshot
 from aws_api.records import Private, Records, Secret
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError

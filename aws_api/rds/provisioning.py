@@ -21,9 +21,11 @@ from aws_api.rds.attributes import (
     set_options,
 )
 from aws_api.rds.context import Parameters, RdsContext, Result
+from aws_api.rds.conversion import taken_of
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.parameter_groups import CLUSTER, apply_first_group, check_group, family_of_group
 from aws_api.rds.refusals import require_monitoring_role, require_runtime
-from aws_api.rds.resources import Cluster, Database, Inventory, key_of, taken_of
+from aws_api.rds.resources import Cluster, Database, key_of
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 from boreal import locales

@@ -16,9 +16,10 @@ from typing import Final, NoReturn
 from aws_api.rds import backup_deletions, backups, blue_green, major_upgrade, master_user
 from aws_api.rds.attributes import fields_of, set_fields
 from aws_api.rds.context import RdsContext
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.operations import APPLYING
 from aws_api.rds.parameter_groups import apply_first_group
-from aws_api.rds.resources import Cluster, Inventory
+from aws_api.rds.resources import Cluster
 from aws_api.records import Backtrack, ClusterRoles, Private
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage, BorealError

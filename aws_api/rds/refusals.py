@@ -9,7 +9,8 @@ from typing import Final
 from aws_api.iam.identities import is_trusted_service
 from aws_api.rds import monitoring
 from aws_api.rds.context import RdsContext
-from aws_api.rds.resources import Cluster, Database, Instance, Inventory
+from aws_api.rds.inventory import Inventory
+from aws_api.rds.resources import Cluster, Database, Instance
 from aws_api.wire.errors import AwsError
 
 OF_ANY_REGION: Final[Mapping[str, str]] = {

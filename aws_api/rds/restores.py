@@ -9,8 +9,9 @@ from typing import Any, Final
 
 from aws_api.rds import master_user, monitoring, options, provisioning, restore_windows, snapshots
 from aws_api.rds.context import Parameters, RdsContext, Result
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.refusals import naming_import, require_runtime
-from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Database, Inventory
+from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Database
 from aws_api.wire.errors import AwsError
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines.versions import ask_for_build

@@ -11,8 +11,9 @@ from aws_api.proxy.model import DbProxy, DbProxyEndpoint, DbProxyTargetGroup
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.events.model import EventSubscription
 from aws_api.rds.global_database import lookup
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.refusals import require_in_catalog
-from aws_api.rds.resources import Cluster, Database, Endpoint, Instance, Integration, Inventory
+from aws_api.rds.resources import Cluster, Database, Endpoint, Instance, Integration
 from aws_api.records import Group
 from aws_api.tags import added, listed
 from aws_api.wire.errors import AwsError

@@ -14,8 +14,8 @@ from boreal.client.blue_green import is_deployed
 from boreal.client.upgrades import UNDER_WAY, is_major
 from boreal.errors import BadUsage, NotNow
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Upgrade
+from control_plane.cluster.durable_state import DurableState
 from control_plane.cluster.membership import Stage
-from control_plane.cluster.state import DurableState
 
 
 class Operation(Enum):

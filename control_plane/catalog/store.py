@@ -37,10 +37,11 @@ from control_plane.catalog import exclusions
 from control_plane.catalog.exclusions import Operation
 from control_plane.catalog.validation import replica_kind
 from control_plane.cluster.coordinator import OtherClusters
+from control_plane.cluster.durable_state import DurableState
 from control_plane.cluster.event_recorder import EventRecorder
 from control_plane.cluster.events import Event
 from control_plane.cluster.membership import Membership, Stage
-from control_plane.cluster.state import ControlState, DurableState
+from control_plane.cluster.state import ControlState
 from control_plane.cluster.view import Replica, ReplicaKind, ReplicaStage
 from control_plane.cluster_service import ClusterService
 from control_plane.fleet.model import GroupId

@@ -10,6 +10,7 @@ from boreal.observability import logs
 from boreal.types import InstanceName, Lsn, NodeName, VolumeId
 from control_plane.cluster import switchover
 from control_plane.cluster.decide import decide, order_for
+from control_plane.cluster.durable_state import DurableState, InstanceMember
 from control_plane.cluster.event_recorder import EventRecorder, WallClock, still_lost, unix_ms
 from control_plane.cluster.events import Event
 from control_plane.cluster.instance_reports import InstanceReport, InstanceReports
@@ -17,7 +18,7 @@ from control_plane.cluster.liveness import FIRST_HEARTBEAT_TIMEOUT_MS, Clock, Pr
 from control_plane.cluster.membership import FILLING
 from control_plane.cluster.replica_control import ReplicaControl
 from control_plane.cluster.routing import Route, routes
-from control_plane.cluster.state import ControlState, DurableState, InstanceMember
+from control_plane.cluster.state import ControlState
 from control_plane.cluster.view import (
     AbortCreation,
     AbortSwitchover,

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from boreal.errors import MalformedRequest, Refused
 from boreal.observability import logs
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId
+from control_plane.cluster.durable_state import InstanceMember
 from control_plane.cluster.liveness import (
     FIRST_HEARTBEAT_TIMEOUT_MS,
     Clock,
@@ -16,7 +17,6 @@ from control_plane.cluster.liveness import (
     ProcessProbe,
 )
 from control_plane.cluster.routing import Place
-from control_plane.cluster.state import InstanceMember
 from control_plane.cluster.view import MAX_TIER, InstanceState, InstanceView
 
 _KEPT_INCARNATIONS = 16

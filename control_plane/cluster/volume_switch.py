@@ -21,9 +21,9 @@ from boreal.errors import BadUsage, NotNow
 from boreal.quorum import EpochStart, Lineage
 from boreal.types import Epoch, Lsn, VolumeId
 from control_plane.cluster.branches import Branch
+from control_plane.cluster.durable_state import DurableState
 from control_plane.cluster.holder_status import HolderStatus, holder_status
 from control_plane.cluster.membership import Stage
-from control_plane.cluster.state import DurableState
 from control_plane.cluster.view import (
     AbortVolumeSwitch,
     ClusterView,

@@ -15,7 +15,7 @@ from boreal.rpc.generated.control_pb2 import Branch, StorageHeartbeatResponse
 from boreal.types import NodeName, VolumeId
 from control_plane import wire
 from control_plane.catalog.store import Catalog
-from control_plane.cluster.state import DurableState
+from control_plane.cluster.durable_state import DurableState
 from control_plane.fleet.model import Group, GroupId, NodeState
 from control_plane.fleet.nodes import StorageNodes
 from control_plane.fleet.volumes import Family, VolumeIndex

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from boreal.types import VolumeId
-from control_plane.cluster.state import DurableState
+from control_plane.cluster.durable_state import DurableState
 from control_plane.fleet.model import GroupId
 
 

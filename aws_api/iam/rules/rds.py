@@ -11,9 +11,10 @@ from aws_api import names
 from aws_api.iam.rules import proxy, secrets
 from aws_api.iam.rules.call import Call, Permission, Rule, anywhere
 from aws_api.proxy.model import KINDS as PROXY_KINDS
+from aws_api.rds.inventory import Inventory
 from aws_api.rds.maintenance import names_instance
 from aws_api.rds.refusals import OF_ANY_REGION
-from aws_api.rds.resources import Cluster, Inventory, Snapshot
+from aws_api.rds.resources import Cluster, Snapshot
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage
 from boreal.iceberg_url import PREFIX, check_iceberg_url

@@ -17,7 +17,8 @@ from aws_api.rds.events import integrations
 from aws_api.rds.events.derivation import Observation, Progress, derive
 from aws_api.rds.events.model import ARN_KINDS, Event, EventSubscription, sources
 from aws_api.rds.integration_status import join, report
-from aws_api.rds.resources import Cluster, Inventory
+from aws_api.rds.inventory import Inventory
+from aws_api.rds.resources import Cluster
 from aws_api.sns.messages import Message
 from aws_api.sns.outbox import Outbox
 from aws_api.sqlite_file import SqliteFile

@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from aws_api.rds.resources import Cluster, Instance, Integration, Inventory, Snapshot
+from aws_api.rds.inventory import Inventory
+from aws_api.rds.resources import Cluster, Instance, Integration, Snapshot
 
 CLUSTER: Final = "db-cluster"
 INSTANCE: Final = "db-instance"

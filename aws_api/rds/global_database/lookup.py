@@ -10,7 +10,8 @@ from typing import Any, Final
 from aws_api import names
 from aws_api.rds.context import RdsContext
 from aws_api.rds.global_database import model
-from aws_api.rds.resources import Cluster, Inventory
+from aws_api.rds.inventory import Inventory
+from aws_api.rds.resources import Cluster
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage, NotNow, UnknownCall, UnknownOutcome, Unreachable
 from boreal.regions import member_region

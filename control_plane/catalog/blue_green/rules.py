@@ -24,7 +24,7 @@ from control_plane.catalog import exclusions
 from control_plane.catalog.capacity import complete_capacity
 from control_plane.catalog.exclusions import Operation
 from control_plane.catalog.upgrades.version_switch import switch_version
-from control_plane.cluster.state import DurableState
+from control_plane.cluster.durable_state import DurableState
 
 
 def as_writable(

@@ -30,8 +30,9 @@ from control_plane.cluster.branches import (
     MAX_ANCESTORS,
     UNARCHIVED_VOLUMES_KEPT,
 )
+from control_plane.cluster.durable_state import InstanceMember
 from control_plane.cluster.events import Event, EventKind
-from control_plane.cluster.state import FAILURES_KEPT, ControlState, InstanceMember
+from control_plane.cluster.state import FAILURES_KEPT, ControlState
 from control_plane.cluster.view import (
     Cause,
     Creation,

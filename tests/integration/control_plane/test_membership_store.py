@@ -15,9 +15,10 @@ from boreal.quorum.terms import term_start
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
 from control_plane.cluster import schema
 from control_plane.cluster.coordinator import Coordinator, OtherClusters
+from control_plane.cluster.durable_state import InstanceMember
 from control_plane.cluster.instance_reports import InstanceReport
 from control_plane.cluster.membership import Membership, Stage
-from control_plane.cluster.state import ControlState, InstanceMember
+from control_plane.cluster.state import ControlState
 from control_plane.cluster.view import InstanceState, OrderKind, RecoveryTarget, ReplicaStage
 from control_plane.fleet.nodes import StorageNodes
 from tests.support.control_plane.simulated import NODES, report_node

@@ -25,9 +25,10 @@ from boreal.quorum import Lineage
 from boreal.quorum.terms import term_of
 from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
 from control_plane.cluster.coordinator import Coordinator
+from control_plane.cluster.durable_state import InstanceMember
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.instance_reports import InstanceReport
-from control_plane.cluster.state import ControlState, InstanceMember
+from control_plane.cluster.state import ControlState
 from control_plane.cluster.view import (
     Cause,
     InstanceState,

@@ -20,7 +20,7 @@ from aws_api.insights.folding import Limits, fold
 from aws_api.insights.schema import DAY_S, HOURS
 from aws_api.insights.store import InsightsStore
 from aws_api.rds.attributes import set_options
-from aws_api.rds.resources import from_entry
+from aws_api.rds.conversion import from_entry
 from aws_api.wire.errors import AwsError
 from bench import insights as bench
 from boreal.client import insights as client

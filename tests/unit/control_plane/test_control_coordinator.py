@@ -10,10 +10,10 @@ import pytest
 from boreal.errors import BadUsage, MalformedRequest, NotNow, Refused
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId
 from control_plane.cluster.coordinator import MAX_INSTANCES
+from control_plane.cluster.durable_state import InstanceMember
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.instance_reports import InstanceReport
 from control_plane.cluster.liveness import StallFreeClock
-from control_plane.cluster.state import InstanceMember
 from control_plane.cluster.view import InstanceState, OrderKind
 from tests.support.control_plane.simulated import NAMES, SimulatedCluster, kinds
 

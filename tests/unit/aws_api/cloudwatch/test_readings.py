@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 
 from aws_api.cloudwatch import instance_metrics, usage
-from aws_api.rds.resources import from_entry
+from aws_api.rds.conversion import from_entry
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, InstanceSpec
 from boreal.rpc.generated.metrics_pb2 import MetricsReading
 from compute_node.engines.postgres.server.statistics import Totals

@@ -1,0 +1,113 @@
+"""The two orderly ends of an instance: a requested stop, and a writer's step-down."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import (
+    Callable,
+)
+
+import psycopg
+
+from boreal.errors import (
+    BorealError,
+)
+from boreal.observability import logs
+from boreal.types import Lsn
+from compute_node.cluster_view import ClusterView
+from compute_node.config import ComputeConfig
+from compute_node.engines import InstanceSpec
+from compute_node.engines.postgres.blue_green.deployment import PostgresDeployment
+from compute_node.engines.postgres.bundles.unlogged_transfer import (
+    clean_end,
+    has_unlogged_data,
+)
+from compute_node.engines.postgres.draining import drain, drain_subscribers
+from compute_node.engines.postgres.major_upgrade.upgrade import MajorUpgrade
+from compute_node.engines.postgres.roles import Roles
+from compute_node.engines.postgres.server.server import Postgres
+from compute_node.incarnation import IncarnationState
+from compute_node.lease import Lease
+from compute_node.orders import Order, OrderKind
+
+_log = logs.Log()
+
+_FINAL_BUNDLE_S = 20.0
+
+
+class Shutdown:
+    """Ends one incarnation's PostgreSQL."""
+
+    def __init__(
+        self,
+        config: ComputeConfig,
+        spec: InstanceSpec,
+        postgres: Postgres,
+        roles: Roles,
+        *,
+        upgrade: MajorUpgrade,
+        deployment: PostgresDeployment,
+        view: Callable[[], ClusterView],
+    ) -> None:
+        self._config, self._postgres, self._roles = config, postgres, roles
+        self._incarnation, self._orders = spec.incarnation, spec.orders
+        self._upgrade, self._deployment, self._view = upgrade, deployment, view
+        self.clean_end: Lsn | None = None
+        """The end of the WAL after a writer's clean shutdown, when its files are complete."""
+
+    async def step_down(self, lease: Lease, order: Order) -> None:
+        """Step down, letting running transactions finish."""
+        self._incarnation.become(IncarnationState.YIELDING, "ordered to step down")
+        unlogged = False
+        try:
+            await drain(self._config, self._postgres, lease)
+            if order.kind is OrderKind.UPGRADE:
+                await self._upgrade.check_drained()
+            if order.kind is OrderKind.DRAIN:
+                self._deployment.drained.set()
+                await self._orders.other_than(order)
+            else:
+                await self._drain_subscribers()
+            unlogged = await asyncio.to_thread(has_unlogged_data, self._config.pgdata)
+        except (BorealError, OSError, psycopg.Error, TimeoutError) as error:
+            # Acknowledged commits are durable, and the next writer's recovery finds them.
+            _log.warning("stepping down without draining", reason=str(error))
+        if unlogged and self._view().switchover is not None:
+            _log.warning("unlogged tables will be empty: they are not replicated to other regions")
+            unlogged = False
+        self._incarnation.become(IncarnationState.STOPPING, "stepped down for another writer")
+        if unlogged or order.kind is OrderKind.UPGRADE:
+            await self._shut_down()
+        else:
+            await self._postgres.stop(signal.SIGQUIT)
+
+    async def stop(self) -> None:
+        """Stop on request. A writer takes a final bundle first."""
+        if self._roles.writer and self._incarnation.state is IncarnationState.WRITER:
+            try:
+                async with asyncio.timeout(_FINAL_BUNDLE_S):
+                    await self._roles.writer.bundles.take()
+            except (TimeoutError, BorealError, OSError, psycopg.Error) as error:
+                _log.warning("stopping without a final bundle", reason=str(error))
+            await self._drain_subscribers()
+        self._incarnation.become(IncarnationState.STOPPING, "asked to stop")
+        await self._shut_down()
+
+    async def _drain_subscribers(self) -> None:
+        """Bring logical subscribers to the position from which the next writer continues."""
+        if self._roles.writer:
+            try:
+                await drain_subscribers(self._postgres)
+            except psycopg.Error as error:
+                _log.warning("subscribers may get some changes again", reason=str(error))
+            await self._roles.writer.slots.save_confirmed()
+
+    async def _shut_down(self) -> None:
+        """A fast shutdown, which writes all buffers and takes longer than an immediate one."""
+        if self._roles.context:
+            self._roles.context.prewarm.close()
+        await self._postgres.stop(signal.SIGINT)
+        if self._roles.writer:
+            vdl = self._roles.writer.shipper.vdl
+            self.clean_end = await asyncio.to_thread(clean_end, self._config.pgdata, vdl)

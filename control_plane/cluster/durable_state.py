@@ -1,0 +1,188 @@
+"""The content of a cluster's store as one immutable value."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from boreal.types import Epoch, InstanceName, Lsn, VolumeId
+from control_plane.cluster import (
+    backup_record,
+    branches,
+    events,
+    membership,
+    replica,
+)
+from control_plane.cluster.backup_record import BackupRecord
+from control_plane.cluster.branches import Branch
+from control_plane.cluster.membership import Membership
+from control_plane.cluster.view import (
+    CREATION_EPOCH,
+    Cause,
+    Creation,
+    Outcome,
+    Replica,
+    Switchover,
+    VolumeSwitch,
+    WriterAssignment,
+)
+from control_plane.fleet import tables as fleet_tables
+from control_plane.fleet.model import GroupId
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InstanceMember:
+    """A compute node as it registered."""
+
+    name: InstanceName
+    address: str
+    postgres_port: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DurableState:
+    """The content of the store, as of the last commit."""
+
+    group: GroupId | None
+    """The protection group of all its volumes; None until the first is named."""
+    instances: Mapping[InstanceName, InstanceMember]
+    known_volumes: frozenset[VolumeId]
+    creation: Creation | None
+    """The creation in progress."""
+    volume: VolumeId | None
+    """The cluster's present volume."""
+    creation_epoch: Epoch
+    """The epoch that `volume` began with."""
+    maker: Creation | None
+    """The creation that made `volume`."""
+    complete_volumes: frozenset[VolumeId]
+    """Every member of the group must have a copy of these."""
+    given_up_volumes: frozenset[VolumeId]
+    """These may be garbage-collected."""
+    volume_history: tuple[tuple[VolumeId, int], ...]
+    """The cluster's volumes, each with the time (Unix ms) it switched to it; oldest first."""
+    superseded_volumes: frozenset[VolumeId]
+    """Those from before a major upgrade or a blue/green switchover. No backtrack reaches them."""
+    branches: Mapping[VolumeId, Branch]
+    starts_as_branch: bool
+    """The cluster's first volume is a branch."""
+    replica: Replica | None
+    membership: Membership
+    foreign_volumes: frozenset[VolumeId]
+    """Replica volumes from another fleet, and their branches."""
+    backup: BackupRecord
+    archive_url: str
+    """The fleet's; only the first cluster has it."""
+    switch: VolumeSwitch | None
+    assignments: Mapping[tuple[InstanceName, str], Epoch]
+    writer: WriterAssignment | None
+    """The latest assignment, unless `membership.floor` has deposed it."""
+    former_writers: tuple[WriterAssignment, ...]
+    """Earlier writers of `volume`, back to the last one that served."""
+    switchover: Switchover | None
+    drained: bool
+    """The writer must take no clients. Assigning another one ends that, and the volume switch."""
+    last_event: int
+    """The newest event's id."""
+
+    def start_of(self, volume: VolumeId) -> Lsn | None:
+        """Up to where the volume has the WAL of a parent or a source; None if it began empty."""
+        if self.replica is not None and self.replica.volume == volume:
+            return self.replica.end_lsn
+        branch = self.branches.get(volume)
+        return branch.point.lsn if branch and branch.point else None
+
+
+def read_state(db: sqlite3.Connection) -> DurableState:
+    """Read all that the coordinator decides by."""
+    instances = [
+        InstanceMember(name=InstanceName(name), address=address, postgres_port=port)
+        for name, address, port in db.execute("SELECT * FROM instance ORDER BY name")
+    ]
+    statuses = {
+        VolumeId(volume): status for volume, status in db.execute("SELECT id, status FROM volume")
+    }
+    creations = {
+        VolumeId(volume): Creation(
+            volume=VolumeId(volume), instance=InstanceName(instance), incarnation=incarnation
+        )
+        for volume, instance, incarnation in db.execute(
+            "SELECT id, instance, incarnation FROM volume WHERE instance <> ''"
+        )
+    }
+    in_creation = [each for name, each in creations.items() if statuses[name] == "creating"]
+    volume_history, begun = branches.read_volume_history(db), branches.read_all(db)
+    volume = volume_history[-1][0] if volume_history else None
+    branch = begun.get(volume) if volume else None
+    point = branch.point if branch else None
+    writers, filled = _read_writers(db, volume), replica.read(db)
+    member = membership.read(db)
+    writer = writers.pop() if writers and writers[-1].epoch > member.floor else None
+    first_epoch = filled.source_epoch if filled and volume not in creations else CREATION_EPOCH
+    return DurableState(
+        group=fleet_tables.read_placement(db),
+        instances={instance.name: instance for instance in instances},
+        known_volumes=frozenset(statuses),
+        creation=in_creation[0] if in_creation else None,
+        volume=volume,
+        creation_epoch=point.lineage.last.epoch if point else first_epoch,
+        maker=creations.get(volume) if volume else None,
+        complete_volumes=frozenset(name for name in statuses if statuses[name] == "ready"),
+        given_up_volumes=frozenset(name for name in statuses if statuses[name] == "abandoned"),
+        volume_history=volume_history,
+        superseded_volumes=branches.read_superseded(db),
+        branches=begun,
+        starts_as_branch=not (creations or filled) and bool(statuses),
+        replica=filled,
+        membership=member,
+        foreign_volumes=frozenset(
+            name for (name,) in db.execute("SELECT id FROM volume WHERE is_foreign")
+        ),
+        backup=backup_record.read(db),
+        archive_url=backup_record.read_archive_url(db),
+        switch=branches.read_volume_switch(db, begun),
+        assignments={
+            (InstanceName(instance), incarnation): Epoch(epoch)
+            for instance, incarnation, epoch in db.execute(
+                "SELECT instance, incarnation, epoch FROM epoch"
+            )
+        },
+        writer=writer,
+        former_writers=_from_last_served(writers),
+        switchover=_read_switchover(db),
+        drained=db.execute("SELECT 1 FROM drain").fetchone() is not None,
+        last_event=events.last_id(db),
+    )
+
+
+def _read_writers(db: sqlite3.Connection, volume: VolumeId | None) -> list[WriterAssignment]:
+    return [
+        WriterAssignment(
+            epoch=Epoch(epoch),
+            instance=InstanceName(instance),
+            incarnation=incarnation,
+            cause=Cause(cause),
+            outcome=Outcome(outcome),
+            started_ms=started_ms,
+        )
+        for epoch, instance, incarnation, cause, outcome, started_ms in db.execute(
+            "SELECT epoch, instance, incarnation, cause, outcome, started_ms "
+            "FROM epoch WHERE volume_id = ? ORDER BY epoch",
+            (volume,),
+        )
+    ]
+
+
+def _from_last_served(writers: list[WriterAssignment]) -> tuple[WriterAssignment, ...]:
+    """The last writer that served, which waited for all before it, and those after it."""
+    served = [n for n, each in enumerate(writers) if each.outcome is Outcome.SERVED]
+    return tuple(writers[served[-1] :] if served else writers)
+
+
+def _read_switchover(db: sqlite3.Connection) -> Switchover | None:
+    row = db.execute("SELECT epoch, target, started_ms FROM switchover").fetchone()
+    if row is None:
+        return None
+    epoch, target, started_ms = row
+    return Switchover(epoch=Epoch(epoch), target=InstanceName(target), started_ms=started_ms)
