@@ -109,8 +109,10 @@ def import_(
     server until --finish. Without options, shows the stage and the lag of an unfinished import.
     """
     from boreal.migration.destination import Destination
+    from boreal.migration.progress import reporting_to
     from boreal.migration.source import Method
     from boreal_cli.imports.command import Command
+    from boreal_cli.summary import Terminal
 
     check_name(name)
     if finish and abort:
@@ -127,6 +129,7 @@ def import_(
     password = master_password_file.read_text().strip() if master_password_file else ""
     destination = Destination(place=place_of(data_dir), name=name, master_password=password)
     command = Command(destination=destination, given=source, yes=yes, as_json=as_json)
+    context.with_resource(reporting_to(Terminal(err=as_json)))
     if begins:
         command.begin(
             method=Method(method),
