@@ -19,10 +19,7 @@ PIP    := $(BIN)/pip --quiet --disable-pip-version-check
 PACKAGES := aws_api boreal boreal_cli boreal_console compute_node control_plane db_proxy kubernetes_operator lab storage_node warehouse
 C_FILES := $(shell find $(PACKAGES) -name "*.[ch]")
 DEV_EXTRAS := dev $(shell command -v cc >/dev/null || echo compiler)
-# uv installs several times as fast as pip. It gets pip's index and the system's certificates.
-UV_INSTALL = index=$${PIP_INDEX_URL:-$$($(BIN)/pip config get global.index-url 2>/dev/null)}; \
-             [ -z "$$index" ] || export UV_DEFAULT_INDEX="$${UV_DEFAULT_INDEX:-$$index}"; \
-             $(BIN)/uv --quiet --system-certs pip install --python $(BIN)/python --constraint constraints.txt
+UV_INSTALL = build_support/uv-install.sh $(BIN)
 SUBMAKE = $(MAKE) --silent --no-print-directory
 # A second make waits, and then finds the stamp up to date.
 LOCKED_MAKE = mkdir -p build && flock build/install.lock $(SUBMAKE)
@@ -48,27 +45,23 @@ WITH_RUNTIME = BOREAL_DOCKER_GID=$$(stat -L -c %g /var/run/docker.sock) \
 RUNTIME_CONTAINERS = docker ps --all --quiet --filter label=boreal.project=$(PROJECT)
 REMOTE = $(BIN)/boreal --tls-dir $(SECRETS)/tls/boreal --control 127.0.0.1:$${BOREAL_CONTROL_PORT:-7000}
 COMPOSE_UP = $(if $(RUNTIME),$(WITH_RUNTIME),$(COMPOSE) --file deploy/docker-compose.no-runtime.yml) up --detach
-# $(call ENGINE_OF,CLUSTER) asks the control plane, which may still be starting.
-ENGINE_OF = for _ in $$(seq 120); do $(REMOTE) clusters --json 2>/dev/null && break; sleep 0.5; done | \
-            $(BIN)/python -c 'import json, sys; \
-            found = json.loads(sys.stdin.read() or sys.exit("the control plane does not answer")); \
-            print(*(each["engine"] for each in found if each["name"] == "$(1)"))'
-# $(call DSN,CLUSTER,PORT) prints a connection string.
-DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connection_string(*sys.argv[1:]))' \
-      "$$($(call ENGINE_OF,$(1)))" 127.0.0.1 $(2) "$$(cat $(SECRETS)/master-password)"
+ASK_CLUSTER = $(BIN)/python deploy/ask_cluster.py --secrets $(SECRETS) --control-port $${BOREAL_CONTROL_PORT:-7000}
 
 .PHONY: test presubmit durations test-all test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-versions test-zero-etl test-fleet test-packaging test-kubernetes
 .PHONY: install setup constraints lock-engines up down global-up global-down long chaos lab lab-mysql simulate differential oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: _install-core _install-dependencies _install-package _install-bytecode _install-engine _start-extras
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
-.PHONY: large-volume compose-global-up compose-global-down
+.PHONY: help arm image-extensions large-volume compose-global-up compose-global-down
 
 # A failed download is not fatal here: `make check` and `boreal up --postgres DIR` work without it.
 install: _install-core  ## install into .venv, build the C libraries, download PostgreSQL
 	+@flock $(EXTRAS_LOCK) $(SUBMAKE) $(EXTRAS_STAMP)
 	@$(DOWNLOAD) || true
 
-setup: install     ## that, with the tools for tests, checks and benchmarks
+help:              ## list the targets
+	@awk -f build_support/help.awk Makefile
+
+setup: install     ## install, and add the tools for tests, checks and benchmarks
 	+@$(LOCKED_MAKE) $(DEV_STAMP)
 
 # All that a cluster needs. Targets with an underscore are steps of others.
@@ -129,11 +122,11 @@ lock-engines: $(STAMP)  ## lock the newest conda packages of the bundled engines
 up: _start-extras   ## start a cluster (ARGS="--port N --data-dir DIR")
 	@$(BIN)/boreal up $(ARGS)
 
-down: _install-core ## stop it
+down: _install-core ## stop the cluster; its data stays
 	@$(BIN)/boreal down $(ARGS)
 
 # The regions' directories are beside the default one: /var/lib/boreal-us-east-2 for root.
-GLOBAL_DIR ?= $$($(BIN)/python -c 'from boreal.local import cluster; print(cluster.default_data_dir())')
+GLOBAL_DIR ?= $$($(BIN)/python build_support/default_data_dir.py)
 
 global-up: _start-extras ## a global cluster in two regions (DELAY=80ms, ENGINE=mysql)
 	@$(BIN)/boreal up --data-dir "$(GLOBAL_DIR)-us-east-2" --region us-east-2 $(ENGINE:%=--engine %) $(ARGS)
@@ -164,16 +157,16 @@ test-all: setup    ## every suite, as CI runs them (SUITES=mysql,backups, ARGS=-
 long: setup        ## more seeds, cases and data, and slow clients (SUITES=regions, ARGS=--resume)
 	@$(RUN_SUITES) --long --suites="$(SUITES)" $(ARGS)
 
-test-integration test-e2e: setup  ## single services as real processes; whole clusters
+test-integration test-e2e: setup  ## the suites in this directory of tests/
 	@$(RUN_SUITES) --suites=$(@:test-%=%) $(ARGS)
 
 test-safety: setup ## durability and fencing, on both engines
 	@$(RUN_SUITES) --suites=availability,mysql $(ARGS)
 
-test-unit test-kubernetes test-packaging: setup  ## that suite
+test-unit test-kubernetes test-packaging: setup  ## the suite in this directory of tests/
 	@$(PYTEST) tests/$(@:test-%=%) $(ARGS)
 
-test-backups test-fleet test-imports test-monitoring test-regions test-serverless test-versions test-zero-etl: setup
+test-backups test-fleet test-imports test-monitoring test-regions test-serverless test-versions test-zero-etl: setup  ## the end-to-end tests of this feature
 	@$(PYTEST) tests/e2e/$(subst -,_,$(@:test-%=%)) $(ARGS)
 
 containers: setup  ## builds, runs, breaks and removes a cluster of containers
@@ -232,32 +225,13 @@ image: $(STAMP)    ## the image of every process (IMAGE=boreal:dev, ENGINE_VERSI
 
 EXTENSIONS = cron partman pgaudit pg-hint-plan pgvector repack
 image-extensions: BUILD_ARGS = --build-arg DEBIAN=trixie --build-arg DEBIAN_PACKAGES="$(EXTENSIONS:%=postgresql-17-%)"
-image-extensions: image  ## that image on Debian 13, with its PostgreSQL 17 and EXTENSIONS
+image-extensions: image  ## the image on Debian 13, with its PostgreSQL 17 and EXTENSIONS
 
 wheels: setup      ## the packages for building the image without PyPI (Linux, Python 3.11)
-	@$(BIN)/python -c 'import sys; sys.version_info[:2] == (3, 11) or sys.exit("Python 3.11 is needed: it is the image'"'"'s")'
-	@rm -f $(WHEELS)/*.whl
-	@# Only the dependencies: the image builds Boreal itself, for its own C library.
-	@$(BIN)/python -c 'import tomllib; file = tomllib.load(open("pyproject.toml", "rb")); \
-	extra = file["project"]["optional-dependencies"]; \
-	print(*file["build-system"]["requires"], *file["project"]["dependencies"], \
-	*extra["container"], *extra["aws-cli"], *extra["compiler"], *extra["console"], *extra["warehouse"], sep="\n")' | \
-		$(PIP) wheel --wheel-dir $(WHEELS) --constraint constraints.txt --requirement /dev/stdin cmake ninja
+	@$(BIN)/python deploy/download_wheels.py $(WHEELS)
 
-# The files are world-readable inside a closed directory, because containers have their own account.
-# The server names are the endpoints' addresses (boreal/loopback.py).
 secrets: install   ## password, certificates and access keys for the containers, made once
-	@test -d $(SECRETS) || mkdir -m 0700 $(SECRETS)
-	@test -e $(SECRETS)/master-password || $(BIN)/python -c 'import secrets; print(secrets.token_hex(16))' > $(SECRETS)/master-password
-	@test -e $(SECRETS)/master.key || $(BIN)/python -c 'import secrets; print(secrets.token_hex(32))' > $(SECRETS)/master.key
-	@chmod 0444 $(SECRETS)/master-password $(SECRETS)/master.key
-	@$(BIN)/boreal certificates $(SECRETS)/tls $(addprefix --name=,$(CONTAINERS) boreal) \
-		$$(printf -- '--server-name=127.0.16.%s ' $$(seq 16) $$(seq 127 133)) \
-		$$(printf -- '--server-name=127.0.17.%s ' $$(seq 4)) --server-name=aws
-	@$(BIN)/boreal aws-keys $(SECRETS) --url=https://localhost:$${BOREAL_AWS_PORT:-7300} --authority=$(SECRETS)/tls/ca.crt \
-		$(BOREAL_REGION:%=--region=%)
-	@chmod 0444 $(SECRETS)/access-keys.json
-	@chmod -R a+rX $(SECRETS)/tls/*/
+	@deploy/make-secrets.sh $(BIN)/boreal $(SECRETS) $(CONTAINERS)
 
 # BUILD=no uses the existing image. DRIVER, CONTEXT and OVERLAY choose another cluster than kind.
 kubernetes: ENGINE_VERSIONS = 16.13 8.4.0
@@ -269,27 +243,22 @@ compose-start: image secrets
 	$(if $(filter-out postgres mysql,$(ENGINE)),$(error ENGINE is postgres or mysql))
 	@# The control plane starts first: it knows the engine of a cluster that exists already.
 	BOREAL_ENGINE=$(ENGINE) $(COMPOSE_UP) control
-	@engine=$$($(call ENGINE_OF,main)) || exit; \
-	if [ -n "$(ENGINE)" ] && [ "$(ENGINE)" != "$$engine" ]; then \
-		echo "This cluster has the engine $$engine, which cannot be changed. Add a cluster with" \
-			"RUNTIME=docker, or delete all data: make compose-down ARGS=--volumes" >&2; exit 1; \
-	fi; \
-	BOREAL_ENGINE=$$engine $(COMPOSE_UP)
+	@engine=$$($(ASK_CLUSTER) main --expect="$(ENGINE)") && BOREAL_ENGINE=$$engine $(COMPOSE_UP)
 
 compose-up: compose-start  ## a cluster in containers (ENGINE=mysql, RUNTIME=docker, COMPOSE_PROFILES=observe)
 	@$(REMOTE) wait --readers 2
-	@$(call DSN,main,$${BOREAL_WRITER_PORT:-54320})
+	@$(ASK_CLUSTER) main --dsn 127.0.0.1 $${BOREAL_WRITER_PORT:-54320}
 
-compose-clone: install ## a clone of it, in a container of its own (NAME=dev PORT=54330)
+compose-clone: install ## a clone, in a container of its own (NAME=dev PORT=54330)
 	@$(REMOTE) clone $(NAME) --port $(PORT)
 	@# With a runtime, the control plane has started the instance.
 	@$(COMPOSE) exec -T control printenv BOREAL_RUNTIME >/dev/null || \
 		$(COMPOSE) run --detach --no-deps --name $${BOREAL_PREFIX-}$(NAME) --publish 127.0.0.1:$(PORT):5432 \
 		-e BOREAL_CLUSTER=$(NAME) -e BOREAL_ADVERTISE=$${BOREAL_PREFIX-}$(NAME) -e BOREAL_HANDOVER_DIR=/tmp \
-		db-1 compute_node --name=db-1 --engine=$$($(call ENGINE_OF,$(NAME)))
-	@$(call DSN,$(NAME),$(PORT))
+		db-1 compute_node --name=db-1 --engine=$$($(ASK_CLUSTER) $(NAME))
+	@$(ASK_CLUSTER) $(NAME) --dsn 127.0.0.1 $(PORT)
 
-compose-down:      ## stop it and remove the containers; what is stored stays (ARGS=--volumes: or not)
+compose-down:      ## stop and remove the containers; what is stored stays (ARGS=--volumes deletes it)
 	@# The control plane stops first, or it would replace the containers that it started.
 	@$(COMPOSE) stop control warehouse
 	@$(RUNTIME_CONTAINERS) | xargs -r docker stop | xargs -r docker rm --volumes >/dev/null
@@ -303,13 +272,13 @@ COMPOSE_GLOBAL = MAKE="$(MAKE)" BIN=$(BIN) SECRETS=$(SECRETS) DELAY=$(DELAY) dep
 compose-global-up: image  ## a global cluster in two regions of containers (DELAY=80ms, ENGINE=mysql)
 	@$(COMPOSE_GLOBAL) up
 
-compose-global-down:  ## stop both regions; what is stored stays (ARGS=--volumes: or not)
+compose-global-down:  ## stop both regions; what is stored stays (ARGS=--volumes deletes it)
 	@$(COMPOSE_GLOBAL) down
 
 bench: setup       ## sustained load beside a stock quorum (ARGS="--engine mysql --phases writes=60")
 	@$(BIN)/python -m bench $(ARGS)
 
-bench-mysql: setup ## that for MySQL; start and clone of 2 GB (ARGS="--only throughput")
+bench-mysql: setup ## MySQL's sustained load; start and clone of 2 GB (ARGS="--only throughput")
 	@$(BIN)/python -m bench.mysql $(ARGS)
 
 soak: setup        ## steady load for long: size, memory, errors (MINUTES=30)
