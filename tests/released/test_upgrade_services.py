@@ -1,0 +1,56 @@
+"""Goal: a proxy, PostgreSQL 18 and an open blue/green deployment outlast an upgrade of Boreal.
+
+The release then refuses the migrated fleet, and harms nothing.
+
+Method: as in test_upgrade.py, with the first release that had these features.
+"""
+
+import psycopg
+
+from tests.e2e.local import LocalCluster, fleet_directory
+from tests.released.test_upgrade import POSTGRES_SUM, REPOSITORY, ReleasedCluster, install_release
+from tests.support.aws_account import Account
+from tests.support.incidents import expect
+from tests.support.proxies import running_proxy
+from tests.support.services import only_if
+
+RELEASE = "8a5f7bd5"
+INSERT = "insert into t select n, md5(n::text) from generate_series({}, {}) n"
+
+pytestmark = only_if((REPOSITORY / ".git").exists(), "needs the repository's history")
+
+
+def test_the_services_go_on_and_there_is_no_way_back(tmp_path):
+    program = install_release(tmp_path, RELEASE)
+    with fleet_directory() as directory:
+        old, main = ReleasedCluster(directory, program), LocalCluster(directory)
+        expect("traceback", matching="_schedule_rpc_coro")  # the release may print it as it stops
+        old.up("--engine-version=18")
+        old.query("create table t (id int primary key, v text);" + INSERT.format(1, 1000))
+        password = psycopg.conninfo.conninfo_to_dict(old.dsn)["password"]
+        with running_proxy(
+            Account(old.boreal("aws-env")), "POSTGRESQL", {"postgres": password}
+        ) as proxy:
+            old.boreal("blue-green create", "--setting=work_mem=16MB")
+            old.query(INSERT.format(1001, 2000))
+            stored = old.query(POSTGRES_SUM)
+            old.boreal("down")
+
+            main.boreal("up")
+            proxy.await_health("AVAILABLE")
+            pooled = f"postgresql://postgres:{password}@{proxy.host}/postgres"
+            assert main.query(POSTGRES_SUM, pooled) == stored
+            main.query(INSERT.format(2001, 3000), pooled)
+            stored = main.query(POSTGRES_SUM)
+            expect("restart", "failover")
+            main.boreal("blue-green switchover")
+            assert main.query("show work_mem") == [("16MB",)]
+            assert main.query(POSTGRES_SUM, pooled) == stored
+        main.boreal("down")
+
+        refusal = old.boreal("up", check=False)
+        print(refusal)
+        assert "has format" in refusal
+        old.boreal("down")
+        main.boreal("up")
+        assert main.query(POSTGRES_SUM) == stored
