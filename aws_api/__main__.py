@@ -304,7 +304,7 @@ def main(
     insecure: bool,
 ) -> None:
     """Serve the APIs of RDS, its Data API and Secrets Manager for a fleet's clusters."""
-    logs.configure("aws")
+    logs.start("aws")
     config = ServerConfig(
         data_dir=data_dir,
         keys=access_keys or aws.keys_file(data_dir),

@@ -29,6 +29,11 @@ def chosen_master_user(spec: ClusterSpec) -> str:
     return str(_aws_fields(spec).get("master_username", ""))
 
 
+def chosen_database(spec: ClusterSpec) -> str:
+    """The `DatabaseName` that the AWS API has stored with a cluster; else empty."""
+    return str(_aws_fields(spec).get("database") or "")
+
+
 def zone_of(instance: InstanceSpec) -> str:
     """Its zone among the storage nodes': as chosen, or else a for db-1, b for db-2, and so on."""
     if chosen := _aws_fields(instance).get("options", {}).get("AvailabilityZone"):

@@ -68,3 +68,14 @@ def parse_rpo(text: str) -> int | None:
 def default_name(primary: str) -> str:
     """The name of a global cluster that the user did not name."""
     return f"{primary}-global"
+
+
+def describe_role(name: str, primary_region: str, *, primary: bool, read_replicas: bool) -> str:
+    """A member's role, for users. They never chose the `name` that holds RDS's read replicas."""
+    if read_replicas:
+        return (
+            "the source of read replicas"
+            if primary
+            else f"a read replica of a cluster in {primary_region}"
+        )
+    return f"{'the primary' if primary else 'a secondary'} of {name}"

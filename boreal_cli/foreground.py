@@ -131,9 +131,9 @@ async def _is_ready(data_dir: Path) -> bool:
         # Loaded each time, because `boreal up` may move the control plane's port.
         async with asyncio.timeout(_CHECK_TIMEOUT_S), connect(cluster.load(data_dir)) as control:
             status = await control.cluster_status()
-            if writer := serving(status)[0]:
+            if serving(status)[0]:
                 return not any(
-                    each.status.instance == writer and each.status.cut_off
+                    each.status.instance == status.writer and each.status.cut_off
                     for each in status.instances
                 )
             entry = await control.catalog.get("")

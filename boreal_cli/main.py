@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from boreal import __version__
 from boreal.errors import BadUsage
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal_cli.common import GlobalOptions, Verbs, on_command_line
@@ -39,7 +40,7 @@ from boreal_cli.verbs.top import top
 
 
 @click.group(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
-@click.version_option(package_name="boreal")
+@click.version_option(__version__)
 @click.option(
     "--control",
     metavar="HOST:PORT",
@@ -62,7 +63,11 @@ from boreal_cli.verbs.top import top
 )
 @click.pass_context
 def main(context: click.Context, control: str | None, tls_dir: Path | None, insecure: bool) -> None:
-    """PostgreSQL or MySQL 8.4 on a log-structured volume, kept six ways over three zones."""
+    """Boreal is a database like Amazon Aurora, for your laptop, CI or classroom.
+
+    It runs stock PostgreSQL or MySQL on six storage nodes, with readers, failover, clones and
+    Aurora's AWS API. Begin with `boreal up`, and then `boreal psql`.
+    """
     verb = context.invoked_subcommand or ""
     if on_command_line(context, "control") and verb in LOCAL_VERBS:
         raise BadUsage(

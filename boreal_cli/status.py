@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from boreal import __version__
 from boreal.client.catalog import is_draining
 from boreal.client.control import (
     ControlClient,
@@ -188,12 +189,14 @@ def to_json(found: Gathered) -> Json:
     vdl = _vdl(found)
     return {
         "data_dir": None if isinstance(found.place, RemoteCluster) else str(found.place.data_dir),
+        "version": __version__,
         "engine": _engine(found),
         "control": {
             **_process(found, CONTROL),
             "address": found.place.control_address,
             "answers": known,
             "host": status.host or None,
+            "version": status.version or None,
         },
         "endpoints": _endpoints(found),
         "replicator": _process(found, REPLICATOR) if REPLICATOR in found.processes else None,
@@ -252,6 +255,7 @@ def _membership(found: Gathered) -> Json | None:
         "region": found.region,
         "role": "primary" if membership.primary else "secondary",
         "primary_region": membership.primary_region,
+        "read_replicas": membership.read_replicas,
     }
 
 

@@ -9,6 +9,7 @@ from boreal.disk_space import REMEDY
 from boreal.local.command_lines import lacking, listed
 from boreal.names import ENGINE_TITLES
 from boreal.operations.printable import printable
+from boreal.regions import describe_role
 from boreal_cli.backups.windows import days
 from boreal_cli.status import Json
 from boreal_cli.table import Cell, Column, Line, line, table
@@ -38,7 +39,7 @@ def to_lines(report: Json, width: int) -> list[Line]:
             *backup(report, width),
             *_global(report, width),
         ],
-        [*instances(report, width), *engines(report, width)],
+        [*instances(report, width), *engines(report, width), *_version(report, width)],
         [*storage(report, width), *_other_storage(report, width), *_full_disks(report, width)],
         [line(Cell(text, "dim")) for text in legend],
     )
@@ -154,8 +155,13 @@ def backup(report: Json, width: int) -> list[Line]:
 def _global(report: Json, width: int) -> list[Line]:
     if not (member := report["global"]):
         return []
-    role = "the primary" if member["role"] == "primary" else "a secondary"
-    text = f"{member['region']} is {role} of {member['name']}; see `boreal global status`"
+    role = describe_role(
+        member["name"],
+        member["primary_region"],
+        primary=member["role"] == "primary",
+        read_replicas=member["read_replicas"],
+    )
+    text = f"{member['region']} is {role}; see `boreal global status`"
     messages = [(text, "")]
     if any(row["rpo_blocked"] for row in report["compute"]):
         messages.append(("commits wait: no secondary is within rds.global_db_rpo", "bold red"))
@@ -252,6 +258,14 @@ def engines(report: Json, width: int) -> list[Line]:
     if report["maintenance"] and (text := notice(report["maintenance"])):
         messages.append((text, "yellow"))
     return wrapped(messages, width)
+
+
+def _version(report: Json, width: int) -> list[Line]:
+    own, running = report["version"], report["control"]["version"] or "an earlier release"
+    if running == own or not report["control"]["answers"]:
+        return wrapped([(f"Boreal {own}", "dim")], width)
+    text = f"this command is Boreal {own}, and the control plane runs {running}"
+    return wrapped([(text, "yellow")], width)
 
 
 def storage(report: Json, width: int) -> list[Line]:

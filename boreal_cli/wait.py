@@ -56,8 +56,14 @@ def _serves_as_secondary(entry: CatalogEntry, serving: int, wanted: int) -> bool
 
 
 def serving(status: control_pb2.ClusterStatus) -> tuple[str, list[str]]:
-    """The writer, empty if there is none, and the readers that take clients."""
-    live = [each.status for each in status.instances if each.alive and each.status.takes_clients]
-    writers = [each.instance for each in live if each.state == compute_pb2.WRITER]
-    readers = [each.instance for each in live if each.state == compute_pb2.READER]
-    return (status.writer if status.writer in writers else ""), readers
+    """The identifiers of the writer, empty if there is none, and of the readers that serve."""
+    writer, readers = "", []
+    for instance in status.instances:
+        own = instance.status
+        if not (instance.alive and own.takes_clients):
+            continue
+        if own.state == compute_pb2.READER:
+            readers.append(instance.identifier or own.instance)
+        elif own.state == compute_pb2.WRITER and own.instance == status.writer:
+            writer = instance.identifier or own.instance
+    return writer, readers

@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 from boreal.client.aws import AwsClient
 from boreal.client.control import ControlClient, Place
 from boreal.errors import BadUsage, UnknownOutcome
-from boreal.identifiers import chosen_master_user, find_instance, identifier_of
+from boreal.identifiers import chosen_database, chosen_master_user, find_instance, identifier_of
 from boreal.load_aware_timeout import stretched_s
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
@@ -70,12 +70,20 @@ class Fleet:
         return identifier_of((await self.entry(name)).spec)
 
     def master_user(self, name: str) -> str:
-        """A cluster's, as of the last listing. A clone by `boreal` has its source's."""
+        """A cluster's master user."""
+        return self._inherited(name, chosen_master_user) or MASTER_USER
+
+    def database(self, name: str) -> str:
+        """The database that a cluster was created with, for its application; else empty."""
+        return self._inherited(name, chosen_database)
+
+    def _inherited(self, name: str, chosen: Callable[[ClusterSpec], str]) -> str:
+        """A choice as of the last listing. A clone by `boreal` has its source's."""
         specs = {each.spec.uid: each.spec for each in self.known.entries}
         spec = next((each for each in specs.values() if each.name == name), None)
-        while spec and not chosen_master_user(spec):
+        while spec and not chosen(spec):
             spec = specs.get(spec.origin.source_uid)
-        return chosen_master_user(spec) if spec else MASTER_USER
+        return chosen(spec) if spec else ""
 
     def config(self, name: str) -> ClusterConfig | None:
         """The configuration of a local cluster; None with --control."""

@@ -219,7 +219,7 @@ def main(
     **fields: Any,
 ) -> None:
     """Run one compute node: a database server on a Boreal volume."""
-    logs.configure(name)
+    logs.start(name)
     try:
         engine_class = engine_named(engine)
         config = ComputeConfig(

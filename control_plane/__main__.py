@@ -162,7 +162,7 @@ def main(
         chosen = _runtime(runtime, launch)  # first: the local runtime forks
         if launch is None:
             chosen.builds = ImageBuilds(engine_dir or data_dir / "engine")
-        logs.configure("control")
+        logs.start("control")
         identity = take_identity(tls_dir, insecure=insecure)
         config = ControlConfig(
             data_dir=data_dir,

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Container, Mapp
 from contextlib import asynccontextmanager, suppress
 from typing import NoReturn
 
+from boreal import __version__
 from boreal.errors import (
     BadUsage,
     BorealError,
@@ -336,6 +337,7 @@ class ClusterService:
             volume_ready=durable.volume is not None,
             writer=durable.writer.instance if durable.writer else "",
             storage=self.storage.status(),
+            version=__version__,
             used_volumes=self.storage.used_volumes(),
             instances=self.instances(),
             pid=os.getpid(),

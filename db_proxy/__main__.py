@@ -124,7 +124,7 @@ if __name__ == "__main__":
     _path = Path(sys.argv[1]) if sys.argv[1:] else None
     if not (_path.suffix == ".sock" if _path else stat.S_ISSOCK(fstat(0).st_mode)):
         sys.exit("The AWS API starts this program, for `aws rds create-db-proxy`.")
-    logs.configure("proxy")
+    logs.start("proxy")
     allow_open_files()
     gc.freeze()
     uvloop.run(_run(_path))

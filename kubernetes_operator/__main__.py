@@ -68,7 +68,7 @@ def main(
     insecure: bool,
 ) -> None:
     """Create, change and delete clusters as the BorealCluster resources of a namespace say."""
-    logs.configure("operator")
+    logs.start("operator")
     try:
         identity = take_identity(tls_dir, insecure=insecure)
         place = RemoteCluster(control_address=control, identity=identity)

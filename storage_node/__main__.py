@@ -151,7 +151,7 @@ def run(
     config: StorageConfig, start_pages: Callable[[], PageProcess] | None, *, insecure: bool
 ) -> None:
     """Run the log process; exit with a message if it cannot start, or is refused."""
-    logs.configure(config.name)
+    logs.start(config.name)
     try:
         take_identity(config.tls_dir, insecure=insecure)
         config.keys.check()

@@ -127,7 +127,7 @@ def _exit_after(seconds: float) -> None:
 @identity_options
 def main(data_dir: Path, tls_dir: Path | None, insecure: bool, **fields: Any) -> None:
     """Run the warehouse: zero-ETL integrations, and SQL statements on their tables."""
-    logs.configure(WAREHOUSE)
+    logs.start(WAREHOUSE)
     config = Config(data_dir=data_dir.absolute(), **fields)
     try:
         os.nice(_NICENESS)

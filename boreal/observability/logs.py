@@ -14,6 +14,8 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
+from boreal import __version__
+
 
 class _JsonHandler(logging.Handler):
     """Writes to the current `sys.stderr`. The handler's name is the name of the process."""
@@ -56,6 +58,12 @@ def configure(process: str, *, level: int = logging.INFO) -> None:
     """Set the log level, and the process's name in the cluster: sn-1, db-1, ..."""
     _handler.name = process
     _logger.setLevel(level)
+
+
+def start(process: str) -> None:
+    """Begin the log of a service with its version."""
+    configure(process)
+    _emit(logging.INFO, "process started", version=__version__)
 
 
 def _emit(level: int, event: str, /, *, exc_info: Any = None, **fields: object) -> None:

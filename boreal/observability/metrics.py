@@ -19,7 +19,6 @@ import threading
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from concurrent import futures
 from contextlib import asynccontextmanager
-from importlib.metadata import version
 from socketserver import TCPServer
 from typing import Any, TypeVar
 from wsgiref.simple_server import WSGIRequestHandler
@@ -37,6 +36,7 @@ from prometheus_client.exposition import ThreadingWSGIServer, make_wsgi_app
 from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
 
+from boreal import __version__
 from boreal.errors import BadUsage, NotNow
 from boreal.names import FIRST
 from boreal.observability import logs
@@ -76,7 +76,7 @@ async def served(
         return
     loop = asyncio.get_running_loop()
     on_loop = _LoopCaller(loop)
-    labels = {**about, "version": version("boreal")}
+    labels = {**about, "version": __version__}
     registry = CollectorRegistry()
     registry.register(_Collector(lambda: on_loop.call(lambda: list(collect()))))
     registry.register(_Collector(lambda: _process_metrics(labels)))

@@ -121,7 +121,9 @@ def _origin(entry: CatalogEntry, phrase: str) -> str:
 
 def start(config: ClusterConfig, reporter: Reporter) -> ClusterConfig:
     """Start a cluster other than the first; return its configuration when it serves SQL."""
-    return Start(config, LocalProcesses(config.data_dir, reporter.notice), reporter).run()
+    return Start(config, LocalProcesses(config.data_dir, reporter.notice), reporter).run(
+        is_new=True
+    )
 
 
 async def snapshot(place: Place, spec: ClusterSpec) -> tuple[ClusterSpec, str]:

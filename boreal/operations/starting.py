@@ -88,8 +88,11 @@ class Start:
         self._pids: defaultdict[str, set[int]] = defaultdict(set)
         self._incarnations: defaultdict[str, set[str]] = defaultdict(set)
 
-    def run(self) -> ClusterConfig:
-        """Start what is missing and wait for SQL; return the configuration as it is then."""
+    def run(self, *, is_new: bool = False) -> ClusterConfig:
+        """Start what is missing and wait for SQL; return the configuration as it is then.
+
+        `is_new`: the caller has just made the cluster, so its instances did not run before.
+        """
         began = time.monotonic()
         self._continue_frozen()
         missing = [name for name in self._config.names if not self._processes.status(name).alive]
@@ -109,9 +112,10 @@ class Start:
                 engine_dir, installation = self._config.fleet.engine_dir, self._config.installation
                 background.submit(find_binaries, engine_dir, installation)
             self._launch(own)
-        if own or not missing:
-            text = f"started {listed(own)}" if own else "everything runs already"
-            self._reporter.phase(text, time.monotonic() - began)
+        if own:
+            self._reporter.phase(f"started {listed(own)}", time.monotonic() - began)
+        elif not (missing or is_new):
+            self._reporter.phase("everything runs already", time.monotonic() - began)
         asyncio.run(self._await_all())
         return self._config
 

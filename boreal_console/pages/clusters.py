@@ -117,14 +117,16 @@ def _name(tab: Tab, entry: CatalogEntry, lines: tuple[bool, ...]) -> Node:
     if not spec.snapshot:
         name = node("a", spec.name, href=tab.link("/topology", spec.name))
     details = [f"AWS: {identifier_of(spec)}"] if identifier_of(spec) != spec.name else []
-    if entry.state.HasField("membership"):
-        followed = primary_region_of(entry)
+    followed = primary_region_of(entry)
+    if entry.state.membership.read_replicas:
+        details.append(f"read replica from {followed}" if followed else "has read replicas")
+    elif entry.state.HasField("membership"):
         role = f"secondary of {followed}" if followed else "primary"
         details.append(f"{role} in {entry.state.membership.global_cluster}")
     elif spec.origin.source_region:
         details.append(f"copied from {spec.origin.source_region}")
     elif spec.origin.global_cluster:
-        details.append(f"from the global cluster {spec.origin.global_cluster}")
+        details.append("replicated from another region")
     elif spec.origin.HasField("archive"):
         details.append("from the archive")
     elif spec.origin.physical_import:

@@ -81,14 +81,17 @@ def _endpoints(entry: CatalogEntry) -> Node:
 def _commands(fleet: Fleet, entry: CatalogEntry) -> Iterator[Node]:
     spec, placement = entry.spec, entry.state.placement
     is_mysql, user = spec.engine == MYSQL, fleet.master_user(spec.name)
-    own = boreal(fleet.setup, "mysql" if is_mysql else "psql", cluster=spec.name)
+    database, option = fleet.database(spec.name), "--database" if is_mysql else "--dbname"
+    chosen = [f"{option}={database}"] if database else []
+    own = boreal(fleet.setup, "mysql" if is_mysql else "psql", *chosen, cluster=spec.name)
     yield prose(
         "p.quiet", f"This logs in as `{MASTER_USER}`. `boreal dsn` prints a URL for drivers."
     )
     yield node(".inset", command_box(own.text))
     if user != MASTER_USER and placement.port:
         host = placement.reader_host if primary_region_of(entry) else placement.writer_host
-        words = ["mysql", "--password"] if is_mysql else ["psql", f"--dbname={DATABASES[POSTGRES]}"]
+        words = ["mysql", "--password"] if is_mysql else ["psql"]
+        words += chosen if chosen or is_mysql else [f"{option}={DATABASES[POSTGRES]}"]
         words += [f"--host={host}", f"--port={placement.port}", f"--user={user}"]
         yield node("p.quiet", "This logs in as the master user, and asks for its password.")
         yield node(".inset", command_box(shlex.join(words)))

@@ -39,6 +39,7 @@ class _Editor:
         self._tab = tab
         self._cancelled: asyncio.Event | None = None
         """Exists while a statement runs."""
+        database = tab.fleet.database(tab.selection.cluster)
         with ui.element("section").classes("panel editor").props("aria-label=Editor"):
             with ui.element("div").classes("fields"):
                 self._target = ui.select(
@@ -46,7 +47,7 @@ class _Editor:
                 ).props("outlined dense options-dense stack-label")
                 self._target.on_value_change(lambda event: self._choose(event.value))
                 self._options = {
-                    "database": text_input("Database", hint="the default one"),
+                    "database": text_input("Database", hint=database or "the default one"),
                     "user": text_input("User", hint="the master user"),
                     "password": text_input("Password", hint="the stored one", password=True),
                 }

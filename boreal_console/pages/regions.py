@@ -64,8 +64,8 @@ def _global_cluster(tab: Tab, here: str, state: GlobalClusterState) -> Node:
     if state.change:
         change = GlobalClusterState.Change.Name(state.change).lower()
         aside.insert(0, badge(f"{change} to {state.to_region}", WARNING))
-    kind = "Read replicas" if record.read_replicas else "Global cluster"
-    return card(f"{kind} {record.name}", table(_MEMBERS, rows), aside=aside)
+    title = "Read replicas" if record.read_replicas else f"Global cluster {record.name}"
+    return card(title, table(_MEMBERS, rows), aside=aside)
 
 
 def _member(

@@ -151,11 +151,9 @@ def _links(source: float | None, nodes: Sequence[StorageNode]) -> Node:
 
 
 def _instance(fleet: Fleet, cluster: str, members: Members, instance: Instance) -> Node:
-    facts = {"LSN": _lsn(instance.lsn)}
+    facts = {"LSN": _lsn(instance.lsn), "Failover tier": str(instance.tier)}
     if instance.lag_ms is not None:
         facts["Replica lag"] = f"{number(instance.lag_ms)} ms"
-    else:
-        facts["Failover tier"] = str(instance.tier)
     if instance.capacity_acu:
         facts["Capacity"] = f"{instance.capacity_acu:g} ACUs"
     effect = "A reader takes over, if there is one." if instance.writer else ""

@@ -42,6 +42,7 @@ class Options:
 async def route(fleet: Fleet, cluster: str, given: Options, text: str) -> tuple[Session, str]:
     """A session, and the command that would run `text` in a shell. Raises BorealError."""
     master, config = fleet.master_user(cluster), fleet.config(cluster)
+    given = replace(given, database=given.database or fleet.database(cluster))
     if config and (given.user or master == MASTER_USER):
         return _local(fleet, await _in_its_role(fleet, config), given, text)
     entry = await fleet.entry(cluster)

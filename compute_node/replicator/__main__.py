@@ -199,7 +199,7 @@ def main(
     **fields: Any,
 ) -> None:
     """Run the replicator: backup, restore, physical import and replication between regions."""
-    logs.configure(REPLICATOR)
+    logs.start(REPLICATOR)
     try:
         config = ReplicatorConfig(
             data_dir=data_dir.absolute(),

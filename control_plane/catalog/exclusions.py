@@ -135,8 +135,7 @@ def _membership(spec: ClusterSpec, durable: DurableState) -> str:
     membership = durable.membership
     name = membership.record.name or spec.origin.global_cluster
     if membership.is_primary and membership.record.read_replicas:
-        return (
-            f"it is the source of the read replicas in {name}; promote or delete them first, or "
-            "use `boreal global detach`"
-        )
+        return "it is the source of read replicas; promote or delete them first"
+    if membership.record.read_replicas:
+        return f"it is a read replica of a cluster in {membership.record.primary}; promote it first"
     return f"it is a member of the global cluster {name}; `boreal global detach` takes it out"

@@ -121,7 +121,10 @@ def connect(path: Path) -> sqlite3.Connection:
             connection.executescript(f"BEGIN IMMEDIATE; {FIRST} COMMIT;")
             version = _FIRST_VERSION
         if not _FIRST_VERSION <= version <= _VERSION:
-            raise BadUsage(f"{path} has format {version}; this control plane knows {_VERSION}")
+            raise BadUsage(
+                f"{path} has format {version}; this control plane knows {_VERSION}. "
+                "Run the Boreal that wrote it: there is no downgrade"
+            )
         for number, step in enumerate(_STEPS[version - _FIRST_VERSION :], start=version + 1):
             connection.executescript(
                 f"BEGIN IMMEDIATE; {step} PRAGMA user_version = {number}; COMMIT;"

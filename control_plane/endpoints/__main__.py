@@ -144,7 +144,7 @@ def main(
     insecure: bool,
 ) -> None:
     """Run a cluster's endpoints: one port for the writer and one for the readers."""
-    logs.configure("endpoints")
+    logs.start("endpoints")
     allow_open_files()
     limits = Limits(wait_s=patience, connections=max_waiting)
     try:

@@ -352,6 +352,11 @@ class Router:
         membership, error = self._global.membership, self._global.last_error
         if membership is not None and self._global.is_remote:
             primary = f"the primary of {membership.global_cluster} in {membership.primary_region}"
+            if endpoint is Endpoint.WRITER and membership.read_replicas:
+                return Refusal(
+                    "this cluster is a read-only replica; use its reader endpoint, or write to its "
+                    f"source in {membership.primary_region}"
+                )
             if endpoint is Endpoint.WRITER:
                 return Refusal(
                     "this cluster is a read-only secondary; use its reader endpoint, or its "

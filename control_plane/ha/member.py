@@ -97,7 +97,7 @@ def main(
     """Register this etcd member with the others, and write to FILE the variable JOIN: one more
     option for etcd's command line.
     """
-    logs.configure("etcd")
+    logs.start("etcd")
     try:
         joins = False
         # As etcd decides it: a start that the other members refused leaves files, but no WAL.

@@ -19,7 +19,7 @@ from typing import Final
 
 from boreal.errors import BadUsage, NotNow, Refused
 from boreal.quorum.terms import Term, next_term, term_of, term_start
-from boreal.regions import region_number
+from boreal.regions import describe_role, region_number
 from boreal.rpc.generated.region_messages_pb2 import Joined
 from boreal.rpc.generated.regions_pb2 import GlobalCluster
 from boreal.rpc.generated.replicator_pb2 import MemberReport
@@ -106,7 +106,13 @@ def found(old: Membership, record: GlobalCluster, facts: Facts) -> Step:
         floor=old.floor,
         cluster_id=old.cluster_id,
     )
-    return _step(new, EventKind.GLOBAL_JOINED, f"it is the primary of {record.name}")
+    return _step(new, EventKind.GLOBAL_JOINED, f"it is {_role(record, primary=True)}")
+
+
+def _role(record: GlobalCluster, *, primary: bool) -> str:
+    return describe_role(
+        record.name, record.primary, primary=primary, read_replicas=record.read_replicas
+    )
 
 
 def joined(answer: Joined, own_fleet: str) -> Step:
@@ -119,7 +125,9 @@ def joined(answer: Joined, own_fleet: str) -> Step:
         fleet=answer.fleet if foreign else "",
         master_password=answer.master_password if foreign else "",
     )
-    message = f"it is a secondary of {record.name}, whose primary is in {record.primary}"
+    message = f"it is {_role(record, primary=False)}"
+    if not record.read_replicas:
+        message += f", whose primary is in {record.primary}"
     return _step(new, EventKind.GLOBAL_JOINED, message)
 
 
@@ -149,7 +157,8 @@ def remove_member(old: Membership, region: str, facts: Facts) -> Step:
         return detach(old, ended, facts, "its last read replica has left")
     enforce_rpo = old.enforce_rpo and len(record.members) > 1
     new = replace(old, record=record, enforce_rpo=enforce_rpo)
-    return _step(new, EventKind.GLOBAL_DETACHED, f"the secondary in {region} left {record.name}")
+    kind = "read replica" if record.read_replicas else f"secondary of {record.name}"
+    return _step(new, EventKind.GLOBAL_DETACHED, f"the {kind} in {region} has left")
 
 
 def detach(old: Membership, last: GlobalCluster, facts: Facts, why: str) -> Step:

@@ -240,7 +240,7 @@ def _work(config: StorageConfig, wake_ups: int) -> None:
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent handles it
     gc.set_threshold(_COLLECT_AFTER)
-    logs.configure(f"{config.name}/pages")
+    logs.start(f"{config.name}/pages")
     take_identity(config.tls_dir, insecure=config.tls_dir is None)
     uvloop.run(serve(config, wake_ups))
 

@@ -3,8 +3,12 @@
 Method: the lines in tests/released/interface must be among those derived from today's source.
 """
 
+import subprocess
+import tomllib
+
 import pytest
 
+from boreal import __version__
 from tests.released import interface
 from tests.released.json_fields import differences, fields
 
@@ -29,3 +33,15 @@ def test_what_was_released_is_still_there(part):
 def test_json_may_only_gain_fields(today, expected):
     released = set(fields("$", {"nodes": [{"lag": 1}]}))
     assert list(differences(released, set(fields("$", today)))) == expected
+
+
+def test_the_package_and_the_changelog_have_the_programs_version():
+    project = tomllib.loads((interface.ROOT / "pyproject.toml").read_text())["project"]
+    assert project["version"] == __version__
+    assert f"\n## {__version__}\n" in (interface.ROOT / "CHANGELOG.md").read_text()
+
+
+def test_make_help_lists_every_target():
+    shown = subprocess.check_output(["make", "-s", "help"], cwd=interface.ROOT, text=True)
+    listed = {line.split()[0] for line in shown.splitlines()}
+    assert set(interface.make()) - listed == {"compose-start"}

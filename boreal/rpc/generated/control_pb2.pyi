@@ -1206,6 +1206,7 @@ class ClusterStatus(_message.Message):
     ENGINE_FIELD_NUMBER: _builtins.int
     BACKTRACK_WINDOW_S_FIELD_NUMBER: _builtins.int
     USED_VOLUMES_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
     volume_ready: _builtins.bool
     writer: _builtins.str
     """the instance assigned last; empty when there was none"""
@@ -1216,6 +1217,8 @@ class ClusterStatus(_message.Message):
     """ClusterSpec.engine"""
     backtrack_window_s: _builtins.int
     """likewise"""
+    version: _builtins.str
+    """of Boreal on this control plane; empty before 1.0.0"""
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     @_builtins.property
@@ -1239,10 +1242,11 @@ class ClusterStatus(_message.Message):
         engine: _builtins.str = ...,
         backtrack_window_s: _builtins.int = ...,
         used_volumes: _abc.Iterable[Global___UsedVolume] | None = ...,
+        version: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backtrack_window_s", b"backtrack_window_s", "engine", b"engine", "host", b"host", "instances", b"instances", "pid", b"pid", "storage", b"storage", "used_volumes", b"used_volumes", "volume", b"volume", "volume_ready", b"volume_ready", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backtrack_window_s", b"backtrack_window_s", "engine", b"engine", "host", b"host", "instances", b"instances", "pid", b"pid", "storage", b"storage", "used_volumes", b"used_volumes", "version", b"version", "volume", b"volume", "volume_ready", b"volume_ready", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
