@@ -29,7 +29,7 @@ LOCAL_VERBS: Final[Mapping[str, str]] = {
     "aws-env": _instead("`. deploy/secrets/aws.env`", "the aws.env that secrets.sh wrote"),
     "aws-keys": _SECRETS,
     "certificates": _SECRETS,
-    "rotate-key": "In containers, change the key file as docs/durability.md describes",
+    "rotate-key": "In containers, change the key file as docs/encryption.md describes",
     "experiment": _instead("`--against compose`", "`--against kubernetes`"),
 }
 """The remedy, by verb. docs/deployments.md lists the same verbs."""

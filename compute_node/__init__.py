@@ -1,1 +1,4 @@
-"""The compute node: a database server whose pages and WAL are in remote storage, and its agent."""
+"""The compute node: a database server whose pages and WAL are in remote storage, and its agent.
+
+Start reading at `agent.py`.
+"""

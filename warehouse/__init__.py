@@ -1,1 +1,4 @@
-"""The warehouse process: zero-ETL integrations into DuckDB and Iceberg, and queries of them."""
+"""The warehouse process: zero-ETL integrations into DuckDB and Iceberg, and queries of them.
+
+Start reading at `interfaces.py`.
+"""

@@ -1,1 +1,4 @@
-"""The control plane's client, which every front end uses."""
+"""The control plane's client, which every front end uses.
+
+Start reading at `catalog.py`.
+"""

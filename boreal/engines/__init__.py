@@ -5,6 +5,8 @@ member of an engine is imported on first use: the control plane does not load re
 node does not load the settings. Resolve a member once per volume, not on a hot path.
 
 A cluster's engine is `POSTGRES` or `MYSQL`. Its volume's engine also tells PostgreSQL's major.
+
+Start reading at `interface.py`.
 """
 
 from __future__ import annotations

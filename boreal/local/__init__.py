@@ -1,1 +1,4 @@
-"""Directories and processes of a fleet on this machine, for the CLI and the local runtime."""
+"""Directories and processes of a fleet on this machine, for the CLI and the local runtime.
+
+Start reading at `processes.py`.
+"""

@@ -119,10 +119,10 @@ def _origin(entry: CatalogEntry, phrase: str) -> str:
     return f"{spec.name} {phrase.format(spec.origin.source, format_lsn(entry.state.origin_lsn))}"
 
 
-def start(config: ClusterConfig, reporter: Reporter) -> ClusterConfig:
+def start(config: ClusterConfig, reporter: Reporter, *, is_new: bool = True) -> ClusterConfig:
     """Start a cluster other than the first; return its configuration when it serves SQL."""
     return Start(config, LocalProcesses(config.data_dir, reporter.notice), reporter).run(
-        is_new=True
+        is_new=is_new
     )
 
 

@@ -1,1 +1,4 @@
-"""Global Database on the command line: links, members and role changes."""
+"""Global Database on the command line: links, members and role changes.
+
+Start reading at `members.py`.
+"""

@@ -1,1 +1,4 @@
-"""What the verbs need of a fleet that `--control` names: addresses, the password and logs."""
+"""What the verbs need of a fleet that `--control` names: addresses, the password and logs.
+
+Start reading at `password.py`.
+"""

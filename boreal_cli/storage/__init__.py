@@ -1,1 +1,4 @@
-"""`boreal storage`: lists, adds, drains, replaces and scrubs storage nodes."""
+"""`boreal storage`: lists, adds, drains, replaces and scrubs storage nodes.
+
+Start reading at `changes.py`.
+"""

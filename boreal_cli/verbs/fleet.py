@@ -353,7 +353,7 @@ def _start_other(
     engine_of(engine, config)
     if capacity:
         asyncio.run(set_capacity(config, capacity))
-    config = start(config, Terminal())
+    config = start(config, Terminal(), is_new=False)
     click.echo(config.reader_dsn if config.secondary else config.dsn)
 
 

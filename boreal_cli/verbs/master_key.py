@@ -17,7 +17,7 @@ def rotate_key(data_dir: Path, file: Path) -> None:
 
     FILE holds 32 random bytes as hex or base64, and must stay where it is. Afterwards volumes,
     snapshots and backups open with that key alone. The storage nodes of a running fleet restart one
-    by one. If it is interrupted, run it again. For containers, see docs/durability.md.
+    by one. If it is interrupted, run it again. For containers, see docs/encryption.md.
     """
     from boreal.operations.key_rotation import rotate
     from boreal_cli.summary import Terminal

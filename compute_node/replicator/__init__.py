@@ -1,1 +1,4 @@
-"""The replicator: continuous backup, restore and physical import (proto/replicator.proto)."""
+"""The replicator: continuous backup, restore and physical import (proto/replicator.proto).
+
+Start reading at `replicator.py`.
+"""

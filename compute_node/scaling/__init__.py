@@ -1,1 +1,4 @@
-"""An instance's limits: a provisioned size, or a serverless capacity that follows the load."""
+"""An instance's limits: a provisioned size, or a serverless capacity that follows the load.
+
+Start reading at `controller.py`.
+"""

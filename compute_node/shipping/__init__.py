@@ -1,1 +1,4 @@
-"""WAL shipping: the commit path from the writer to the six storage nodes, with group commit."""
+"""WAL shipping: the commit path from the writer to the six storage nodes, with group commit.
+
+Start reading at `shipper.py`.
+"""

@@ -1,1 +1,4 @@
-"""Failover: failure detection, the choice of the writer, switchover, and volume switches."""
+"""Failover: failure detection, the choice of the writer, switchover, and volume switches.
+
+Start reading at `decide.py`.
+"""

@@ -14,4 +14,6 @@ exists, as during a failover, new connections wait for a bounded time.
     routing_watch     follows the control plane's routing
     clone_endpoints   follows the catalog: the other clusters, and custom endpoints (`listeners`)
     auto_pause        pauses an idle cluster and resumes it on the next connection
+
+Start reading at `router.py`.
 """

@@ -1,1 +1,4 @@
-"""High availability of the control plane: leader election and shared state in etcd."""
+"""High availability of the control plane: leader election and shared state in etcd.
+
+Start reading at `leader_election.py`.
+"""

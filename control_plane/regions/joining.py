@@ -68,7 +68,7 @@ class Joining:
         ):
             raise BadUsage(
                 f"the origin of {spec.name} is encrypted, and {self.region} has no master key; "
-                "see docs/durability.md"
+                "see docs/encryption.md"
             )
         return spec
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The node operations that kubectl lacks, for kind. docs/kubernetes.md#tests has the interface.
+# The node operations that kubectl lacks, for kind. tests/kubernetes/README.md has the interface.
 set -euo pipefail
 workers=("" boreal-worker boreal-worker2 boreal-worker3)
 case "$*" in

@@ -1,1 +1,4 @@
-"""Where an experiment's cluster runs: as local processes, in Docker Compose or on Kubernetes."""
+"""Where an experiment's cluster runs: as local processes, in Docker Compose or on Kubernetes.
+
+Start reading at `deployment.py`.
+"""

@@ -1,1 +1,4 @@
-"""`python -m storage_node.check DIR`: offline integrity check of a stopped storage node."""
+"""`python -m storage_node.check DIR`: offline integrity check of a stopped storage node.
+
+Start reading at `node.py`.
+"""

@@ -1,1 +1,4 @@
-"""The page process: materializes pages from the WAL, serves them, and collects garbage."""
+"""The page process: materializes pages from the WAL, serves them, and collects garbage.
+
+Start reading at `materialize.py`.
+"""

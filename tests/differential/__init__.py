@@ -1,4 +1,4 @@
 """The differential test: after any sequence of operations, Boreal gives a stock server's answers.
 
-docs/internals/differential.md explains the method. Start reading at run.py.
+tests/differential/README.md explains the method. Start reading at run.py.
 """

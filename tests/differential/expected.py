@@ -1,4 +1,4 @@
-"""The refusals that the test accepts. docs/internals/differential.md lists the differences."""
+"""The refusals that the test accepts. tests/differential/README.md lists the differences."""
 
 from __future__ import annotations
 

@@ -39,4 +39,4 @@ def require(*programs):
     """Call from a test or fixture that needs these programs on PATH."""
     __tracebackhide__ = True
     if missing := [program for program in programs if not shutil.which(program)]:
-        unavailable(f"not on PATH: {', '.join(missing)}; see docs/development.md")
+        unavailable(f"not on PATH: {', '.join(missing)}; see tests/README.md")

@@ -11,4 +11,6 @@ database. These things confine them:
 4. The instance has no extensions, no network and no files outside its directory, and its settings
    are locked.
 5. `watchdog` interrupts a statement that takes too much time, memory or disk.
+
+Start reading at `namespaces.py`.
 """

@@ -1,1 +1,4 @@
-"""The sources of integrations: one package for each engine."""
+"""The sources of integrations: one package for each engine.
+
+Start reading at `postgres/source.py`.
+"""

@@ -1,1 +1,4 @@
-"""PostgreSQL: WAL and page formats, redo, binaries and settings."""
+"""PostgreSQL: WAL and page formats, redo, binaries and settings.
+
+Start reading at `wal/decoder.py`.
+"""

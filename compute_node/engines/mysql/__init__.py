@@ -1,1 +1,4 @@
-"""A MySQL 8.4 instance on a Boreal volume. docs/internals/mysql.md explains the design."""
+"""A MySQL 8.4 instance on a Boreal volume. docs/internals/mysql.md explains the design.
+
+Start reading at `instance.py`.
+"""

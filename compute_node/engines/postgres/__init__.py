@@ -1,1 +1,4 @@
-"""The PostgreSQL engine of the compute node: stock PostgreSQL on a Boreal volume."""
+"""The PostgreSQL engine of the compute node: stock PostgreSQL on a Boreal volume.
+
+Start reading at `instance.py`.
+"""

@@ -1,1 +1,4 @@
-"""The data path between regions: global clusters and snapshot copies (proto/region_data.proto)."""
+"""The data path between regions: global clusters and snapshot copies (proto/region_data.proto).
+
+Start reading at `members.py`.
+"""

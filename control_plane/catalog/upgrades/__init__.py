@@ -1,4 +1,4 @@
-"""Minor version upgrades.
+"""Minor and major version upgrades, and their rollback.
 
 `choice` decides which build a cluster runs and which one it may get, `transitions` is the state
 machine, and `driver` connects it to a cluster's reconciler. All of the state is in the cluster's

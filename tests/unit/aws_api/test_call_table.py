@@ -5,4 +5,4 @@ from tests.support.manual import DOCS
 
 
 def test_the_page_is_current():
-    assert (DOCS / "aws-calls.md").read_text() == call_table.page(), "see docs/development.md"
+    assert (DOCS / "aws-calls.md").read_text() == call_table.page(), "see CONTRIBUTING.md"

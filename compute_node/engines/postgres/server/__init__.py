@@ -1,1 +1,4 @@
-"""Management of one stock PostgreSQL server: its process, files, settings and sessions."""
+"""Management of one stock PostgreSQL server: its process, files, settings and sessions.
+
+Start reading at `server.py`.
+"""

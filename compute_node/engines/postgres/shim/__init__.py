@@ -4,6 +4,8 @@ With `SOCKET_VARIABLE` set, the shim turns the relation files in PGDATA into a c
 a block that reads as all zeros is fetched from storage, and a failed fetch is EIO, never zeros. It
 also accepts connections that the endpoints hand over, enforces the lease, and limits CPU time.
 Without its variables it does nothing. Each C file opens with a description of its part.
+
+Start reading at `boreal_shim.c`.
 """
 
 from __future__ import annotations

@@ -1,1 +1,4 @@
-"""The agent as the walsender of its own standby."""
+"""The agent as the walsender of its own standby.
+
+Start reading at `session.py`.
+"""
