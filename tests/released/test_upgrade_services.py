@@ -5,9 +5,12 @@ The release then refuses the migrated fleet, and harms nothing.
 Method: as in test_upgrade.py, with the first release that had these features.
 """
 
+import json
+
 import psycopg
 
 from tests.e2e.local import LocalCluster, fleet_directory
+from tests.released.json_fields import check_fields
 from tests.released.test_upgrade import POSTGRES_SUM, REPOSITORY, ReleasedCluster, install_release
 from tests.support.aws_account import Account
 from tests.support.incidents import expect
@@ -34,9 +37,11 @@ def test_the_services_go_on_and_there_is_no_way_back(tmp_path):
             old.boreal("blue-green create", "--setting=work_mem=16MB")
             old.query(INSERT.format(1001, 2000))
             stored = old.query(POSTGRES_SUM)
+            check_fields("blue-green list", json.loads(old.boreal("blue-green list", "--json")))
             old.boreal("down")
 
             main.boreal("up")
+            check_fields("blue-green list", json.loads(main.boreal("blue-green list", "--json")))
             proxy.await_health("AVAILABLE")
             pooled = f"postgresql://postgres:{password}@{proxy.host}/postgres"
             assert main.query(POSTGRES_SUM, pooled) == stored

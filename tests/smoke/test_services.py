@@ -88,7 +88,6 @@ def test_log_groups_and_scalable_targets_are_stored(client):
     "verb",
     [
         "backups",
-        "blue-green",
         "capacity",
         "clusters",
         "cost",
