@@ -170,6 +170,11 @@ def kubernetes():
 def _schema(path, schema):
     yield f"{path}: {schema.get('type', 'any')}"
     yield from (f"{path}: choice {each}" for each in schema.get("enum", ()))
+    if "pattern" in schema:  # it may replace a list of choices
+        for line in stored("kubernetes"):
+            field, _, choice = line.partition(": choice ")
+            if field == path and re.search(schema["pattern"], choice):
+                yield line
     if "items" in schema:
         yield from _schema(f"{path}[]", schema["items"])
     for name, field in schema.get("properties", {}).items():

@@ -32,7 +32,7 @@ def test_the_services_go_on_and_there_is_no_way_back(tmp_path):
         old.query("create table t (id int primary key, v text);" + INSERT.format(1, 1000))
         password = psycopg.conninfo.conninfo_to_dict(old.dsn)["password"]
         with running_proxy(
-            Account(old.boreal("aws-env")), "POSTGRESQL", {"postgres": password}
+            Account(old.boreal("aws-env")), "POSTGRESQL", {"boreal": password}
         ) as proxy:
             old.boreal("blue-green create", "--setting=work_mem=16MB")
             old.query(INSERT.format(1001, 2000))
@@ -43,7 +43,7 @@ def test_the_services_go_on_and_there_is_no_way_back(tmp_path):
             main.boreal("up")
             check_fields("blue-green list", json.loads(main.boreal("blue-green list", "--json")))
             proxy.await_health("AVAILABLE")
-            pooled = f"postgresql://postgres:{password}@{proxy.host}/postgres"
+            pooled = f"postgresql://boreal:{password}@{proxy.host}/postgres"
             assert main.query(POSTGRES_SUM, pooled) == stored
             main.query(INSERT.format(2001, 3000), pooled)
             stored = main.query(POSTGRES_SUM)

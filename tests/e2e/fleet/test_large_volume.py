@@ -136,6 +136,7 @@ def test_a_reader_a_failover_and_a_clone_serve_the_rows(cluster):
             assert clone.query(first) == cluster.query(first) == [(1,)]
 
 
+@pytest.mark.long
 def test_a_drop_under_a_snapshot_visits_each_key_once(cluster):
     cluster.boreal("snapshot", "before")
     rewrite(cluster, "t0")
@@ -157,6 +158,7 @@ def test_a_drop_under_a_snapshot_visits_each_key_once(cluster):
         assert checksum(restored, "t0") == SUM
 
 
+@pytest.mark.long
 def test_a_dropped_snapshot_is_freed_without_a_write(cluster, table_bytes):
     assert on_a_node(cluster, "versions") > 11 * TABLE_PAGES
     visited = on_a_node(cluster, "swept_keys_total")
@@ -174,6 +176,7 @@ def test_a_dropped_snapshot_is_freed_without_a_write(cluster, table_bytes):
     assert checksum(cluster, "t1", "-") == SUM
 
 
+@pytest.mark.long
 def test_a_replaced_node_frees_dropped_tables_as_its_peers_do(cluster, table_bytes):
     with timed("replacement of a node"):
         cluster.boreal("storage replace", "sn-6", timeout_s=PATIENCE_S)
@@ -211,6 +214,7 @@ def test_snapshots_add_little_to_a_scrub(cluster):
     assert 1 < share < 2
 
 
+@pytest.mark.long
 def test_mysql_stays_within_its_cache(cluster):
     """Eight times the cache is loaded at full size; otherwise three times."""
     cache_mib, loaded_mib = (512, 4096) if GIB >= 100 else (16, 48)

@@ -276,7 +276,7 @@ def test_status_without_a_control_plane_says_so(
     found = json.loads(boreal(config.data_dir, "status", "--json").output)
     assert found["control"] == {
         "name": "control", "process": "stopped", "pid": None,
-        "address": config.control_address, "answers": False, "host": None,
+        "address": config.control_address, "answers": False, "host": None, "version": None,
         "metrics": f"127.0.0.1:{config.fleet.control_metrics_port}",
     }  # fmt: skip
     assert found["storage"][0]["process"] == "running"
