@@ -92,6 +92,8 @@ _READER_SETTINGS = {
     "sync_binlog": "0",
     "innodb_flush_log_at_trx_commit": "0",
     "sync_relay_log": "0",
+    # A worker waits for each page that it misses, so more of them fetch more pages at a time.
+    "replica_parallel_workers": "16",
 }
 
 
