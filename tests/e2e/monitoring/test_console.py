@@ -111,6 +111,9 @@ def reader(postgres):
 async def test_a_failover_by_keyboard(page, reader):
     await visit(page, "/topology")
     await expect(group(page, reader)).to_contain_text("serving")
+    await expect(group(page, reader)).to_contain_text("Failover tier")
+    boxes = [await card.bounding_box() for card in await page.locator(".instances .member").all()]
+    assert len({(box["y"], box["height"]) for box in boxes}) == 1
     await page.keyboard.press("Tab")
     await expect(page.get_by_role("link", name="Skip to content")).to_be_focused()
     for key in ("Enter", "Tab", "Tab"):
