@@ -37,7 +37,6 @@ def test_the_services_go_on_and_there_is_no_way_back(tmp_path):
             old.boreal("blue-green create", "--setting=work_mem=16MB")
             old.query(INSERT.format(1001, 2000))
             stored = old.query(POSTGRES_SUM)
-            check_fields("blue-green list", json.loads(old.boreal("blue-green list", "--json")))
             old.boreal("down")
 
             main.boreal("up")

@@ -16,10 +16,11 @@ from boreal.tasks import Spawn, Stopwatch
 from boreal.types import Epoch, format_lsn
 from compute_node.cluster_view import ClusterView
 from compute_node.engines.master_password import follow_fleet
+from compute_node.engines.postgres.blue_green.record import migrate_catalog
 from compute_node.engines.postgres.bundles.slot_restore import load_slots
 from compute_node.engines.postgres.bundles.unlogged_transfer import restore_unlogged
 from compute_node.engines.postgres.context import InstanceContext
-from compute_node.engines.postgres.server import catalog, conversion, master_password, subscriptions
+from compute_node.engines.postgres.server import conversion, master_password, subscriptions
 from compute_node.engines.postgres.server.conflicts import Conflicts
 from compute_node.engines.postgres.server.server import query_lsn
 from compute_node.engines.postgres.writer import Writer, connect_stream
@@ -81,7 +82,7 @@ async def promote(
         context.postgres, context.config.pgdata, context.config.master_password
     )
     await subscriptions.release(context.postgres, context.config.pgdata, orders.cluster)
-    await catalog.migrate(context.postgres)
+    await migrate_catalog(context.postgres)
     password = context.config.master_password
     adopt = partial(master_password.adopt, context.postgres, password=password)
     await follow_fleet(adopt, orders, context.incarnation, spawn)

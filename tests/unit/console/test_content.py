@@ -104,6 +104,13 @@ def test_containers_are_killed_by_the_user(runtime, cluster, process, expected):
     assert not hasattr(command, "run")
 
 
+def test_a_clone_offers_the_application_database_of_its_source():
+    fleet, shop = remote_fleet(), entry("shop")
+    shop.spec.attributes["aws"] = '{"database": "orders"}'
+    fleet.known.entries.extend([entry("main"), shop, entry("dev", "shop")])
+    assert [fleet.database(name) for name in ("main", "shop", "dev")] == ["", "orders", "orders"]
+
+
 def test_the_clone_tree():
     entries = [
         entry("main"),

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import secrets
 from collections.abc import Collection, Mapping
 from contextlib import aclosing
-from dataclasses import asdict, dataclass, field
 from itertools import groupby
 from pathlib import Path
 from typing import Any, Final, cast
@@ -26,6 +24,13 @@ from compute_node.config import ADMIN
 from compute_node.engines.blue_green import NAME, Deployment
 from compute_node.engines.blue_green_comparison import listed
 from compute_node.engines.postgres.blue_green import exactness, limits, sequences
+from compute_node.engines.postgres.blue_green.record import (
+    RECORD_SETTING,
+    Record,
+    load_record,
+    read_fingerprints,
+    store_record,
+)
 from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server import catalog, master_password, unlogged
 from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
@@ -35,7 +40,6 @@ from compute_node.orders import Orders
 
 # ruff: noqa: S608 - the statements are composed of constants and quoted names
 
-_RECORD: Final = "boreal.blue_green"
 _POLL_S: Final = 0.005
 _TIMEOUTS: Final = {"connect_timeout": 60, "keepalives_idle": 30, "keepalives_interval": 5}
 _LOCK_TIMEOUT: Final = "set lock_timeout = '5s'"
@@ -85,17 +89,6 @@ _WORKERS: Final = f"""from pg_stat_subscription w join pg_stat_subscription_stat
   where {_OURS("s.subname")}"""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Record:
-    """What blue stores of its deployment, and green inherits."""
-
-    id: str = ""
-    slots: Mapping[str, str] = field(default_factory=dict)
-    """By database. One without tables has none."""
-    fingerprints: Mapping[str, str] = field(default_factory=dict)
-    """By what a change of each means. Empty until all is set up."""
-
-
 class PostgresDeployment(Deployment):
     """See `Deployment`."""
 
@@ -109,7 +102,7 @@ class PostgresDeployment(Deployment):
 
     async def recorded(self) -> str:
         """It is a setting of the admin role."""
-        return (await self._record()).id
+        return (await load_record(self._server)).id
 
     async def remove(self) -> None:
         """The slots go first: they hold WAL, and need no lock."""
@@ -126,7 +119,7 @@ class PostgresDeployment(Deployment):
             await connection.execute(_LOCK_TIMEOUT)
             if await _rows(connection, f"select from pg_roles where rolname = '{NAME}'"):
                 await _run(connection, f"drop owned by {NAME}; drop role {NAME}")
-            await _run(connection, f"alter role {ADMIN} reset {_RECORD}")
+            await _run(connection, f"alter role {ADMIN} reset {RECORD_SETTING}")
 
     # --- blue ------------------------------------------------------------------------------------
 
@@ -155,7 +148,7 @@ class PostgresDeployment(Deployment):
 
     async def publish(self, deployment: str) -> str:
         """An attempt that was interrupted is removed first."""
-        if not (record := await self._record()).fingerprints:
+        if not (record := await load_record(self._server)).fingerprints:
             if record.id:
                 await self.remove()
             await self._set_up(deployment)
@@ -168,7 +161,7 @@ class PostgresDeployment(Deployment):
         """The fingerprints precede the slots, so no DDL before green's start goes unnoticed."""
         await self.check()
         session = await self._server.session()
-        await self._store(_Record(id=deployment))
+        await store_record(self._server, Record(id=deployment))
         await _run(session, f"create role {NAME} login replication; {_GRANT}")
         slots = {}
         for database in await catalog.open_databases(session):
@@ -178,7 +171,7 @@ class PostgresDeployment(Deployment):
         if not slots:  # green keeps blue's login in a subscription
             async with self._server.connect(DATABASE) as connection:
                 slots[DATABASE] = await _publish(connection, even_if_empty=True)
-        fingerprints = await self._fingerprints(with_rows=True)
+        fingerprints = await read_fingerprints(self._server, with_rows=True)
         for database in await catalog.open_databases(session):
             async with self._server.connect(database) as connection:
                 if await _rows(connection, _UNPUBLISHED):
@@ -186,7 +179,9 @@ class PostgresDeployment(Deployment):
                 if database in slots:
                     create = "select pg_create_logical_replication_slot(%s, 'pgoutput')"
                     await connection.execute(create.encode(), (slots[database],))
-        await self._store(_Record(id=deployment, slots=slots, fingerprints=fingerprints))
+        await store_record(
+            self._server, Record(id=deployment, slots=slots, fingerprints=fingerprints)
+        )
 
     async def watch(self) -> BlueGreenResponse:
         """It scans no large objects or materialized views, which `read` does."""
@@ -194,7 +189,8 @@ class PostgresDeployment(Deployment):
         return await self._watch(with_rows=False)
 
     async def _watch(self, *, with_rows: bool) -> BlueGreenResponse:
-        record, now = await self._record(), await self._fingerprints(with_rows=with_rows)
+        record = await load_record(self._server)
+        now = await read_fingerprints(self._server, with_rows=with_rows)
         if not record.fingerprints:
             raise BadUsage("blue has no record of the deployment")
         if changed := [what for what in now if now[what] != record.fingerprints.get(what)]:
@@ -233,21 +229,6 @@ class PostgresDeployment(Deployment):
                     reasons += await _complaints(connection, {limits.FILLED_UNLOGGED: text})
         return reasons
 
-    async def _fingerprints(self, *, with_rows: bool) -> dict[str, str]:
-        session = await self._server.session()
-        found = {what: await _value(session, query) for what, query in limits.SHARED.items()}
-        for database in await catalog.open_databases(session):
-            async with self._server.connect(database) as connection:
-                queries = {"the schema": limits.SCHEMA}
-                if with_rows:
-                    queries["large objects"] = limits.LARGE_OBJECTS
-                    views = await _rows(connection, limits.MATERIALIZED_VIEWS)
-                    versions = (limits.versions_of(name) for (name,) in views)
-                    queries["a materialized view"] = limits.fingerprint("select 0", *versions)
-                for what, query in queries.items():
-                    found[f"{what} in database {database}"] = await _value(connection, query)
-        return found
-
     # --- green -----------------------------------------------------------------------------------
 
     async def subscribe(self, request: BlueGreenRequest) -> None:
@@ -259,7 +240,7 @@ class PostgresDeployment(Deployment):
         for database, name in await _rows(session, inherited):
             async with self._server.connect(database) as connection:
                 await _run(connection, f"rollback prepared {_literal(name)}")
-        for database, slot in (await self._record()).slots.items():
+        for database, slot in (await load_record(self._server)).slots.items():
             login = make_conninfo(
                 host=host, port=port, user=NAME, password=request.password, dbname=database
             )
@@ -340,14 +321,6 @@ class PostgresDeployment(Deployment):
         ):
             await _run(session, _GRANT)
 
-    async def _record(self) -> _Record:
-        text = await catalog.recorded(await self._server.session(), _RECORD)
-        return _Record(**json.loads(bytes.fromhex(text))) if text else _Record()
-
-    async def _store(self, record: _Record) -> None:
-        text = json.dumps(asdict(record)).encode().hex()  # a database's name may have a `=`
-        await catalog.record(await self._server.session(), _RECORD, text)
-
 
 async def _publish(connection: Connection, *, even_if_empty: bool = False) -> str:
     """Publish the database's tables; return the name for its slot, or none without tables."""
@@ -410,8 +383,3 @@ async def _rows(connection: Connection, query: str) -> list[tuple[Any, ...]]:
     return cast(
         "list[tuple[Any, ...]]", await (await connection.execute(query.encode())).fetchall()
     )
-
-
-async def _value(connection: Connection, query: str) -> str:
-    ((value,),) = await _rows(connection, query)
-    return str(value)
