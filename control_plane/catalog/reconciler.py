@@ -13,6 +13,7 @@ from contextlib import suppress
 from copy import deepcopy
 from typing import Final
 
+from boreal.client.blue_green import is_deployed
 from boreal.client.capacity import add_instance
 from boreal.errors import BadUsage, BorealError, NotNow
 from boreal.load_aware_timeout import LoadAwareTimeout
@@ -198,8 +199,11 @@ class Reconciler:
         run = sorted(step.run, key=lambda name: (name != seen.writer, name))
         placement = await self._runtime.apply(spec, run)
         self._publish(placement, spec.generation)
-        if spec.integrations and spec.power == ClusterSpec.PAUSED and entry.spec is spec:
-            self._resume()  # the warehouse waits for a writer, so no connection would do this
+        # `boreal down` pauses clusters. The warehouse and a deployment wait for a writer, so no
+        # connection would resume theirs.
+        replicates = spec.integrations or is_deployed(spec)
+        if replicates and spec.power == ClusterSpec.PAUSED and entry.spec is spec:
+            self._resume()
         if spec.HasField("capacity"):
             reported = (each.status for each in self._service.instances())
             acus = {each.instance: each.capacity_acu for each in reported}
