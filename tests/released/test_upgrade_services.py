@@ -8,6 +8,7 @@ Method: as in test_upgrade.py, with the first release that had these features.
 import json
 
 import psycopg
+import pytest
 
 from tests.e2e.local import LocalCluster, fleet_directory
 from tests.released.json_fields import check_fields
@@ -23,6 +24,7 @@ INSERT = "insert into t select n, md5(n::text) from generate_series({}, {}) n"
 pytestmark = only_if((REPOSITORY / ".git").exists(), "needs the repository's history")
 
 
+@pytest.mark.long
 def test_the_services_go_on_and_there_is_no_way_back(tmp_path):
     program = install_release(tmp_path, RELEASE)
     with fleet_directory() as directory:
@@ -52,9 +54,7 @@ def test_the_services_go_on_and_there_is_no_way_back(tmp_path):
             assert main.query(POSTGRES_SUM, pooled) == stored
         main.boreal("down")
 
-        refusal = old.boreal("up", check=False)
-        print(refusal)
-        assert "has format" in refusal
-        old.boreal("down")
+        with pytest.raises(AssertionError, match="written by another version of Boreal"):
+            old.boreal("up")
         main.boreal("up")
         assert main.query(POSTGRES_SUM) == stored
