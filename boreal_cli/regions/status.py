@@ -64,6 +64,7 @@ def global_cluster_json(state: GlobalClusterState) -> Json:
     }
     return {
         "name": record.name,
+        "read_replicas": record.read_replicas,
         "engine": record.engine or None,
         "encrypted": record.encrypted,
         "primary": record.primary or None,

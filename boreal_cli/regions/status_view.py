@@ -44,7 +44,8 @@ def to_lines(report: Json, width: int) -> list[Line]:
 def _global_cluster(found: Json, report: Json, width: int) -> list[Line]:
     title = ENGINE_TITLES.get(found["engine"], "no members")
     about = f"   {title}{', encrypted' if found['encrypted'] else ''}"
-    lines = [line(Cell(found["name"], "bold"), Cell(about, "dim"))]
+    name = "Read replicas" if found["read_replicas"] else found["name"]
+    lines = [line(Cell(name, "bold"), Cell(about, "dim"))]
     if members := found["members"]:
         lines += table(_MEMBER_COLUMNS, map(_row, members), width)
     problems = [*wrapped(_problems(found), width), *_advice(found, report)]
@@ -99,9 +100,10 @@ def _advice(found: Json, report: Json) -> list[Line]:
     where = where_option(Path(report["data_dir"])) if report["data_dir"] else ""
     target = report["region"] if report["region"] in alive else alive[0]
     text = "The primary region does not answer. If it is lost, promote a secondary:"
+    verb, option = ("detach", "--region") if found["read_replicas"] else ("failover", "--to")
     return [
         line(Cell(text, "bold red")),
-        line(f"  boreal global failover{where} {found['name']} --to {target}"),
+        line(f"  boreal global {verb}{where} {found['name']} {option} {target}"),
     ]
 
 

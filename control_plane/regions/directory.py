@@ -241,6 +241,8 @@ def _check_can_be_primary(member: Member, record: GlobalCluster) -> None:
     if spec.snapshot:
         raise BadUsage(f"{spec.name} is a snapshot, so it cannot be a member of a global cluster")
     if durable.membership.stage is not Stage.ALONE:
+        if durable.membership.record.read_replicas:
+            raise BadUsage(f"{spec.name} is a read replica or has one; promote the replica first")
         name = durable.membership.record.name or spec.origin.global_cluster
         raise BadUsage(f"{spec.name} is a member of the global cluster {name} already")
     if record.engine not in {"", spec.engine}:

@@ -59,7 +59,9 @@ class Joining:
             spec.engine, spec.major = spec.engine or record.engine, record.major
             self._check_joinable(record, spec)
             if spec.encrypted and not record.encrypted:
-                raise BadUsage(f"{record.name} is not encrypted, so its secondaries are not")
+                raise BadUsage(
+                    f"{records.title(record)} is not encrypted, so its secondaries are not"
+                )
             spec.encrypted = record.encrypted
         else:
             await self._resolve_snapshot(spec)
@@ -110,8 +112,8 @@ class Joining:
             )
         if (member := self._members.find(record.uid, region)) is not None:
             raise BadUsage(
-                f"{record.name} has its member {member.entry.spec.name} in {self.region}; a "
-                "region has one member"
+                f"{records.title(record)} has its member {member.entry.spec.name} in "
+                f"{self.region}; a region has one member"
             )
 
     # --- the secondary ---------------------------------------------------------------------------
@@ -159,7 +161,9 @@ class Joining:
             )
             # A primary without a volume has no id yet, and all members must use the same.
             cluster_id = identity.id or member.entry.spec.uid
-            message = f"{record.name} has a secondary in {joiner.region}"
+            kind = "read replica" if record.read_replicas else "secondary"
+            region = self.region if joiner.region == SAME_REGION else joiner.region
+            message = f"{records.title(record)} has a {kind} in {region}"
             changed = replace(membership, record=record, cluster_id=cluster_id)
             member.commit(Step(changed, ((EventKind.GLOBAL_JOINED, message),)))
         return Joined(

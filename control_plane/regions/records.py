@@ -33,6 +33,12 @@ def member_in(record: GlobalCluster, region: str) -> Member | None:
     return next((each for each in record.members if each.region == region), None)
 
 
+def title(record: GlobalCluster) -> str:
+    """Its name in messages. Users know RDS's read replicas only by their source."""
+    source = member_in(record, record.primary)
+    return source.cluster if source and record.read_replicas else record.name
+
+
 def get_member(record: GlobalCluster, region: str) -> Member:
     """As `member_in`; BadUsage if there is none."""
     if (found := member_in(record, region)) is None:
@@ -69,7 +75,7 @@ def with_secondary(
     """The next revision, with a member whose region has links to `linked`. BadUsage, NotNow."""
     check_joinable(record, joiner.region, engine, linked)
     if (former := member_in(record, joiner.region)) is not None:
-        raise NotNow(f"{record.name} still has its former member {former.cluster} in this region")
+        raise NotNow(f"{title(record)} still has its former member {former.cluster} in this region")
     copy = revised(record)
     copy.members.append(joiner)
     return copy
@@ -80,6 +86,7 @@ def check_joinable(
 ) -> None:
     """Raise BadUsage unless the global cluster can get a secondary in `region`."""
     others = [each.region for each in record.members if each.region != region]
+    name = title(record)
     if not record.primary:
         raise BadUsage(f"the global cluster {record.name} has no primary yet")
     if SAME_REGION in others or (region == SAME_REGION and len(others) > 1):
@@ -87,12 +94,12 @@ def check_joinable(
     if record.primary == region:
         raise BadUsage(f"the primary of {record.name} is in {region}; a region has one member")
     if len(others) > MAX_SECONDARIES:
-        raise BadUsage(f"{record.name} has {MAX_SECONDARIES} secondaries, and that is the most")
+        raise BadUsage(f"{name} has {MAX_SECONDARIES} secondaries, and that is the most")
     if engine != record.engine:
-        raise BadUsage(f"{record.name} has the engine {record.engine}, and so must its secondaries")
+        raise BadUsage(f"{name} has the engine {record.engine}, and so must its secondaries")
     if missing := [each for each in others if each not in linked]:
         raise BadUsage(
-            f"{record.name} has a member in {', '.join(missing)}, which {region} is not linked "
+            f"{name} has a member in {', '.join(missing)}, which {region} is not linked "
             "with; any member can become the primary, so `boreal global link` them first"
         )
     for other in others if region != SAME_REGION else ():  # which never becomes the primary

@@ -139,6 +139,13 @@ def test_read_replicas_cannot_take_over_and_end_with_the_last_one(model):
     assert (ended.cluster_id, west.membership.cluster_id) == ("", "new")
 
 
+def test_a_refused_read_replica_is_told_the_name_of_its_source():
+    record = GlobalCluster(name="replicas-1f", read_replicas=True, primary=EAST, engine="mysql")
+    record.members.add(region=EAST, cluster="shop")
+    with pytest.raises(BadUsage, match="shop has the engine mysql"):
+        records.check_joinable(record, WEST, "postgres", [EAST])
+
+
 def test_a_former_primary_that_returns_after_the_end_gets_its_own_identity(model):
     east, west = model.regions[EAST], model.regions[WEST]
     model.failover(west)
