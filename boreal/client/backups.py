@@ -10,7 +10,7 @@ from grpc import aio
 from boreal.client.catalog import CatalogClient
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines.versions import ask_for_build
-from boreal.errors import BadUsage, Failed
+from boreal.errors import Failed
 from boreal.former_majors import major_at
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import CONTROL
@@ -129,17 +129,6 @@ class BackupsClient:
             done,
             f"the data of {spec.name}",
             progress=lambda entry: (entry.state.restore.step, entry.state.restore.done_bytes),
-        )
-
-    async def wait_archived(self, spec: ClusterSpec) -> CatalogEntry:
-        """The entry of a snapshot or a cluster, once the archive can restore it."""
-        if not spec.backup_retention_days:
-            raise BadUsage(f"{spec.name} has no retention period, so it is not archived")
-        return await self._catalog.wait(
-            spec,
-            lambda entry: entry.state.backup.windows,
-            f"{spec.name} to be archived",
-            progress=lambda entry: entry.state.backup.size_bytes,
         )
 
 

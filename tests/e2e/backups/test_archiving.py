@@ -43,6 +43,12 @@ def backups(fleet, call):
     return ask_control(fleet, lambda control: call(control.backups))
 
 
+def archived_state(fleet, snapshot):
+    """The snapshot's state, once the archive can restore it."""
+    until(lambda: windows(fleet, snapshot.name), f"{snapshot.name} to be archived")
+    return fleet.catalog(lambda catalog: catalog.get(snapshot.name)).state
+
+
 def listed(fleet, uid, *, cached=False):
     listing = backups(fleet, lambda client: client.listing(cached=cached))
     assert not listing.problems
@@ -180,9 +186,7 @@ def test_a_snapshot_needs_a_base_image_only_if_its_source_has_no_backup(fleet, a
     fleet.query("create table snapshotted as select 1 n")
     branch(fleet, clone)
     specs = [branch(fleet, linked, snapshot=True), branch(fleet, own, clone, snapshot=True)]
-    states = [
-        backups(fleet, lambda each, spec=spec: each.wait_archived(spec)).state for spec in specs
-    ]
+    states = [archived_state(fleet, spec) for spec in specs]
     assert [len(objects(archive, each.volume_id, "images")) for each in states] == [0, 1]
     assert restored(fleet, specs[1].uid, names()).query("table snapshotted") == [(1,)]
     for spec in specs:
@@ -266,7 +270,7 @@ def test_mysql_is_archived_across_a_crash_a_backtrack_and_a_snapshot():
         fleet.boreal("backtrack", f"--to={time_text(target)}")
         fleet.run("insert into t values (100)")
         snapshot = branch(fleet, "kept", snapshot=True)
-        backups(fleet, lambda client: client.wait_archived(snapshot))
+        archived_state(fleet, snapshot)
         assert len(list(archive.glob("volumes/*/images/*"))) == 1
         total = "select sum(n) from t"
         assert restored(fleet, snapshot.uid, "later").query(total) == [(101,)]
