@@ -1,4 +1,14 @@
-"""The loop that enforces an instance's size, and a serverless instance's capacity."""
+"""The loop that enforces an instance's size, and a serverless instance's capacity.
+
+Between its ticks it polls the throttle's counter in shared memory, and decides at once if that has
+advanced. Growth sends a heartbeat at once, so that readers can follow.
+
+A server gets its limits when it first takes clients, so recovery runs unthrottled. A changed limit
+cancels the throttle's debt and wakes its sleepers. Memory is measured after the CPU limit is set,
+so a server that is slow to answer can still grow. After a failed step the last limits stay.
+
+Each change adds the ACU-seconds to the meter, whose file has them from format 2.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The rules for a cluster's capacity range and its serverless instances. Pure."""
+"""The rules for a cluster's capacity range and its serverless instances. Pure.
+
+A serverless instance's size is the maximum of the range, so runtimes, formulas and the ending of
+sessions treat it as provisioned. An external instance gets the range but no size.
+"""
 
 from __future__ import annotations
 

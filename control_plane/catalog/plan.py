@@ -2,6 +2,9 @@
 
 Order matters, because the coordinator promotes whichever reader it finds when there is no writer.
 The last writer therefore starts first and stops last: otherwise every resume would be a failover.
+
+Readers start as many at a time as there are CPUs. If nothing has changed for 30 seconds, all
+missing instances start, so that one broken instance blocks no other.
 """
 
 from __future__ import annotations

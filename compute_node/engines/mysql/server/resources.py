@@ -1,4 +1,10 @@
-"""The CPU and the memory of one `mysqld`, as `compute_node.scaling` limits and measures them."""
+"""The CPU and the memory of one `mysqld`, as `compute_node.scaling` limits and measures them.
+
+The CPU limit is in a file that plugin/throttle.c maps too, and sleeping statements add their time
+to it. The buffer pool is one pool instance with small chunks, because InnoDB unmaps only whole
+chunks. A shrink that waits delays no change of the CPU limit, and no stop, pause or failover: those
+kill `mysqld`. Other memory is returned by `malloc_trim`, once in each quiet period.
+"""
 
 from __future__ import annotations
 
