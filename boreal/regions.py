@@ -70,6 +70,17 @@ def default_name(primary: str) -> str:
     return f"{primary}-global"
 
 
+def display_name(record: GlobalCluster) -> str:
+    """A global cluster's name in messages. Users know RDS's read replicas only by their source."""
+    sources = [each.cluster for each in record.members if each.region == record.primary]
+    return sources[0] if sources and record.read_replicas else record.name
+
+
+def display_region(record: GlobalCluster, region: str) -> str:
+    """A member's region in messages, where `SAME_REGION` would mean nothing."""
+    return record.primary if region == SAME_REGION else region
+
+
 def describe_role(name: str, primary_region: str, *, primary: bool, read_replicas: bool) -> str:
     """A member's role, for users. They never chose the `name` that holds RDS's read replicas."""
     if read_replicas:

@@ -19,7 +19,7 @@ from boreal.operations.interrupt import on_interrupt
 from boreal.operations.printable import printable
 from boreal.operations.regions import following, links
 from boreal.operations.reporter import Reporter
-from boreal.regions import SAME_REGION, default_name
+from boreal.regions import SAME_REGION, default_name, display_name, display_region
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, Origin
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState, Member
 from boreal_cli.remote.addresses import cluster_address
@@ -52,7 +52,7 @@ def member_of(record: GlobalCluster, region: str) -> Member:
         if member.region == region:
             return member
     there = ", ".join(each.region for each in record.members) or "none"
-    raise BadUsage(f"{record.name} has no member in {region}; its regions are: {there}")
+    raise BadUsage(f"{display_name(record)} has no member in {region}; its regions are: {there}")
 
 
 async def create(place: Place, name: str | None, primary: str) -> GlobalCluster:
@@ -130,7 +130,9 @@ async def detach(place: Place, record: GlobalCluster, region: str, reporter: Rep
             await _await_alone(control, member.cluster)
         else:
             reporter.notice(f"{member.cluster} in {region} becomes writable when it hears of this")
-    reporter.phase(f"detached {member.cluster} in {region}", time.monotonic() - began)
+    reporter.phase(
+        f"detached {member.cluster} in {display_region(record, region)}", time.monotonic() - began
+    )
 
 
 async def _await_alone(control: ControlClient, name: str) -> None:
@@ -148,7 +150,7 @@ async def delete(place: Place, record: GlobalCluster) -> None:
     """Delete a global cluster without secondaries. Its primary stays, as a cluster of its own."""
     if secondaries := [each.region for each in record.members if each.region != record.primary]:
         raise BadUsage(
-            f"{record.name} has secondaries in {', '.join(secondaries)}; remove each with "
+            f"{display_name(record)} has secondaries in {', '.join(secondaries)}; remove each with "
             "`boreal global detach --region REGION` first"
         )
     if record.deletion_protection:

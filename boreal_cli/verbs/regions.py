@@ -10,6 +10,7 @@ from boreal.capacity import CapacityRange
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.names import FIRST, MAX_INSTANCES
+from boreal.regions import display_name, display_region
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import Verbs, agrees, data_dir_option, not_empty, place_of
 from boreal_cli.regions.options import region_name, round_trip_option
@@ -277,7 +278,8 @@ def detach(data_dir: Path, name: str | None, region: str | None, yes: bool) -> N
     links.check_running(place)
     here, state = asyncio.run(members.chosen(place, name))
     member = members.member_of(state.record, region or here)
-    question = f"Detach {member.cluster} in {member.region} from {state.record.name}, for good?"
+    where, source = display_region(state.record, member.region), display_name(state.record)
+    question = f"Detach {member.cluster} in {where} from {source}, for good?"
     if not yes and not agrees(question):
         raise BadUsage("nothing was detached; answer y, or say --yes in a script")
     asyncio.run(members.detach(place, state.record, member.region, Terminal()))

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from boreal.engines import majors
 from boreal.errors import BadUsage, MalformedRequest, NotNow
-from boreal.regions import SAME_REGION
+from boreal.regions import SAME_REGION, display_name, display_region
 from boreal.rpc.generated import regions_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogQuery, ClusterSpec
 from boreal.rpc.generated.region_messages_pb2 import Join, Joined, RegionRequest
@@ -60,7 +60,7 @@ class Joining:
             self._check_joinable(record, spec)
             if spec.encrypted and not record.encrypted:
                 raise BadUsage(
-                    f"{records.title(record)} is not encrypted, so its secondaries are not"
+                    f"{display_name(record)} is not encrypted, so its secondaries are not"
                 )
             spec.encrypted = record.encrypted
         else:
@@ -107,12 +107,12 @@ class Joining:
         if spec.major != record.major:  # a fleet's first cluster has its major from the start
             number = majors.numbered(record.major).number
             raise BadUsage(
-                f"{record.name} runs PostgreSQL {number}, and {spec.name} another major version. "
-                f"Create this region again with BOREAL_ENGINE_VERSION={number}"
+                f"{display_name(record)} runs PostgreSQL {number}, and {spec.name} another major "
+                f"version. Create this region again with BOREAL_ENGINE_VERSION={number}"
             )
         if (member := self._members.find(record.uid, region)) is not None:
             raise BadUsage(
-                f"{records.title(record)} has its member {member.entry.spec.name} in "
+                f"{display_name(record)} has its member {member.entry.spec.name} in "
                 f"{self.region}; a region has one member"
             )
 
@@ -162,8 +162,8 @@ class Joining:
             # A primary without a volume has no id yet, and all members must use the same.
             cluster_id = identity.id or member.entry.spec.uid
             kind = "read replica" if record.read_replicas else "secondary"
-            region = self.region if joiner.region == SAME_REGION else joiner.region
-            message = f"{records.title(record)} has a {kind} in {region}"
+            region = display_region(record, joiner.region)
+            message = f"{display_name(record)} has a {kind} in {region}"
             changed = replace(membership, record=record, cluster_id=cluster_id)
             member.commit(Step(changed, ((EventKind.GLOBAL_JOINED, message),)))
         return Joined(

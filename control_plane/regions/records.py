@@ -9,7 +9,7 @@ from typing import Final
 
 from boreal.errors import BadUsage, MalformedRequest, NotNow
 from boreal.names import ENGINE_TITLES
-from boreal.regions import MAX_SECONDARIES, SAME_REGION, check_region, region_number
+from boreal.regions import MAX_SECONDARIES, SAME_REGION, check_region, display_name, region_number
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
 
 MAX_BYTES: Final = 64 * 1024
@@ -33,17 +33,13 @@ def member_in(record: GlobalCluster, region: str) -> Member | None:
     return next((each for each in record.members if each.region == region), None)
 
 
-def title(record: GlobalCluster) -> str:
-    """Its name in messages. Users know RDS's read replicas only by their source."""
-    source = member_in(record, record.primary)
-    return source.cluster if source and record.read_replicas else record.name
-
-
 def get_member(record: GlobalCluster, region: str) -> Member:
     """As `member_in`; BadUsage if there is none."""
     if (found := member_in(record, region)) is None:
         there = ", ".join(each.region for each in record.members) or "no region"
-        raise BadUsage(f"{record.name} has no member in {region[:40]!r}; it has one in {there}")
+        raise BadUsage(
+            f"{display_name(record)} has no member in {region[:40]!r}; it has one in {there}"
+        )
     return found
 
 
@@ -75,7 +71,9 @@ def with_secondary(
     """The next revision, with a member whose region has links to `linked`. BadUsage, NotNow."""
     check_joinable(record, joiner.region, engine, linked)
     if (former := member_in(record, joiner.region)) is not None:
-        raise NotNow(f"{title(record)} still has its former member {former.cluster} in this region")
+        raise NotNow(
+            f"{display_name(record)} still has its former member {former.cluster} in this region"
+        )
     copy = revised(record)
     copy.members.append(joiner)
     return copy
@@ -86,13 +84,13 @@ def check_joinable(
 ) -> None:
     """Raise BadUsage unless the global cluster can get a secondary in `region`."""
     others = [each.region for each in record.members if each.region != region]
-    name = title(record)
+    name = display_name(record)
     if not record.primary:
         raise BadUsage(f"the global cluster {record.name} has no primary yet")
     if SAME_REGION in others or (region == SAME_REGION and len(others) > 1):
         raise BadUsage("a cluster with a read replica in its own region can have no other one")
     if record.primary == region:
-        raise BadUsage(f"the primary of {record.name} is in {region}; a region has one member")
+        raise BadUsage(f"the primary of {name} is in {region}; a region has one member")
     if len(others) > MAX_SECONDARIES:
         raise BadUsage(f"{name} has {MAX_SECONDARIES} secondaries, and that is the most")
     if engine != record.engine:

@@ -196,6 +196,8 @@ class RoleChanges:
             return []
         membership, last = member.membership, member.record
         if membership.is_primary:
+            if membership.has_peers and last.read_replicas:
+                raise BadUsage(f"{member.entry.spec.name} has read replicas; detach those instead")
             if membership.has_peers:
                 raise BadUsage(
                     f"the primary of {last.name} is detached last; detach its secondaries first, "

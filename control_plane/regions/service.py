@@ -23,6 +23,7 @@ from boreal.errors import (
 )
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.names import check_engine
+from boreal.regions import display_name
 from boreal.rpc.edge import error_to_wire
 from boreal.rpc.generated import regions_pb2, regions_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import CatalogListing, CatalogQuery
@@ -111,7 +112,7 @@ class RegionsService(regions_pb2_grpc.RegionsServicer):
         for member in self.members.of_region():
             if request.region != member.region and records.member_in(member.record, request.region):
                 raise BadUsage(
-                    f"the global cluster {member.record.name} has members here and in "
+                    f"{display_name(member.record)} has members here and in "
                     f"{request.region}; `boreal global detach` one of them first"
                 )
         self.links.remove(request.region)

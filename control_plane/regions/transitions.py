@@ -165,6 +165,8 @@ def detach(old: Membership, last: GlobalCluster, facts: Facts, why: str) -> Step
     """A member becomes a cluster of its own. `last` is the newest record that it knows."""
     new = Membership(record=last, floor=old.floor, cluster_id=old.cluster_id)
     message = f"it left {last.name}: {why}"
+    if last.read_replicas:
+        message = f"it is no longer {_role(old.record, primary=old.is_primary)}: {why}"
     is_last = old.is_primary and not last.members and last.term <= old.term
     if not is_last:  # the subscriptions in its catalogs go on elsewhere
         new = replace(new, cluster_id=facts.new_uid)

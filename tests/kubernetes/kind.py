@@ -1,4 +1,4 @@
-"""Boreal on real kubelets: kind's, or those of any cluster with a driver (docs/kubernetes.md)."""
+"""Boreal on real kubelets: kind's, or those of any cluster with a driver (see README.md here)."""
 
 from __future__ import annotations
 

@@ -146,6 +146,18 @@ def test_a_refused_read_replica_is_told_the_name_of_its_source():
         records.check_joinable(record, WEST, "postgres", [EAST])
 
 
+@pytest.mark.parametrize(
+    ("stage", "role"),
+    [(Stage.PRIMARY, "the source of read replicas"), (Stage.FOLLOWING, "a read replica")],
+)
+def test_the_promotion_of_a_read_replica_names_no_global_cluster(stage, role):
+    record = GlobalCluster(name="replicas-1f", read_replicas=True, primary=EAST)
+    facts = transitions.Facts(region=EAST, uid="old", new_uid="new")
+    step = transitions.detach(Membership(stage=stage, record=record), record, facts, "detached")
+    ((_, message),) = step.events
+    assert message.startswith(f"it is no longer {role}")
+
+
 def test_a_former_primary_that_returns_after_the_end_gets_its_own_identity(model):
     east, west = model.regions[EAST], model.regions[WEST]
     model.failover(west)
