@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from decimal import Decimal
 from functools import partial
 from typing import Final
 
@@ -34,6 +35,7 @@ from warehouse.query.sql_types import (
     operation,
 )
 from warehouse.replica.names import fold
+from warehouse.replica.types import MAX_DIGITS
 
 _MATCHES: Final = (exp.Like, exp.ILike, exp.SimilarTo, exp.RegexpLike, exp.RegexpILike)
 _TIME_ARGUMENTS: Final = {
@@ -45,6 +47,8 @@ _TIME_ARGUMENTS: Final = {
     "add_months": (slice(1), Family.TIMESTAMP),
 }
 """The arguments that a function casts, and to what."""
+_LONG_EXPONENTIAL: Final = re.compile(r"[\d.]{10,40}[eE][-+]?\d|[\d.]{1,40}[eE][-+]?\d\d")
+"""`dialect` writes out the shorter ones."""
 _NO_LENGTH: Final = "the padding of a CHAR of no single length is unknown; cast it to VARCHAR"
 _STORED_CHAR: Final = TRIMMED.format("CAST({0} AS VARCHAR)")
 _DOUBLE: Final = "CAST({0} AS DOUBLE)"
@@ -73,6 +77,8 @@ def apply(tree: exp.Expr, types: Inference, values: Mapping[str, str]) -> None:
     for node in nodes:
         types.type_of(node)
     coercion = _Coercion(types, values)
+    for node in nodes:
+        coercion.expand_exponents(node)
     for node in nodes:  # before a group key is converted
         coercion.cast_division(node)
     for node in list(tree.walk())[::-1]:
@@ -86,6 +92,18 @@ class _Coercion:
     def __init__(self, types: Inference, values: Mapping[str, str]) -> None:
         self._types = types
         self._values = values
+
+    def expand_exponents(self, node: exp.Expr) -> None:
+        """Make an operand such as 1e-20, a DOUBLE in DuckDB, exact if it meets exact numbers."""
+        groups = [*_compared(node)]
+        if isinstance(node, exp.Cast):
+            groups.append([node, node.this])
+        elif isinstance(node, ARITHMETIC):
+            groups.append([node.this, node.expression])
+        for operands in groups:
+            if len(operands) > 1 and EXACT.issuperset(map(self._family, operands)):
+                for operand in operands:
+                    _expand_exponent(operand)
 
     def cast_division(self, node: exp.Expr) -> None:
         """Make the cast of a division to a decimal or an integer exact."""
@@ -155,6 +173,7 @@ class _Coercion:
         elif isinstance(node, exp.Anonymous) and node.expressions:
             self._call(node)
             self._aggregate(node)
+            self._check_empty_matches(node)
         elif isinstance(node, _MATCHES):
             self._match(node)
         elif isinstance(node, exp.AtTimeZone):
@@ -187,6 +206,13 @@ class _Coercion:
                 self._check_pattern(each, uses_extent=uses_extent)
         else:
             _convert(node, partial(patterns.checked, uses_extent=uses_extent))
+
+    def _check_empty_matches(self, node: exp.Anonymous) -> None:
+        if operation(node) == "regexp_replace" and len(node.expressions) == 3:
+            pattern = self._folded(node.expressions[1])
+            if pattern is None or patterns.can_match_empty(pattern):
+                to_sql = partial(patterns.checked_replace, is_constant=pattern is not None)
+                _replace(node, to_sql, node.expressions)
 
     def _read(self, node: exp.Expr, family: Family) -> None:
         """If the node is a string, convert it to the family that it meets."""
@@ -370,6 +396,17 @@ class _Coercion:
         stars = [each for each in node.expressions if each == exp.Star()]
         if len(stars) == 1 and all(name for name, _ in names) and len(set(names)) == len(names):
             stars[0].replace([exp.column(*each) for each in names])
+
+
+def _expand_exponent(node: exp.Expr) -> None:
+    while isinstance(node, exp.Paren | exp.Neg):
+        node = node.this
+    if isinstance(node, exp.Literal) and _LONG_EXPONENTIAL.fullmatch(node.name):
+        text = f"{Decimal(node.name):f}"
+        whole, _, fraction = text.partition(".")
+        width = max(19, len(whole.lstrip("0") + fraction))  # a product of shorter ones has only 18
+        if width <= MAX_DIGITS:
+            node.replace(exp.cast(exp.Literal.string(text), f"DECIMAL({width}, {len(fraction)})"))
 
 
 def _trim_columns(columns: Sequence[Family], query: str) -> str:

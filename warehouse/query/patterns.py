@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final
 
-from warehouse.query import longest_match
+from warehouse.query import functions, longest_match
 from warehouse.query.errors import StatementError, failing
 
 _QUANTIFIER: Final = re.compile(r"(?:[*+?]|\{\d+,\d*\})(\??)")
@@ -27,6 +27,11 @@ _MISREAD: Final = rf"^\(\?[a-z]*m|{_UNESCAPED}\\x[0-9a-fA-F]{{3}}"
 _WHOLE_MATCH: Final = (
     r"a replacement cannot have \0 or \&; put the pattern in parentheses and write \1"
 )
+_EMPTY_MATCH: Final = (
+    "regexp_replace cannot replace an empty match that directly follows another match; "
+    "write + for *, or start the pattern with ^"
+)
+_ZERO_WIDTH: Final = re.compile(r"[$^]|\\[AbBzQE]|\(\?[a-z]+\)")
 
 
 def check(pattern: str, *, uses_extent: bool) -> None:
@@ -70,6 +75,44 @@ def checked_replacement(text: str) -> str:
     """SQL that does `check_replacement` for each row."""
     test = rf"regexp_matches({text}, '{_UNESCAPED}\\[0&]')"
     return f"CASE WHEN {test} THEN {failing(_WHOLE_MATCH, text)} ELSE {text} END"
+
+
+def can_match_empty(pattern: str) -> bool:
+    """Whether a match may have no characters. True also if the syntax is unknown."""
+    groups: list[list[list[bool]]] = [[[]]]  # for each item of each alternative of each open group
+    for piece in (each[0] for each in _PIECE.finditer(pattern)):
+        items = groups[-1][-1]
+        if piece in ("(", "(?:"):
+            groups.append([[]])
+        elif piece == "|":
+            groups[-1].append([])
+        elif piece == ")" and len(groups) > 1:
+            closed = groups.pop()
+            groups[-1][-1].append(any(map(all, closed)))
+        elif _QUANTIFIER.fullmatch(piece) or re.fullmatch(r"\{\d+\}", piece):
+            if not items:
+                return True
+            items[-1] |= piece.startswith(("*", "?", "{0"))
+        else:
+            items.append(bool(_ZERO_WIDTH.fullmatch(piece)))
+    return any(map(all, groups[0]))
+
+
+def checked_replace(text: str, pattern: str, replacement: str, *, is_constant: bool) -> str:
+    """SQL for `regexp_replace` that fails where RE2 would skip an empty match after another one.
+
+    A replacement of groups alone is empty there. A constant pattern is compiled only once.
+    """
+    given = ", ".join(f"CAST({each} AS VARCHAR)" for each in (text, pattern, replacement))
+    operands = f"_given[1], {pattern if is_constant else '_given[2]'}"
+    found = f"length(regexp_extract_all({operands}, 0, 's'))"
+    replaced = rf"strlen(regexp_replace({operands}, '\0x', 'gs')) - strlen(_given[1])"
+    body = (
+        r"CASE WHEN regexp_full_match(_given[3], '([\\$]\d)*') THEN _given[1] "
+        f"WHEN {found} > {replaced} THEN {failing(_EMPTY_MATCH, '_given[1]')} ELSE _given[1] END"
+    )
+    text = f"list_transform([[{given}]], lambda _given: {body})[1]"
+    return functions.call("regexp_replace", [text, pattern, replacement])
 
 
 def _check_quantifiers(pieces: Sequence[str]) -> None:

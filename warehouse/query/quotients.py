@@ -51,18 +51,32 @@ def exact(places: int, dividend: str, divisor: str) -> str:
 
 
 def _long_division(places: int, dividend: str, divisor: str) -> str:
-    """Digit by digit, so that no number is much longer than the divisor. It has no sign."""
+    """Digit by digit, so that no number is much longer than the divisor. It has no sign.
+
+    PostgreSQL rounds twice: to the quotient's scale, and then to the cast's. The first rounding
+    carries into the digits that are kept if the `extra` ones are nines and then at least a five.
+    """
     texts = (f"ltrim(CAST({each} AS VARCHAR), '-')" for each in (dividend, divisor))
     top, bottom = "_texts[1]", "_texts[2]"
-    wanted = f"CAST({_length(top, 1)} + {_length(bottom, 2)} + _places + 1 AS INTEGER)"
+    wanted = f"CAST({_length(top, 1)} + {_length(bottom, 2)} + _scale + 1 AS INTEGER)"
     digits = f"string_split(rpad(replace({top}, '.', ''), {wanted}, '0'), '')"
-    start = f"[0, 0, CAST(replace({bottom}, '.', '') AS HUGEINT)]"  # quotient, remainder, divisor
-    rest = "(_state[2] * 10 + CAST(_digit AS INTEGER))"
-    step = f"[_state[1] * 10 + {rest} // _state[3], {rest} % _state[3], _state[3]]"
-    rounded = f"(list_reduce({digits}, lambda _state, _digit: {step}, {start})[1] + 5) // 10"
-    pointed = "left(_whole, 40 - _places) || '.' || right(_whole, _places)"
+    kept, extra = f"least({places}, _scale)", f"greatest(_scale - {places}, 0)"
+    quotient, carry, remainder, by, left = (f"_state[{at}]" for at in range(1, 6))
+    start = f"[0, sign({extra}), 0, CAST(replace({bottom}, '.', '') AS HUGEINT), {wanted}]"
+    rest = f"({remainder} * 10 + CAST(_digit AS INTEGER))"
+    digit, is_kept = f"{rest} // {by}", f"{left} > {extra}"
+    carries = f"{digit} >= CASE {left} WHEN 1 THEN 5 ELSE 9 END"
+    step = (
+        f"[CASE WHEN {is_kept} THEN {quotient} * 10 + {digit} ELSE {quotient} END, "
+        f"CASE WHEN {is_kept} OR {carries} THEN {carry} ELSE 0 END, "
+        f"{rest} % {by}, {by}, {left} - 1]"
+    )
+    end = f"list_reduce({digits}, lambda _state, _digit: {step}, {start})"
+    rounded = f"(list_aggregate({end}[1:2], 'sum') + 5) // 10"
+    pointed = f"left(_whole, 40 - {kept}) || '.' || right(_whole, {kept})"
     text = _let("_whole", f"lpad(CAST({rounded} AS VARCHAR), 40, '0')", pointed)
-    text = _let("_places", f"least({places}, {_scale(top, bottom)})", text)
+
+    text = _let("_scale", _scale(top, bottom), text)
     return _let("_texts", f"[{', '.join(texts)}]", text)
 
 

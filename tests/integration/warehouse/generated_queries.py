@@ -108,7 +108,8 @@ _RULES = {
         {real}::numeric(18, 4); {big}::numeric(18, 2); {dec}::numeric<<¦(18, 0)>>;
         coalesce({dec}, {int}); nullif({dec}, {dec}); greatest({dec}, {int}); sign({dec});
         round({dec} / k, 2); floor({dec} / 0.1); ({dec} / k)::int;
-        round({big}, -1); trunc({int}, 1); case when {bool} then {dec} else {int} end""",
+        round({big}, -1)<<¦::bigint>>; trunc({int}, 1)<<¦::bigint>>;
+        case when {bool} then {dec} else {int} end""",
     "float": """{float} + {dec}; {float} * {int}; {float} / k; - {float}; {int} ^ 2; 2 ^ {int};
         round({float}); trunc({float}); ceil({float}); floor({float}); sign({float});
         {number}::float8; {real} * {dec}; {real} + {big}; {real} / k; round({real});
@@ -164,7 +165,8 @@ _RULES = {
         {span} * 1.5; interval {period}; {period}::interval; interval '2' hour;
         {stamp} - {date}""",
     "aggregate": """count(*); count({any}); count(distinct {any}); sum({big}); sum({dec});
-        sum({float}); sum(distinct {int}); min({ordered}); max({ordered}); avg({dec}); avg({float});
+        sum({float}); sum(distinct {int}); min({ordered}); max({ordered});
+        avg(({dec}) + 0.0); avg({float});
         <<¦trunc>>(avg(({int})::int)); stddev({float}); var_pop({int}); variance({dec});
         bool_and({bool}); bool_or({bool}); bit_or({int}); sum({int}) filter (where {bool});
         string_agg({string}, ',' order by id); string_agg(distinct v, '' order by v desc);
@@ -175,7 +177,7 @@ _RULES = {
         percent_rank() over (order by {key} {order}); cume_dist() over (order by {key} {order});
         ntile(3) over (order by id); lag({any}) over (order by id); count({any}) over ();
         lead({int}, {int}, {int}) over (order by id); lag({int}, 1, {dec}) over (order by id);
-        sum({dec}) over (order by {key} {order}); avg({dec}) over (order by id {frame});
+        sum({dec}) over (order by {key} {order}); avg(({dec}) + 0.0) over (order by id {frame});
         first_value({any}) over (order by id {order} {frame}); max({ordered}) over (partition by b);
         last_value({any}) over (order by id {frame}); nth_value(i, 2) over (order by id {frame});
         count(*) over (order by i {order} range between 1 preceding and 2 following)""",

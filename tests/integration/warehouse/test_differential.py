@@ -134,11 +134,46 @@ async def test_quotients_have_every_digit(pair, seed):
         assert await pair.compare(sql, sql, is_exact=True) == ("same", ""), sql
 
 
+@pytest.mark.parametrize(
+    "value",
+    [
+        "(-4.5 / 0.99999999999999999)::numeric(38, 16)",
+        "((0.99999999999999999999 - id * 1e-20) / 2)::int",
+        "((id + 0.49999999999999999) / 0.99999999999999999999)::int",
+    ],
+)
+async def test_the_cast_of_a_quotient_rounds_twice(pair, value):
+    sql = f"select {value} from t order by id"
+    assert await pair.compare(sql, sql, is_exact=True) == ("same", "")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        ("s, 'b*', '-'", "refused"),
+        ("s, '(c|x{0,2})$', '-'", "refused"),
+        ("s, '[b' || v || ']*', '-'", "refused"),
+        ("s, 'b*', ''", "same"),
+        ("s, 'x*', v", "same"),
+        ("s, '^a*', '-'", "same"),
+        ("s, '([^,]*).*', chr(92) || '1'", "same"),
+        ("max(s) over (), (select min(v) || 'x?' from t), (select '-')", "same"),
+    ],
+)
+async def test_an_empty_match_is_replaced_or_refused(pair, arguments, expected):
+    query = "select regexp_replace({}) from t order by id".format
+    outcome, details = await pair.compare(query(arguments), query(f"{arguments}, 'g'"))
+    assert outcome == expected, details
+    assert outcome == "same" or "an empty match" in details
+
+
 SAME = """
     c = 'open'; c = 'open  '; c like 'open'; c = e; length(c); c || '.'; '1/2/24'::date;
     i > 0 is null; d = '1/2/24'; ts - '1/2/24'; ~ 1 + 2; date '2024-1-2'::text; char 'abc';
     r = 0.1; r in (0.1, 3);
     reverse(s); upper(s); rtrim('a' || chr(160)); s ~ 'a.b'; 1.005::float8::numeric(9, 2);
+    1 + 1e-20 > 1; g + 1e18 > 1e18; n * 1e15; (1e23::numeric(30, 0))::text; f * 1e-30 > 1e-300;
+    select (g / 1e10)::int from t group by g / 1e10 order by 1; g / 1e18; n / 3 > 1e-10;
     1e3::text; floor(0.3 / 0.1); 0.3 / 3 = 0.1; trunc(0.29 / 1, 2); (n / 1)::int; floor(m) % n;
     round(f); coalesce(n, '1.239'); nullif(n, '0.501'); extract(year from date '0001-01-01' - 1);
     '2024-01-02 03:00' at time zone 'Asia/Tokyo'; '2024-01-02 03:04:05.1234567'::timestamp;
@@ -233,7 +268,14 @@ async def test_views_keep_the_types_that_duckdb_lacks(pair):
 
 
 @pytest.mark.parametrize(
-    "value", ["s::char(5)", "t.v::char", "rtrim(s::varchar(5))", "coalesce(v::char(6), 'none')"]
+    "value",
+    [
+        "s::char(5)",
+        "t.v::char",
+        "rtrim(s::varchar(5))",
+        "coalesce(v::char(6), 'none')",
+        "regexp_replace(s, '^a*', '-')",
+    ],
 )
 async def test_casts_in_views(pair, value):
     others = "(n / 7)::numeric(30, 20) y, round(n / 7, 2) as lambda, regexp_count(s, v || 'b') r"
