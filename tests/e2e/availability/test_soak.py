@@ -27,7 +27,6 @@ def test_a_while_of_steady_load(tmp_path: Path) -> None:
                 *(sys.executable, "-m", "bench.soak", "--minutes=1.5", "--run-seconds=8"),
                 *("--sample-seconds=1", "--scale=3", "--clients=4"),
                 *("--retain-log-mib=16", "--history-size=0", "--bundle-seconds=3"),
-                
                 *(f"--dir={disk}", f"--results={tmp_path}"),
             ],
             capture_output=True,
