@@ -139,7 +139,8 @@ def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, nam
         (server.data / "server.key").write_text("secret")
         server.engine.account.own(server.data / "server.key")
         with source.connect("shop") as old:
-            old.execute((SHOP + POWERS).encode())
+            # From 17 on, a materialized view is filled without the session's search_path.
+            old.execute((SHOP.replace("from a_count", "from public.a_count") + POWERS).encode())
         url = source.url("shop")
         with writing(source, "shop", CHURN):
             said = fleet.boreal(
