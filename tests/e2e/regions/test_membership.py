@@ -165,10 +165,6 @@ def test_a_cut_off_primary_fails_over_locally_and_later_its_store_is_put_back(ma
     first.query("create table orders as select 1 as id")
     second = make_region(WEST, secondary_of=first, readers=1)
     await_rows(second, "orders", 1)
-    store, copy = first.directory / "control", first.directory / "control.copy"
-    first.boreal("kill", "control")
-    shutil.copytree(store, copy)
-    first.boreal("restart", "control")
 
     with partitioned(first, second):
         second.control(lambda control: control.regions.failover("main-global", WEST))
@@ -186,11 +182,11 @@ def test_a_cut_off_primary_fails_over_locally_and_later_its_store_is_put_back(ma
     assert first.sibling("tail").query("show work_mem") != [("9MB",)]
     until(lambda: first.entry().state.backup.windows[-1].to_unix_us > backed_up, "the backup")
 
-    # The same for a deposition that kept the volume.
+    # A store from before a switchover still says that this region is the primary.
     first.control(lambda control: control.regions.switchover("main-global", EAST))
     second.await_following()
     first.boreal("kill", "control")
-    shutil.rmtree(copy)
+    store, copy = first.directory / "control", first.directory / "control.copy"
     shutil.copytree(store, copy)
     first.boreal("restart", "control")
     first.boreal("wait", "--readers=1")
@@ -201,8 +197,10 @@ def test_a_cut_off_primary_fails_over_locally_and_later_its_store_is_put_back(ma
     first.boreal("kill", "control")
     shutil.rmtree(store)
     copy.rename(store)
-    first.boreal("restart", "control")
+    first.boreal("restart", "control", check=False)
+    until(lambda: "boreal recover" in first.boreal("status", check=False), "the state's refusal")
     second.query("insert into orders values (6)")
+    first.boreal("recover")
     first.await_following()
     await_rows(first, "orders", 1, 2, 5, 6)
     assert len(events(first, Event.GLOBAL_TAIL_SAVED)) == 1
