@@ -38,6 +38,8 @@ CALL_S: Final = 5.0
 PING: Final = RegionRequest(ping=ListLinksRequest())
 _RECONNECT_S: Final = 5.0
 """A link is down for about this long when a replicator restarts."""
+_MAX_RECONNECT_S: Final = 25.0
+"""Also on a busy machine: the AWS API takes a change for accepted if it is not refused in 30 s."""
 _RETRY_S: Final = 0.2
 _MAX_ROUND_TRIP_MS: Final = 2000
 _MAX_LINK_BYTES: Final = 16 * 1024
@@ -201,6 +203,13 @@ class Links:
         So a link that is reconnecting does not fail that call, and a silent region does not hold it
         until its deadline. Raises Unreachable.
         """
+        try:
+            async with asyncio.timeout(_MAX_RECONNECT_S):
+                await self._ping_until_answered(region)
+        except TimeoutError:
+            raise Unreachable(f"the control plane of {region} cannot be reached") from None
+
+    async def _ping_until_answered(self, region: str) -> None:
         timeout = LoadAwareTimeout(_RECONNECT_S)
         while True:
             try:

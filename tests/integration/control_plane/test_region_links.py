@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from boreal.errors import MalformedRequest, UnknownOutcome
+from boreal.errors import MalformedRequest, UnknownOutcome, Unreachable
 from boreal.rpc.edge import make_server
 from boreal.rpc.generated import replicator_pb2_grpc
 from boreal.rpc.generated.control_pb2 import ReplicatorHeartbeatRequest
@@ -59,4 +59,17 @@ async def test_a_call_through_a_replaced_replicator_fails_and_is_not_cancelled(t
             await links.call("eu-west-1", PING, 60)
         with pytest.raises(UnknownOutcome, match="replaced"):
             await stuck
+        await links._channel[1].close(None)
+
+
+async def test_the_wait_for_a_silent_region_has_a_limit_that_no_load_extends(tmp_path, monkeypatch):
+    monkeypatch.setattr("control_plane.regions.links._MAX_RECONNECT_S", 0.2)
+    monkeypatch.setattr("control_plane.regions.links._RECONNECT_S", 3600)
+    replicators = Replicators(lambda: 0.0)
+    async with served(tmp_path) as (_, catalog, _), serving(Replicator()) as address:
+        links = Links(catalog, replicators, ChangeSignal(), None)
+        links._save(RegionRecord(region=links.region, links=[Link(region="eu-west-1")]))
+        replicators.heard(ReplicatorHeartbeatRequest(incarnation="frozen", address=address))
+        with pytest.raises(Unreachable, match="eu-west-1 cannot be reached"):
+            await links.await_reachable("eu-west-1")
         await links._channel[1].close(None)
