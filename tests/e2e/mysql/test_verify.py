@@ -113,8 +113,17 @@ def test_the_pages_of_a_failed_index_build_are_no_difference(cluster):
     sound(cluster)
 
 
+@pytest.fixture
+def new_cluster():
+    """After a backtrack, the shared cluster's volume is a branch without imported pages."""
+    with local_cluster("--engine=mysql", kind=MysqlCluster) as cluster:
+        yield cluster
+
+
 @pytest.mark.long
-def test_a_page_that_is_wrong_on_one_node(cluster):
+def test_a_page_that_is_wrong_on_one_node(new_cluster):
+    cluster = new_cluster
+
     def change_an_imported_page():
         with closing(PageStore(volume(cluster) / "pages", PAGE_FORMAT)) as store:
             # A page of the help tables, which nothing changes.
