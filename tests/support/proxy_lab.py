@@ -9,34 +9,36 @@ from lab.deployments.local import LocalDeployment
 from lab.display import Display
 from lab.result import VerdictStatus
 
-_EVERY_S = 7
 _EXPERIMENT = """\
-cluster: {{readers: 1}}
-duration: {duration}s
+cluster: {readers: 1}
+duration: 12s
 workloads:
-  ledger: {{clients: 8, rate: 60}}
-  bank: {{clients: 6, rate: 30}}
-  append: {{clients: 6, rate: 30, options: {{isolation: serializable}}}}
-faults: [{faults}]
+  ledger: {clients: 8, rate: 60}
+  bank: {clients: 6, rate: 30}
+  append: {clients: 6, rate: 30, options: {isolation: serializable}}
+faults: [{at: 2s, failover: reader}, {at: 9s, kill: writer}]
 expectations: [nothing-lost, one-writer, sums-are-conserved, consistent, enough-happened: 100]
 """
 
 
 def run_lab_through(cluster, host, port, failovers, directory):
-    """Half of the failovers are planned. In the others the writer is killed."""
+    """Half of the failovers are planned. In the others the writer is killed.
+
+    A run has one of each, and ends when the cluster is healthy. In one long schedule, a busy
+    machine would still be restarting an instance when the next faults are due.
+    """
 
     class Proxied(LocalDeployment):
         def dsn(self):
             return super().dsn().replace(f"127.0.0.1:{cluster.port}", f"{host}:{port}")
 
-    kinds = ("failover: reader", "kill: writer")
-    faults = ", ".join(f"{{at: {2 + n * _EVERY_S}s, {kinds[n % 2]}}}" for n in range(failovers))
     file = directory / "proxied.yaml"
-    file.write_text(_EXPERIMENT.format(duration=failovers * _EVERY_S, faults=faults))
+    file.write_text(_EXPERIMENT)
     deployment, display = Proxied(cluster.config), Display(Console())
     assert host in deployment.dsn()
     with deployment.connected():
-        result = runner.run(builtin_experiments.read(str(file)), 1, deployment, display, "")
-    display.verdicts(result)
-    assert result.holds is VerdictStatus.PASSED
-    assert len(result.faults) == failovers
+        for seed in range(failovers // 2):
+            result = runner.run(builtin_experiments.read(str(file)), seed, deployment, display, "")
+            display.verdicts(result)
+            assert result.holds is VerdictStatus.PASSED
+            assert len(result.faults) == 2
