@@ -69,7 +69,9 @@ def git_url(home):
     git = ("git", "-c", "user.name=test", "-c", "user.email=test@localhost")
     for arguments in (("init",), ("add", "."), ("commit", "--message=test")):
         run(*git, *arguments, cwd=source)
-    return f"git+{source.as_uri()}"
+    repository = (source / ".git").rename(home / "boreal.git")  # an extra is installed from it
+    shutil.rmtree(source)
+    return f"git+{repository.as_uri()}"
 
 
 def as_ordinary_user(home):
@@ -99,7 +101,6 @@ def user(request):
         user = as_ordinary_user(home)
         run(conda_python(), "-m", "venv", "venv", **user)
         run("pip", "install", "--no-compile", f"boreal[aws-cli] @ {requirement}", **user)
-        shutil.rmtree(home / "source", ignore_errors=True)
         yield user
 
 
