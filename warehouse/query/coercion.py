@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from decimal import Decimal
 from functools import partial
 from typing import Final
 
 from sqlglot import exp
 
-from warehouse.query import datetime_input, parameters, patterns, quotients, text_output
+from warehouse.query import constants, datetime_input, parameters, patterns, quotients, text_output
 from warehouse.query.dialect import Converted, Unrounded
 from warehouse.query.errors import ROUNDED_BY_RECURSION, StatementError
 from warehouse.query.inference import TYPE, Inference, is_star
@@ -24,6 +23,7 @@ from warehouse.query.sql_types import (
     DATES,
     EXACT,
     FLOATS,
+    INEXACT,
     STRINGS,
     TEMPORAL,
     Family,
@@ -35,7 +35,6 @@ from warehouse.query.sql_types import (
     operation,
 )
 from warehouse.replica.names import fold
-from warehouse.replica.types import MAX_DIGITS
 
 _MATCHES: Final = (exp.Like, exp.ILike, exp.SimilarTo, exp.RegexpLike, exp.RegexpILike)
 _TIME_ARGUMENTS: Final = {
@@ -47,8 +46,6 @@ _TIME_ARGUMENTS: Final = {
     "add_months": (slice(1), Family.TIMESTAMP),
 }
 """The arguments that a function casts, and to what."""
-_LONG_EXPONENTIAL: Final = re.compile(r"[\d.]{10,40}[eE][-+]?\d|[\d.]{1,40}[eE][-+]?\d\d")
-"""`dialect` writes out the shorter ones."""
 _NO_LENGTH: Final = "the padding of a CHAR of no single length is unknown; cast it to VARCHAR"
 _STORED_CHAR: Final = TRIMMED.format("CAST({0} AS VARCHAR)")
 _DOUBLE: Final = "CAST({0} AS DOUBLE)"
@@ -78,7 +75,7 @@ def apply(tree: exp.Expr, types: Inference, values: Mapping[str, str]) -> None:
         types.type_of(node)
     coercion = _Coercion(types, values)
     for node in nodes:
-        coercion.expand_exponents(node)
+        coercion.float_constants(node)
     for node in nodes:  # before a group key is converted
         coercion.cast_division(node)
     for node in list(tree.walk())[::-1]:
@@ -93,17 +90,21 @@ class _Coercion:
         self._types = types
         self._values = values
 
-    def expand_exponents(self, node: exp.Expr) -> None:
-        """Make an operand such as 1e-20, a DOUBLE in DuckDB, exact if it meets exact numbers."""
-        groups = [*_compared(node)]
-        if isinstance(node, exp.Cast):
-            groups.append([node, node.this])
-        elif isinstance(node, ARITHMETIC):
-            groups.append([node.this, node.expression])
-        for operands in groups:
-            if len(operands) > 1 and EXACT.issuperset(map(self._family, operands)):
-                for operand in operands:
-                    _expand_exponent(operand)
+    def float_constants(self, node: exp.Expr) -> None:
+        """Find the constants among the operands that become floats."""
+        for operands in _compared(node):
+            widest = max(map(self._family, operands))
+            if widest in FLOATS:
+                constants.convert(operands, Family.DOUBLE)
+                constants.convert(filter(_is_listed, operands), widest)
+            elif len(operands) == 2 and sum(map(constants.is_beyond_decimals, operands)) == 1:
+                constants.convert(filter(constants.is_beyond_decimals, operands), Family.DOUBLE)
+        for operands in _combined(node):
+            constants.convert(operands, max(map(self._family, operands)))
+        is_operator = isinstance(node, (*ARITHMETIC, exp.Cast, exp.Anonymous))
+        takes_floats = is_operator and self._family(node) in FLOATS and not alternatives(node)
+        if takes_floats or operation(node) in INEXACT:
+            constants.convert(node.iter_expressions(), Family.DOUBLE)
 
     def cast_division(self, node: exp.Expr) -> None:
         """Make the cast of a division to a decimal or an integer exact."""
@@ -216,6 +217,8 @@ class _Coercion:
 
     def _read(self, node: exp.Expr, family: Family) -> None:
         """If the node is a string, convert it to the family that it meets."""
+        if isinstance(node, Unrounded) and family is Family.DECIMAL:
+            node = node.replace(node.this)
         if self._family(node) not in STRINGS or isinstance(node, Unrounded):
             return
         text = self._constant(node)
@@ -230,7 +233,9 @@ class _Coercion:
     def _assign(self, value: exp.Expr, column: Family) -> None:
         """A plain constant stays as it is: ADD COLUMN takes no other default."""
         text = self._constant(value) or ""
-        if column in TEMPORAL and not datetime_input.is_plain(text, column.name):
+        if column in FLOATS:
+            constants.convert([value], Family.DOUBLE)
+        elif column in TEMPORAL and not datetime_input.is_plain(text, column.name):
             self._read(value, column)
         elif column is Family.CHAR and value.is_string:
             value.set("this", text.rstrip(" "))
@@ -255,7 +260,7 @@ class _Coercion:
             family = self._family(other)
             if family is Family.REAL and self._family(operand) in EXACT:
                 _convert(operand, _DOUBLE.format)
-            elif family in DATES and isinstance(node, exp.Sub):
+            elif family in EXACT or (family in DATES and isinstance(node, exp.Sub)):
                 self._read(operand, family)
         if self._family(node) is Family.QUOTIENT:
             self._quotient(node)
@@ -266,9 +271,9 @@ class _Coercion:
             if not node.find(Converted, exp.Query):  # too costly to repeat
                 _replace(node, _QUOTIENT.format, operands)
         elif isinstance(node, exp.Sub):  # in `new / old - 1`, the uncertain digits would move up
-            wholes = (x.name.partition(".")[0] for x in operands if isinstance(x, exp.Literal))
-            if whole := next((each for each in wholes if each in ("1", "100")), None):
-                _convert(node, f"round({{0}}, {15 - len(whole)})".format)
+            values = filter(None, map(constants.magnitude, operands))
+            if value := next((x for x in values if 1 <= x < 2 or 100 <= x < 101), None):
+                _convert(node, f"round({{0}}, {14 - value.adjusted()})".format)
 
     def _cast(self, node: exp.Cast) -> None:
         source, target = self._family(node.this), self._family(node)
@@ -396,17 +401,6 @@ class _Coercion:
         stars = [each for each in node.expressions if each == exp.Star()]
         if len(stars) == 1 and all(name for name, _ in names) and len(set(names)) == len(names):
             stars[0].replace([exp.column(*each) for each in names])
-
-
-def _expand_exponent(node: exp.Expr) -> None:
-    while isinstance(node, exp.Paren | exp.Neg):
-        node = node.this
-    if isinstance(node, exp.Literal) and _LONG_EXPONENTIAL.fullmatch(node.name):
-        text = f"{Decimal(node.name):f}"
-        whole, _, fraction = text.partition(".")
-        width = max(19, len(whole.lstrip("0") + fraction))  # a product of shorter ones has only 18
-        if width <= MAX_DIGITS:
-            node.replace(exp.cast(exp.Literal.string(text), f"DECIMAL({width}, {len(fraction)})"))
 
 
 def _trim_columns(columns: Sequence[Family], query: str) -> str:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from decimal import Decimal
 from typing import Any, ClassVar, Final
 
 from sqlglot import ErrorLevel, exp
@@ -16,10 +15,9 @@ from sqlglot.dialects.duckdb import DuckDB
 from sqlglot.errors import SqlglotError
 from sqlglot.generators.duckdb import DuckDBGenerator
 
-from warehouse.query import datetime_input, datetimes, functions, operators
+from warehouse.query import constants, datetime_input, datetimes, functions, operators
 from warehouse.query.errors import StatementError
 from warehouse.query.parser import WORD
-from warehouse.replica.types import MAX_DIGITS
 
 _MAX_SQL_CHARACTERS: Final = 4 << 20
 """Of a translation. Some repeat an argument, so nesting multiplies the size."""
@@ -134,14 +132,7 @@ def _unrounded(generator: DuckDBGenerator, node: Unrounded) -> str:
 
 
 def _literal(generator: DuckDBGenerator, node: exp.Literal) -> str:
-    """DuckDB reads a number with an exponent, or with too many digits, as a DOUBLE."""
-    if not node.is_string:
-        if sum(map(str.isdecimal, node.name.lstrip("0"))) > MAX_DIGITS:
-            raise StatementError(f"a number has more than {MAX_DIGITS} digits")
-        if re.fullmatch(r"[\d.]{1,9}[eE][-+]?\d", node.name):
-            digits = f"{Decimal(node.name):f}"
-            return digits if "." in digits else f"{digits}."
-    return generator.literal_sql(node)
+    return generator.literal_sql(node) if node.is_string else constants.to_sql(node)
 
 
 def _predicate(generator: DuckDBGenerator, node: exp.Expr) -> str:

@@ -11,10 +11,14 @@ from typing import Final
 
 from sqlglot import exp
 
+from warehouse.query import constants
 from warehouse.query.dialect import Unrounded
 from warehouse.query.errors import StatementError
+from warehouse.replica.types import MAX_DIGITS
 
-_NUMBER: Final = re.compile(r"[-+]?(\d{1,19})(?:\.(\d{1,19}))?", re.ASCII)
+_NUMBER: Final = re.compile(r"[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?", re.ASCII)
+_PLAIN_NUMBER: Final = re.compile(r"[-+]?\d{1,19}(\.\d{1,19})?", re.ASCII)
+"""Any other may be meant for a float, which only `coercion` knows."""
 _FRACTION: Final = re.compile(r"\s*[-+]?(\d*\.\d+|\d+\.?\d*[eE]-\d+)\s*", re.ASCII)
 _ARITHMETIC: Final = (exp.Add, exp.Sub, exp.Mul, exp.Div, exp.Mod, exp.Neg)
 _COMPARISONS: Final = (exp.EQ, exp.NEQ, exp.GT, exp.GTE, exp.LT, exp.LTE, exp.In, exp.Between)
@@ -42,7 +46,8 @@ def bind(tree: exp.Expr, given: Mapping[str, str]) -> dict[str, str]:
 
 def _give_type(node: exp.Expr, value: str) -> None:
     parent = node.parent
-    if isinstance(parent, _ARITHMETIC) and (type_name := number_type(value)):
+    type_name = _PLAIN_NUMBER.fullmatch(value) and number_type(value)
+    if isinstance(parent, _ARITHMETIC) and type_name:
         if isinstance(parent, exp.Add) and _is_text(parent.left) and _is_text(parent.right):
             return  # Redshift would concatenate them, and DuckDB refuses
         node.replace(exp.cast(node.copy(), type_name))
@@ -53,13 +58,15 @@ def _give_type(node: exp.Expr, value: str) -> None:
 
 
 def number_type(text: str) -> str | None:
-    """A type that holds the number in `text` exactly; None if that is no plain number."""
-    if not (number := _NUMBER.fullmatch(text)):
+    """A type that holds the number exactly; None if it is no number. Raises StatementError."""
+    if not _NUMBER.fullmatch(text):
         return None
-    whole, fraction = number[1], number[2] or ""
-    if fraction or len(whole) > 18:
-        return f"DECIMAL({len(whole) + len(fraction)}, {len(fraction)})"
-    return "INT" if int(whole) < 1 << 31 else "BIGINT"
+    width, scale = constants.precision_and_scale(text)
+    if "e" in text.lower():  # DuckDB's cast needs room for the number without its exponent
+        return f"DECIMAL({min(MAX_DIGITS, width + len(text))}, {scale})"
+    if "." in text or width > 18:
+        return f"DECIMAL({min(MAX_DIGITS, max(width, scale + 1))}, {scale})"
+    return "INT" if abs(float(text)) < 1 << 31 else "BIGINT"
 
 
 def _is_text(node: exp.Expr) -> bool:

@@ -103,7 +103,8 @@ _LIKE_FIRST_ARGUMENT: Final = frozenset(
 _ROUNDING: Final = frozenset("ceil ceiling floor round sign trunc".split())
 _RATIONAL: Final = frozenset("add div mod mul sub sum".split())
 _STATISTICS: Final = frozenset("stddev stddev_pop stddev_samp var_pop var_samp variance".split())
-_INEXACT: Final = frozenset("exp ln log pow power sqrt".split())
+INEXACT: Final = frozenset("exp ln log pow power sqrt".split())
+"""DuckDB computes them with doubles, also for decimals."""
 _TRANSPARENT: Final = (
     *(exp.Alias, exp.Paren, exp.Neg, exp.Window, exp.Filter, exp.WithinGroup),
     *(exp.IgnoreNulls, exp.RespectNulls),
@@ -247,7 +248,7 @@ def _computed(node: exp.Expr, type_of: Callable[[exp.Expr], SqlType]) -> Family:
     widest = max(families)
     if isinstance(node, ARITHMETIC) or name == "mod":
         return _arithmetic(name, families[0], families[-1])
-    if name in _INEXACT:
+    if name in INEXACT:
         return Family.QUOTIENT if widest in (Family.DECIMAL, Family.QUOTIENT) else Family.DOUBLE
     if name in _STATISTICS:
         return _fractional(widest)

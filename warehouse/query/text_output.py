@@ -10,11 +10,21 @@ _FLOAT: Final = (
     r"replace(replace(regexp_replace(CAST({0} AS VARCHAR), '\.0$', ''), "
     "'inf', 'Infinity'), 'nan', 'NaN')"
 )
+# DuckDB writes an exponent from 1e16 on; PostgreSQL from 1e6 for a real, and 1e15 for a double.
+_REAL: Final = (
+    "CASE WHEN abs({0}) BETWEEN 1e6 AND 1e17 "
+    r"THEN regexp_replace(printf('%.8e', CAST(CAST({0} AS VARCHAR) AS DOUBLE)), '\.?0*e', 'e') "
+    f"ELSE {_FLOAT} END"
+)
+_DOUBLE: Final = (
+    f"regexp_replace(regexp_replace({_FLOAT}, "
+    r"'^(-?\d)(\d{{15}})\.?(\d*)$', '\1.\2\3e+15'), '\.?0*e', 'e')"
+)
 _TEMPLATES: Final = {
     Family.DECIMAL: r"regexp_replace(CAST({0} AS VARCHAR), '^(-?)\.', '\10.')",
     Family.QUOTIENT: "printf('%.15g', CAST({0} AS DOUBLE) + 0)",  # the sum is never -0
-    Family.REAL: _FLOAT,
-    Family.DOUBLE: _FLOAT,
+    Family.REAL: _REAL,
+    Family.DOUBLE: _DOUBLE,
     Family.INTERVAL: "replace(CAST({0} AS VARCHAR), 'month', 'mon')",
 }
 

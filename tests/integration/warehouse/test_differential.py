@@ -147,6 +147,42 @@ async def test_the_cast_of_a_quotient_rounds_twice(pair, value):
     assert await pair.compare(sql, sql, is_exact=True) == ("same", "")
 
 
+CONSTANTS = """
+    1 + case when b then 1e-20 else 2e-20 end > 1; coalesce(g, 1e18) + 1 > 1e18;
+    1 + abs(-1e-20) > 1; greatest(1e20, 1) + 1 > 1e20; mod(1e23, 7) = 5; 1e23::text; 1.50e-10::text;
+    (select max(x) + 1 > 1 from (values (1e-20), (0)) u(x)); round(1e20) + 1 > 1e20;
+    (select count(*) from (select 1e20 union select 100000000000000000001) u);
+    0.10000000000000000000000000000000000001 > .1; n / 3 - n / 3 - 1.5e-20 < 0;
+    n < 1e100; n > -1e-300; f < 1e300; coalesce(f, 1e300) > 1e299; ln(1e300) > 690; sin(1e-50) > 0;
+    coalesce(r, 1e-20)::text; r in (1.0000000000e-01, 3e30); nullif(r, 0.1) is null;
+    1e-300::float8 > 0; 0.9999999999999999::float8 < 1;
+    '0.9999999999999999'::float8 = .9999999999999999; n + '1e-20' > n; n * '1e-03';
+    coalesce(n, '1e-05'); coalesce(n, '.00001'); greatest(n, '0.500000000000000000001') > 0.5;
+    n = '.501e0'; n = '0.500000000000000000001'; n in ('5.01e-1', '1.5'); f + '1e-300' > 0;
+    n between '0.500000000000000001' and '2.5';
+    (r * 1000000::real)::text; (f * 1e15)::text; (f + 1234567890123456)::text
+"""
+
+
+@pytest.mark.parametrize("value", choices(CONSTANTS))
+async def test_a_constant_is_exact_until_it_meets_a_float(pair, value):
+    sql = f"select {value} from t order by id"
+    assert await pair.compare(sql, sql) == ("same", "")
+
+
+async def test_constants_are_stored_with_every_digit(pair):
+    await pair.change(
+        "create table stored (n numeric(38, 0), f float8)",
+        "insert into stored values (1e23, 1e300), (1.2345678901234567891e19, -1e-300)",
+        "insert into stored select 3e25, 1e100",
+        "update stored set n = 7e24, f = 1e200 where f < 0",
+        "alter table stored add m numeric(38, 0) default 1e23",
+        "alter table stored add h float8 default 1e300",
+    )
+    query = "select n::text, m::text, f, h from {} order by f".format
+    assert await pair.compare(query("dev.public.stored"), query("stored")) == ("same", "")
+
+
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
@@ -242,6 +278,8 @@ REFUSED = """
     select x from (select coalesce(c, 'open') x from t) u;
     (select 123456789012345678.9 / k); (n / 7 + 1)::numeric(38, 20);
     s ~ '(?m)a.b'; octet_length(greatest(c, e));
+    1 + 1e-40 > 1; coalesce(n, 1e38); 1e100; n between 0.1 and 1e100; 1e99 = 1.0000000000000001e99;
+    n + '1e-40' > n; coalesce(n, '1e-40');
     with recursive w(x) as (select 1.0 union all select x * 1.5 from w where x < 2) select x from w;
     with recursive w(x) as (select 9.0 union all select x / 7 from w where x > 1) select x from w
 """
