@@ -101,9 +101,12 @@ def _advice(found: Json, report: Json) -> list[Line]:
     target = report["region"] if report["region"] in alive else alive[0]
     text = "The primary region does not answer. If it is lost, promote a secondary:"
     verb, option = ("detach", "--region") if found["read_replicas"] else ("failover", "--to")
+    # Users did not choose the name that holds read replicas, and the only one here needs none.
+    is_implied = len(report["global_clusters"]) == 1 and target == report["region"]
+    name = "" if found["read_replicas"] and is_implied else f" {found['name']}"
     return [
         line(Cell(text, "bold red")),
-        line(f"  boreal global {verb}{where} {found['name']} {option} {target}"),
+        line(f"  boreal global {verb}{where}{name} {option} {target}"),
     ]
 
 

@@ -120,14 +120,15 @@ def test_the_status_of_a_lost_primary_gives_the_command_and_no_control_character
     assert "\x1b" not in text
 
 
-def test_a_read_replica_of_a_lost_source_is_advised_to_detach_since_it_cannot_fail_over():
+@pytest.mark.parametrize(("asked", "name"), [(WEST, ""), ("eu-west-1", " shop")])
+def test_a_read_replica_of_a_lost_source_is_advised_to_detach(asked, name):
     state = global_cluster(MemberState(region=EAST), MemberState(region=WEST, reachable=True))
     state.record.read_replicas = True
     found = [status.global_cluster_json(state)]
-    report = {"region": WEST, "data_dir": None, "links": [], "global_clusters": found}
+    report = {"region": asked, "data_dir": None, "links": [], "global_clusters": found}
     lines = ["".join(cell.text for cell in each) for each in status_view.to_lines(report, 80)]
-    assert [each for each in lines if "shop" in each] == [
-        "  boreal global detach shop --region us-west-2"
+    assert [each for each in lines if "shop" in each or "detach" in each] == [
+        f"  boreal global detach{name} --region us-west-2"
     ]
 
 
