@@ -17,8 +17,8 @@ def main(directory: Path) -> int:
         sys.exit("Python 3.11 is needed: it is the image's")
     file = tomllib.loads(Path("pyproject.toml").read_text())
     needed = ["cmake", "ninja", *file["build-system"]["requires"], *file["project"]["dependencies"]]
-    for extra in _EXTRAS:
-        needed += file["project"]["optional-dependencies"][extra]
+    for extra in _EXTRAS:  # the upgrade test runs this in a release that has fewer
+        needed += file["project"]["optional-dependencies"].get(extra, [])
     for wheel in directory.glob("*.whl"):
         wheel.unlink()
     pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "wheel"]

@@ -7,6 +7,8 @@ the nodes have already; otherwise it is built from git.
 
 import os
 import shutil
+import subprocess
+import sys
 from contextlib import ExitStack
 
 import pytest
@@ -38,6 +40,9 @@ def released_image(dsn, source):
         return given
     image, wheels = f"boreal:{RELEASE}", "deploy/wheels"
     shutil.copytree(REPOSITORY / wheels, source / wheels, symlinks=True, dirs_exist_ok=True)
+    if any((source / wheels).glob("*.whl")):  # the release has other dependencies
+        download = [sys.executable, REPOSITORY / "deploy/download_wheels.py", wheels]
+        subprocess.run(download, cwd=source, check=True, timeout=1200)
     options = ("--force-rm", f"--tag={image}", f"--file={source}/deploy/Dockerfile")
     docker("build", *options, str(source), timeout_s=1200)
     try:
