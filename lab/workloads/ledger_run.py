@@ -40,7 +40,7 @@ class LedgerRun:
 
         Without `create` the table must exist and be empty.
         """
-        self._dsn, self._instances = dsn, instances or {}
+        self.name, self._dsn, self._instances = name, dsn, instances or {}
         self._ledger = Ledger(name=name, options={}, seed=1)
         if create:
             retrying(dsn, self._ledger.prepare)

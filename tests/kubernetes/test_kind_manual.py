@@ -27,7 +27,7 @@ def test_the_commands_run_in_the_order_of_the_page(client, tmp_path):
     try:
         output = run_sections(tmp_path, *(each for each in SECTIONS if each != "Backups"))
         assert re.search(r"^NAME +ENGINE +WRITER +READERS +FROM +STATE +AGE", output, re.MULTILINE)
-        assert ledger_rows(kind.service_dsn("dev-writer")) >= rows
+        assert ledger_rows(client, kind.service_dsn("dev-writer")) >= rows
         until(lambda: kind.status("shop")["endpoints"]["writer"]["instances"], "shop to serve")
     finally:
         kind.kubectl("delete", "borealcluster", "dev", "--ignore-not-found")
@@ -35,8 +35,8 @@ def test_the_commands_run_in_the_order_of_the_page(client, tmp_path):
             kind.boreal("drop", "shop", "--yes")
 
 
-def ledger_rows(dsn):
-    return set(kind.query(dsn, "select client, number from lab_ledger"))
+def ledger_rows(client, dsn):
+    return set(kind.query(dsn, f"select client, number from lab_{client.name}"))
 
 
 def is_restorable(moment):
@@ -63,7 +63,7 @@ def test_main_is_backed_up_to_s3_and_restored_from_it(client, tmp_path):
 
             source = {"backup": "main", "archive": store.url, "at": moment.isoformat()}
             with kind.applied("restored", {"from": source}) as restored:
-                rows = ledger_rows(restored)
+                rows = ledger_rows(client, restored)
             assert rows >= before
             assert not rows & client.rows(sent_after_s=moment_s)
         finally:
