@@ -166,7 +166,9 @@ class _Coercion:
         """Convert what one kind of node needs."""
         if operation(node) == "mod" and self._family(node) is Family.DECIMAL:
             if len(operands := list(node.iter_expressions())) == 2:
-                _replace(node, _REMAINDER.format, operands)
+                for operand in operands:
+                    self._read(operand, Family.DECIMAL)
+                _replace(node, _REMAINDER.format, list(node.iter_expressions()))
         elif isinstance(node, ARITHMETIC):
             self._arithmetic(node)
         elif isinstance(node, exp.Cast):

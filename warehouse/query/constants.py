@@ -48,7 +48,7 @@ def to_sql(node: exp.Literal) -> str:
     value, family = _value(node.name), node.meta.get(_FLOAT)
     if node.name.isdecimal() and value.adjusted() < MAX_DIGITS:
         return node.name
-    if family:
+    if family and value:  # -0.0 is a decimal, which has no negative zero
         return _float(value, family)
     width, scale = precision_and_scale(node.name)
     digits = f"{value:f}" if scale else f"{value:f}."
@@ -72,7 +72,7 @@ def precision_and_scale(text: str) -> tuple[int, int]:
 
 
 def _float(value: Decimal, family: Family) -> str:
-    if value and not 0 < float(value) < math.inf:
+    if not 0 < float(value) < math.inf:
         raise StatementError(f"the number {value:.6g} is out of range for FLOAT")
     return f"CAST('{value:e}' AS REAL)" if family is Family.REAL else f"{value:e}"
 

@@ -20,12 +20,17 @@ _DOUBLE: Final = (
     f"regexp_replace(regexp_replace({_FLOAT}, "
     r"'^(-?\d)(\d{{15}})\.?(\d*)$', '\1.\2\3e+15'), '\.?0*e', 'e')"
 )
+_INTERVAL: Final = (
+    "regexp_replace(regexp_replace(replace(CAST({0} AS VARCHAR), 'month', 'mon'), "
+    r"'-1 (year|mon|day)\b', '\0s', 'g'), '(-\d+ [a-z]+ )(\d)', '\1+\2', 'g')"
+)
+"""As in `-1 days +02:00:00`."""
 _TEMPLATES: Final = {
     Family.DECIMAL: r"regexp_replace(CAST({0} AS VARCHAR), '^(-?)\.', '\10.')",
     Family.QUOTIENT: "printf('%.15g', CAST({0} AS DOUBLE) + 0)",  # the sum is never -0
     Family.REAL: _REAL,
     Family.DOUBLE: _DOUBLE,
-    Family.INTERVAL: "replace(CAST({0} AS VARCHAR), 'month', 'mon')",
+    Family.INTERVAL: _INTERVAL,
 }
 
 

@@ -159,7 +159,8 @@ CONSTANTS = """
     '0.9999999999999999'::float8 = .9999999999999999; n + '1e-20' > n; n * '1e-03';
     coalesce(n, '1e-05'); coalesce(n, '.00001'); greatest(n, '0.500000000000000000001') > 0.5;
     n = '.501e0'; n = '0.500000000000000000001'; n in ('5.01e-1', '1.5'); f + '1e-300' > 0;
-    n between '0.500000000000000001' and '2.5';
+    n between '0.500000000000000001' and '2.5'; coalesce(f, -0.0)::text; n % '3e-1' = 0;
+    mod(n, '0.3') = 0;
     (r * 1000000::real)::text; (f * 1e15)::text; (f + 1234567890123456)::text
 """
 
@@ -206,7 +207,8 @@ async def test_an_empty_match_is_replaced_or_refused(pair, arguments, expected):
 SAME = """
     c = 'open'; c = 'open  '; c like 'open'; c = e; length(c); c || '.'; '1/2/24'::date;
     i > 0 is null; d = '1/2/24'; ts - '1/2/24'; ~ 1 + 2; date '2024-1-2'::text; char 'abc';
-    r = 0.1; r in (0.1, 3);
+    r = 0.1; r in (0.1, 3); (i * interval '1 day' + interval '2 hours')::text;
+    (i * interval '13 months' + interval '2 days')::text;
     reverse(s); upper(s); rtrim('a' || chr(160)); s ~ 'a.b'; 1.005::float8::numeric(9, 2);
     1 + 1e-20 > 1; g + 1e18 > 1e18; n * 1e15; (1e23::numeric(30, 0))::text; f * 1e-30 > 1e-300;
     select (g / 1e10)::int from t group by g / 1e10 order by 1; g / 1e18; n / 3 > 1e-10;
