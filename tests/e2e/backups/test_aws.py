@@ -18,6 +18,7 @@ import pytest
 from botocore.exceptions import WaiterError
 
 from boreal.client.control import connect
+from boreal.client.history import history_of
 from tests.e2e.backups.helpers import (
     archive_directory,
     await_restorable,
@@ -26,6 +27,7 @@ from tests.e2e.backups.helpers import (
 )
 from tests.e2e.local import local_cluster
 from tests.e2e.rds import add_instance, available, deleted, described, snapshots
+from tests.e2e.roles import ask_control
 from tests.support.aws_account import Account
 from tests.support.waiting import until
 
@@ -215,7 +217,8 @@ def test_a_time_before_the_nodes_history_comes_from_the_archive_unless_that_is_d
     def history_has_moved_on():
         user.sql("app", "insert into t select max(n) + 1 from t")
         cluster_of(fleet, "app").take_bundle()
-        return described(user.rds, "app")["EarliestBacktrackTime"] > then
+        status = ask_control(cluster_of(fleet, "app"), lambda control: control.cluster_status())
+        return history_of(status).oldest_unix_ms > then.timestamp() * 1000
 
     def failures():
         asked = {"SourceType": "db-cluster", "SourceIdentifier": "broken"}
@@ -224,7 +227,7 @@ def test_a_time_before_the_nodes_history_comes_from_the_archive_unless_that_is_d
     options = ("--readers=0", "--postgres=bundled", "--archive-timeout=1s", "--window=1s")
     with local_cluster(*options) as fleet:  # its archive is in the data directory
         user = User(fleet)
-        user.create("app", POSTGRES, BacktrackWindow=3600, StorageEncrypted=True)
+        user.create("app", POSTGRES, StorageEncrypted=True)
         user.sql("app", "insert into t values (1)")
         then = now()
         until(history_has_moved_on, "the nodes to forget that time")
