@@ -165,10 +165,7 @@ class _Coercion:
     def visit(self, node: exp.Expr) -> None:
         """Convert what one kind of node needs."""
         if operation(node) == "mod" and self._family(node) is Family.DECIMAL:
-            if len(operands := list(node.iter_expressions())) == 2:
-                for operand in operands:
-                    self._read(operand, Family.DECIMAL)
-                _replace(node, _REMAINDER.format, list(node.iter_expressions()))
+            self._remainder(node)
         elif isinstance(node, ARITHMETIC):
             self._arithmetic(node)
         elif isinstance(node, exp.Cast):
@@ -266,6 +263,12 @@ class _Coercion:
                 self._read(operand, family)
         if self._family(node) is Family.QUOTIENT:
             self._quotient(node)
+
+    def _remainder(self, node: exp.Expr) -> None:
+        for operand in list(node.iter_expressions()):
+            self._read(operand, Family.DECIMAL)
+        if len(operands := list(node.iter_expressions())) == 2:
+            _replace(node, _REMAINDER.format, operands)
 
     def _quotient(self, node: exp.Expr) -> None:
         operands = [node.this, node.expression]
