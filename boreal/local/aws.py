@@ -193,22 +193,28 @@ def _peer_runs(fleet: Path) -> bool:
 
 def configure(config: ClusterConfig, *, runs: bool) -> AwsService:
     """Create its keys if necessary, and give it a free port unless it `runs`."""
-    found = find(config.fleet.directory)
-    if found is not None and (runs or is_free(found.port) or _peer_runs(config.fleet.directory)):
-        return found
     fleet = config.fleet.directory
-    if found is None and any(is_strict(each.fleet.directory) for each in linked(fleet).values()):
-        make_directory(fleet / NAME, 0o700)
-        set_strict(fleet, strict=True)
-    emulators = (others(each.fleet.directory) for each in linked(fleet).values())
-    if found is None and (url := next(filter(None, emulators), "")):
-        make_directory(fleet / NAME, 0o700)
-        set_others(fleet, url)
-    configure_as(fleet, free_ports(1)[0], None)
-    made = find(config.fleet.directory)
+    found, port = find(fleet), port_of(fleet)
+    if port is None:
+        _copy_options_of_peers(fleet)
+    if port is None or not (runs or is_free(port) or _peer_runs(fleet)):
+        (port,) = free_ports(1)
+    elif found is not None:
+        return found
+    configure_as(fleet, port, None)
+    made = find(fleet)
     if made is None:
         raise BadUsage(f"{fleet / NAME} was deleted just now; try again")
     return made
+
+
+def _copy_options_of_peers(fleet: Path) -> None:
+    peers = [each.fleet.directory for each in linked(fleet).values()]
+    make_directory(fleet / NAME, 0o700)
+    if any(map(is_strict, peers)):
+        set_strict(fleet, strict=True)
+    if url := next(filter(None, map(others, peers)), ""):
+        set_others(fleet, url)
 
 
 def configure_as(fleet: Path, port: int, key: tuple[str, str] | None) -> None:

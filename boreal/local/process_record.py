@@ -122,10 +122,17 @@ def _stat(pid: int) -> list[str]:
     return text.rpartition(")")[2].split()  # the second, the name, may hold anything
 
 
+def _has_ended(fields: list[str]) -> bool:
+    """The main thread of a killed process can be a zombie while another thread still holds the
+    ports and locks that a successor needs.
+    """
+    return not fields or (fields[0] in _ENDED and int(fields[17]) <= 1)  # field 20, num_threads
+
+
 def birth(pid: int) -> str | None:
     """The boot id and start time, which tell it from others with its pid; None if it is dead."""
     fields = _stat(pid)
-    if not fields or fields[0] in _ENDED:
+    if _has_ended(fields):
         return None
     return f"{_boot_id()}:{fields[19]}"  # field 22, starttime
 
@@ -145,5 +152,5 @@ def parent_of(pid: int) -> int | None:
 
 
 def ended(pid: int) -> bool:
-    """Whether there is no such process, or only a zombie."""
-    return kernel_state(pid) in _ENDED
+    """Whether there is no such process, or only a zombie whose threads have all ended."""
+    return _has_ended(_stat(pid))

@@ -90,18 +90,22 @@ class LocalProcesses:
     def start(
         self,
         name: str,
-        command: Sequence[str],
+        command: Sequence[str] | Callable[[], Sequence[str]],
         *,
         unless_suspended: bool = False,
         store: Mapping[str, str] | None = None,
     ) -> int:
-        """Start `command` detached under `name`, unless that runs; its pid, or 0 if suspended."""
+        """Start `command` detached under `name`, unless that runs; its pid, or 0 if suspended.
+
+        A function is called for the command while nobody else can start the process, so it may
+        choose the process's ports.
+        """
         with self._changing(name) as lock:
             if process := _find(self._record(name)):
                 return process.pid
             if unless_suspended and self.is_suspended(name):
                 return 0
-            return self._launch(name, command, lock, store)
+            return self._launch(name, command() if callable(command) else command, lock, store)
 
     def revive(self, name: str, store: Mapping[str, str] | None = None) -> int | None:
         """Start again what died, by the same command; None if it is alive or not wanted.

@@ -56,9 +56,8 @@ def serve_if_used(config: ClusterConfig) -> AwsService | None:
 
 def _start(config: ClusterConfig) -> AwsService:
     processes = LocalProcesses(config.fleet.directory)
-    service = aws.configure(config, runs=processes.status(aws.NAME).alive)
-    processes.start(aws.NAME, aws.command_line(config, service))
-    return service
+    processes.start(aws.NAME, lambda: aws.command_line(config, aws.configure(config, runs=False)))
+    return aws.configure(config, runs=True)
 
 
 def _is_up(config: ClusterConfig) -> bool:

@@ -23,11 +23,12 @@ import pytest
 
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.local import detach, warehouse
-from boreal.local.process_record import Record
+from boreal.local.ports import free_ports, is_free
+from boreal.local.process_record import Record, kernel_state
 from boreal.local.process_tree import exists
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.waiting import wait_until
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 PYTHON = (sys.executable, "-S", "-c")
 SLEEPER = (*PYTHON, "import time; print('ready', flush=True); time.sleep(60)")
@@ -38,6 +39,16 @@ import signal, time
 signal.signal(signal.SIGTERM, signal.SIG_IGN)
 print('ready', flush=True)
 time.sleep(60)
+""",
+)
+# The state of a killed process for a moment: its main thread is a zombie, and its files are open.
+WITHOUT_MAIN_THREAD = (
+    *PYTHON,
+    """
+import ctypes, socket, sys, threading, time
+listener = socket.create_server(('127.0.0.1', int(sys.argv[1])))
+threading.Thread(target=time.sleep, args=[60]).start()
+ctypes.CDLL(None).pthread_exit(None)
 """,
 )
 # A process, its child and its grandchild, each in a session of its own.
@@ -205,6 +216,17 @@ def test_revive_starts_only_what_died(processes: LocalProcesses) -> None:
     )
     processes.stop("a")
     assert processes.revive("a") is None
+
+
+def test_a_process_lives_until_its_last_thread_ends(processes: LocalProcesses) -> None:
+    (port,) = free_ports(1)
+    pid = processes.start("a", (*WITHOUT_MAIN_THREAD, str(port)))
+    until(lambda: kernel_state(pid) == "Z", "the main thread to end")
+    assert not is_free(port)
+    assert processes.revive("a") is None
+    assert processes.kill("a") == pid
+    assert is_free(port)
+    assert processes.status("a").state is ProcessState.DEAD
 
 
 def test_restart_replaces(processes: LocalProcesses) -> None:
