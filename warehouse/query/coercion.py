@@ -26,6 +26,7 @@ from warehouse.query.sql_types import (
     INEXACT,
     STRINGS,
     TEMPORAL,
+    UNTYPED,
     Family,
     SqlType,
     alternatives,
@@ -78,6 +79,7 @@ def apply(tree: exp.Expr, types: Inference, values: Mapping[str, str]) -> None:
         coercion.float_constants(node)
     for node in nodes:  # before a group key is converted
         coercion.cast_division(node)
+        coercion.null_array(node)
     for node in list(tree.walk())[::-1]:
         coercion.check(node)
         coercion.unify(node)
@@ -119,6 +121,13 @@ class _Coercion:
         if is_exact and is_repeatable and EXACT.issuperset(map(self._family, operands)):
             node.this.meta[TYPE] = SqlType(Family.TEXT)
             _replace(node.this, partial(quotients.exact, _scale(node.to)), operands)
+
+    def null_array(self, node: exp.Expr) -> None:
+        """Make ANY of a NULL array NULL: DuckDB takes that array for an empty one."""
+        if isinstance(node, exp.Any):
+            array = node.this.unnest()
+            if not isinstance(array, exp.Query | exp.Values | exp.Array):
+                _convert(array, "coalesce({0}, [NULL])".format)
 
     def check(self, node: exp.Expr) -> None:
         """Refuse what no conversion makes right."""
@@ -216,6 +225,8 @@ class _Coercion:
 
     def _read(self, node: exp.Expr, family: Family) -> None:
         """If the node is a string, convert it to the family that it meets."""
+        while isinstance(node, exp.Paren):
+            node = node.this
         if isinstance(node, Unrounded) and family is Family.DECIMAL:
             node = node.replace(node.this)
         if self._family(node) not in STRINGS or isinstance(node, Unrounded):
@@ -257,7 +268,9 @@ class _Coercion:
     def _arithmetic(self, node: exp.Expr) -> None:
         for operand, other in ((node.this, node.expression), (node.expression, node.this)):
             family = self._family(other)
-            if family is Family.REAL and self._family(operand) in EXACT:
+            if family in FLOATS and UNTYPED in operand.meta:
+                _replace(operand, f"CAST({{0}} AS {family.name})".format, [operand.this])
+            elif family is Family.REAL and self._family(operand) in EXACT:
                 _convert(operand, _DOUBLE.format)
             elif family in EXACT or (family in DATES and isinstance(node, exp.Sub)):
                 self._read(operand, family)

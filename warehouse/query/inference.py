@@ -22,6 +22,8 @@ _MAX_FIELDS: Final = 10_000
 _WITH_TABLES: Final = (exp.Select, exp.Update, exp.Delete, exp.Merge)
 TYPE: Final = "sql_type"
 """The key of a node's type in its `meta`."""
+OUTER_TABLE: Final = "outer_table"
+"""In the `meta` of a column that a subquery reads from outside: the key of its `Field.table`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,14 +91,16 @@ class Inference:
     def _column(self, column: exp.Column) -> SqlType:
         name, table = fold(column.name), fold(column.table)
         is_row = False
-        for scope, clause in _scopes(column):
+        for scope, clause in scopes(column):
             fields = _visible(self.inputs(scope), table)
             if found := [each for each in fields if fold(each.name) == name]:
+                _mark_if_outer(column, scope, found[0].table)
                 return common(each.type for each in found)
             if not all(each.name for each in fields):
                 return SqlType()
             for each in () if table else scope.expressions:
                 if isinstance(each, exp.Alias) and each is not clause and fold(each.alias) == name:
+                    _mark_if_outer(column, scope, "")
                     return common([self.type_of(each.this)])
             is_row |= not table and bool(_visible(fields, name))
         if is_row and not (column.parent and operation(column.parent) == "to_json"):
@@ -167,7 +171,7 @@ def is_star(node: exp.Expr) -> bool:
     return isinstance(node, exp.Star | exp.Column) and node.is_star
 
 
-def _scopes(node: exp.Expr) -> Iterator[tuple[exp.Expr, exp.Expr]]:
+def scopes(node: exp.Expr) -> Iterator[tuple[exp.Expr, exp.Expr]]:
     """The statements whose tables a node sees, from the inside, each with its part that has it."""
     is_hidden = False
     while parent := node.parent:
@@ -179,6 +183,16 @@ def _scopes(node: exp.Expr) -> Iterator[tuple[exp.Expr, exp.Expr]]:
                 yield parent, node
             is_hidden = False
         node = parent
+
+
+def _mark_if_outer(column: exp.Column, scope: exp.Expr, table: str) -> None:
+    """DuckDB also makes subqueries of ANY and of a function in FROM."""
+    node = column.parent
+    while node and node is not scope:
+        is_in_from = isinstance(node.parent, exp.Table | exp.Lateral) and node.arg_key == "this"
+        if is_in_from or isinstance(node, exp.Select | exp.Values | exp.Any | exp.Unnest):
+            column.meta[OUTER_TABLE] = table
+        node = node.parent
 
 
 def _combined(node: exp.SetOperation, left: SqlType, right: SqlType) -> SqlType:

@@ -14,6 +14,7 @@ from sqlglot import exp
 from warehouse.query import constants
 from warehouse.query.dialect import Unrounded
 from warehouse.query.errors import StatementError
+from warehouse.query.sql_types import UNTYPED
 from warehouse.replica.types import MAX_DIGITS
 
 _NUMBER: Final = re.compile(r"[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?", re.ASCII)
@@ -50,7 +51,7 @@ def _give_type(node: exp.Expr, value: str) -> None:
     if isinstance(parent, _ARITHMETIC) and type_name:
         if isinstance(parent, exp.Add) and _is_text(parent.left) and _is_text(parent.right):
             return  # Redshift would concatenate them, and DuckDB refuses
-        node.replace(exp.cast(node.copy(), type_name))
+        node.replace(exp.cast(node.copy(), type_name)).meta[UNTYPED] = True
     elif isinstance(parent, _COMPARISONS) and _FRACTION.fullmatch(value):
         other = parent.args.get("expression") if node is parent.this else parent.this
         if other and not _is_text(other) and not isinstance(other, exp.Any | exp.All | Unrounded):

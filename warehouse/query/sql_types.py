@@ -110,6 +110,8 @@ _TRANSPARENT: Final = (
     *(exp.IgnoreNulls, exp.RespectNulls),
 )
 ARITHMETIC: Final = (exp.Add, exp.Sub, exp.Mul, exp.Div, exp.Mod)
+UNTYPED: Final = "untyped"
+"""In the `meta` of a cast that `parameters` has added to a string. A float overrides its type."""
 
 
 def family_named(name: str) -> Family:
@@ -247,7 +249,8 @@ def _computed(node: exp.Expr, type_of: Callable[[exp.Expr], SqlType]) -> Family:
     families = [type_of(each).family for each in node.iter_expressions()] or [Family.OTHER]
     widest = max(families)
     if isinstance(node, ARITHMETIC) or name == "mod":
-        return _arithmetic(name, families[0], families[-1])
+        is_float = widest in FLOATS and any(UNTYPED in x.meta for x in node.iter_expressions())
+        return widest if is_float else _arithmetic(name, families[0], families[-1])
     if name in INEXACT:
         return Family.QUOTIENT if widest in (Family.DECIMAL, Family.QUOTIENT) else Family.DOUBLE
     if name in _STATISTICS:

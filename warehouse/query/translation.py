@@ -10,7 +10,7 @@ from typing import Final
 from sqlglot import exp
 from sqlglot.tokenizer_core import TokenType
 
-from warehouse.query import coercion, dialect, formulas, padding, parameters, parser
+from warehouse.query import coercion, correlation, dialect, formulas, padding, parameters, parser
 from warehouse.query.databases import DEFAULT_SCHEMA
 from warehouse.query.errors import StatementError
 from warehouse.query.inference import Field, FieldsOf, Inference
@@ -68,7 +68,9 @@ class Translated:
                 padding.refuse_mixed(each.type for each in fields)
             else:
                 fields = types.outputs(self.tree)
-            return dialect.generate(padding.pad_result(self.tree, types)), fields
+            tree = padding.pad_result(self.tree, types)
+            correlation.add_checks(tree)
+            return dialect.generate(tree), fields
         except RecursionError:
             raise StatementError("the statement is nested too deeply") from None
 
@@ -100,6 +102,7 @@ def _translate(
 ) -> Translated:
     targets = _targets(tree)
     for select in tree.find_all(exp.Select):
+        _check_sort_names(select)
         select.set("expressions", [_labelled(each) for each in select.expressions])
     for call in reversed(list(tree.find_all(exp.Anonymous, exp.CurrentSchema, exp.CurrentCatalog))):
         _rewrite_call(call, scope)
@@ -187,6 +190,30 @@ def _label(node: exp.Expr) -> str:
         case exp.Count() | exp.Substring() | exp.Case() | exp.Exists():
             return node.key
     return "?column?"
+
+
+def _check_sort_names(select: exp.Select) -> None:
+    """PostgreSQL names a CASE after its ELSE, and a subquery after its column. ORDER BY would take
+    that name for the result there, and for the table's column here.
+    """
+    if not (order := select.args.get("order")) or select.is_star:
+        return
+    names = set(map(_inherited_name, select.expressions))
+    names -= {each.alias or _label(each) for each in select.expressions}
+    for key in (each.this.unnest() for each in order.expressions):
+        if isinstance(key, exp.Column) and not key.table and key.name in names:
+            raise StatementError(f'ORDER BY "{key.name}" is ambiguous; name the result with AS')
+
+
+def _inherited_name(node: exp.Expr) -> str:
+    match node:
+        case exp.Cast() | exp.Paren() | exp.Subquery() if not node.alias:
+            return _inherited_name(node.this)
+        case exp.Case() if node.args.get("default"):
+            return _inherited_name(node.args["default"])
+        case exp.Select() if node.expressions:
+            return _inherited_name(node.expressions[0])
+    return node.alias or _label(node)
 
 
 def _rewrite_call(call: exp.Expr, scope: Scope) -> None:

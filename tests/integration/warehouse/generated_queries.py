@@ -83,6 +83,7 @@ _LEAVES = {
     "'1 day ago'; '-1 day 2 hours'; '1 m'; '1 mon'; '2 days 03:04:05'; '1-2'; '1 2:03'; 'P1D';"
     "'1h30m'; '1:30.5'; '01:00:00 ago'; '1:00:00 2 days'; '0.7 days'; '1.0000006 seconds'",
     "numeral": "'1'; ' 2 '; '-3'; '+4'; '010'",
+    "fraction": "'0.5'; '1e-05'; '.00001'; '2.505'; '-0.051'; '1E3'; ' 19.990 '; '+1.5'",
     "truth": "'t'; 'false'; 'yes'; 'n'; '1'; '0'; 'on'; 'TRUE'",
     "order": "; desc; nulls first; desc nulls last; asc",
     "frame": "; rows between 1 preceding and 1 following; rows unbounded preceding;"
@@ -109,7 +110,7 @@ _RULES = {
         coalesce({dec}, {int}); nullif({dec}, {dec}); greatest({dec}, {int}); sign({dec});
         round({dec} / k, 2); floor({dec} / 0.1); ({dec} / k)::int;
         round({big}, -1)<<¦::bigint>>; trunc({int}, 1)<<¦::bigint>>;
-        case when {bool} then {dec} else {int} end""",
+        case when {bool} then {dec} else {int} end; {dec} + {fraction}; least({fraction}, {dec})""",
     "float": """{float} + {dec}; {float} * {int}; {float} / k; - {float}; {int} ^ 2; 2 ^ {int};
         round({float}); trunc({float}); ceil({float}); floor({float}); sign({float});
         {number}::float8; {real} * {dec}; {real} + {big}; {real} / k; round({real});
@@ -119,7 +120,8 @@ _RULES = {
         exp(k); power({float}, 2); log(abs({float}) + 1); cbrt({float}); atan2({float}, k);
         sin({int}); degrees({float}); sign(n) / 2; sign(f) / 2;
         round(g)<<¦::bigint>> / 4""",
-    "real": "{real} + {real}; - {real}; abs({real}); {dec}::real; coalesce({real}, {int})",
+    "real": """{real} + {real}; - {real}; abs({real}); {dec}::real; coalesce({real}, {int});
+        {real} * {fraction}""",
     "text": """{string} || {string}; {text} || {int}; {text} || {date}; upper({string});
         lower({string}); left({string}, {int}); right({string}, {int}); reverse({string});
         substring({string}, {int}); substring({string} from {int} for abs({int}));
@@ -195,7 +197,8 @@ _RULES = {
         select count(*) from t {join} (select e as c from t) u using (c);
         with w(x, y) as (select {char}, id from t) select x, x = 'a ' from w order by y;
         select u.* from (select id, {char} x from t) u where x {like} {pattern} order by 1;
-        select {mixed} from t order by id;
+        select {mixed} from t order by id; select (select {any} as x) from t order by id;
+        select ({span})::text, ({real})::text from t order by id;
         select lag({mixed}) over (order by id) from t order by id;
         select * from (select id, {mixed} x from t) u order by 1;
         with w as (select id, {mixed} x from t) select max(x) from w group by id order by id;

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from contextlib import closing, contextmanager
+from ctypes import c_float
 from decimal import Decimal
 from random import Random
 
@@ -88,6 +89,8 @@ class Pair:
     def _is_same(self, kind, found, expected):
         if found == expected or None in (found, expected):
             return found == expected
+        if kind == "float4" and float(found) == c_float(float(expected)).value:
+            return True  # DuckDB prints a few with all their digits: 3355443.25
         if kind in _NUMBERS and found not in ("true", "false"):
             return math.isclose(Decimal(found), Decimal(expected), rel_tol=1e-12, abs_tol=1e-13)
         if kind in ("bool", "interval"):
@@ -261,6 +264,10 @@ SAME = """
     (select x from (values (c)) v(x)); (with w as (select c x) select x = 'a ' from w);
     (select count(*) from (select 1 from t u where t.c = 'open ') w);
     (select x from (select 1) u, lateral (select c x) w);
+    r * '0.1'; '0.1' / r; r - '0.1' = 0; r * '3' * n; f * 0 + '0.9999999999999999' < 1;
+    coalesce(n, ('0.001')); c = ('a '); d = ('1/2/24'); coalesce(c, ('-'));
+    i = any(null::int[]); not (i = any(case when b then array[1, 2] end));
+    i = any((select k from t)); (select count(*) from t u where u.iv > t.iv);
     regexp_substr('a1.50', '[0-9]+([.][0-9]{1,2})?'); regexp_substr(' a ', '^ +| +$');
     json_extract_path_text('{"1": "2", "a": 1.50, "b": "3"}', 'a');
     json_extract_path_text('{"a":[-1e3,"4",true,0.10]}', 'a')
@@ -281,7 +288,7 @@ REFUSED = """
     (select 123456789012345678.9 / k); (n / 7 + 1)::numeric(38, 20);
     s ~ '(?m)a.b'; octet_length(greatest(c, e));
     1 + 1e-40 > 1; coalesce(n, 1e38); 1e100; n between 0.1 and 1e100; 1e99 = 1.0000000000000001e99;
-    n + '1e-40' > n; coalesce(n, '1e-40');
+    n + '1e-40' > n; coalesce(n, '1e-40'); (select - 1 as id); case when b then 99 else id end;
     with recursive w(x) as (select 1.0 union all select x * 1.5 from w where x < 2) select x from w;
     with recursive w(x) as (select 9.0 union all select x / 7 from w where x > 1) select x from w
 """
@@ -296,6 +303,43 @@ async def test_queries_that_duckdb_alone_answers_differently(pair, cases, expect
         sql = case if case.startswith(("select", "with")) else f"select {case} from t order by id"
         outcomes[case] = await pair.compare(sql, sql)
     assert not {case: found for case, found in outcomes.items() if found[0] != expected}
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "select (select max(u.d + x.iv) from t u) from {} x order by id",
+        "select (select extract(day from iv)::int) from {} x order by id",
+        "select 0 = any(array[extract(day from iv)::int]) from {} x order by id",
+        "select y from {} x, lateral (select max(u.d + x.iv) y from t u) w order by id",
+        (
+            "select id from {} x where exists (select 1 from t where d + x.iv = '2024-02-29') "
+            "order by id"
+        ),
+        (
+            "select count(*) from {} x, generate_series(timestamp '2024-01-01', "
+            "timestamp '2034-01-01', iv) y where id in (2, 3) group by id order by id"
+        ),
+    ],
+)
+async def test_a_subquery_does_not_take_a_month_for_30_days(pair, query):
+    unambiguous, ambiguous = map(query.format, ["(select * from t where id not in (1, 3))", "t"])
+    assert await pair.compare(unambiguous, unambiguous) == ("same", "")
+    outcome, message = await pair.compare(ambiguous, ambiguous)
+    assert outcome == "refused"
+    assert message.endswith("use a join")
+
+
+async def test_outer_intervals_in_views_and_changes(pair):
+    overlaps = "(select count(*) from stays o where o.ts < stays.ts + stays.iv)"
+    await pair.change(
+        "create table stays as select id, c, ts, iv from {t} where id not in (1, 3)",
+        f"update stays set id = id * 100 + {overlaps}",
+        f"delete from stays where {overlaps} = 2",
+        f"create view busy as select *, {overlaps} n from stays",
+    )
+    query = "select * from {}busy order by id".format
+    assert await pair.compare(query("dev.public."), query("")) == ("same", "")
 
 
 async def test_views_keep_the_types_that_duckdb_lacks(pair):
