@@ -68,7 +68,9 @@ def test_mysql(home, monkeypatch):
     configs = [config_in(home, name) for name in ("one", "two")]
     for config in configs:
         asyncio.run(bootstrap.initialize(config, binaries))
-    secret = re.compile(rb"\$A\$005\$(?!THISISACOMBINATION).{63}", re.DOTALL)
+    # A salt and a digest. The header of a redo block, which has NULs, may split the locked
+    # accounts' placeholder at any byte.
+    secret = re.compile(rb"\$A\$005\$(?!THISISACOMBINATION)[\x01-\x7f]{20}[./0-9A-Za-z]{43}")
     users = [secret.findall((data_directory(each) / "mysql.ibd").read_bytes()) for each in configs]
     assert all(users)
     assert not set(users[0]) & set(users[1])
