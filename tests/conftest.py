@@ -10,6 +10,7 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import HealthCheck, settings
 
+from boreal import locales
 from boreal.local.ports import PORTS_VARIABLE
 
 pytest_plugins = ["tests.support.fixture_time", "tests.support.incidents"]
@@ -38,3 +39,10 @@ def _leaks_told_where_they_are_made() -> Iterator[None]:
     yield
     gc.collect()
     gc.freeze()  # or each collection would go through all that the modules before it have loaded
+
+
+@pytest.fixture
+def use_cache(monkeypatch):
+    """A function that makes a directory Boreal's download cache for one test."""
+    yield lambda directory: monkeypatch.setenv("XDG_CACHE_HOME", str(directory))
+    locales.environment.cache_clear()  # it may name locales in that directory

@@ -54,9 +54,9 @@ def test_a_cluster_file_of_an_earlier_release_is_postgres(config):
     assert cluster.load(config.data_dir).engine == "postgres"
 
 
-def test_a_mysql_cluster_needs_no_download_of_postgres(config, tmp_path, monkeypatch):
+def test_a_mysql_cluster_needs_no_download_of_postgres(config, tmp_path, use_cache):
     home = str(mysql_binaries().home)
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    use_cache(tmp_path)
     replace(config, engine="mysql").save()
     options = UpOptions(data_dir=config.data_dir, mysql=home)
     assert prepare_config(options, LocalProcesses(config.data_dir), Silent()).fleet.mysql == home

@@ -46,9 +46,9 @@ def cached(home):
     return zstd.decompress(archive.read_bytes())
 
 
-def test_postgres(home, monkeypatch):
+def test_postgres(home, use_cache):
     binaries = laid_out()
-    monkeypatch.setenv("XDG_CACHE_HOME", str(home))
+    use_cache(home)
     # Two are copies: one that kept the template's identity would still differ from the first.
     made = [make_cluster(config_in(home, name), binaries) for name in ("one", "two", "three")]
     controls = [binaries.run("pg_controldata", str(each.path)) for each in made]
@@ -62,9 +62,9 @@ def test_postgres(home, monkeypatch):
     assert all(len(each.wal) < 1024 * 1024 for each in made)
 
 
-def test_mysql(home, monkeypatch):
+def test_mysql(home, use_cache):
     binaries = mysql_binaries()
-    monkeypatch.setenv("XDG_CACHE_HOME", str(home))
+    use_cache(home)
     configs = [config_in(home, name) for name in ("one", "two")]
     for config in configs:
         asyncio.run(bootstrap.initialize(config, binaries))
