@@ -43,17 +43,39 @@ _S3 = Callable[[str, Mapping[str, Any]], Awaitable[Mapping[str, Any]]]
 def _object(principal: Principal, action: str, bucket: str, path: str) -> dict[str, str]:
     """The parameters that name an object. AccessDenied unless the action on it is allowed."""
     key = path.removeprefix("/")
-    parts = key.split("/")
     if not _BUCKET.fullmatch(bucket):
         raise BadUsage(f"{bucket[:80]!r} is not the name of a bucket")
-    # A server that normalizes the path must not reach another object than the policy allows.
-    if len(key.encode()) > _MAX_KEY_BYTES or not parts[-1] or {".", ".."} & {*parts}:
+    spellings = _spellings(key)
+    if len(key.encode()) > _MAX_KEY_BYTES or "" in spellings:
         raise BadUsage(
-            f"{path[:80]!r} is not a file path: it is too long, lacks a file name, or has . or .."
+            f"{path[:80]!r} is not a file path: it is too long, lacks a file name, or leaves the "
+            "bucket by .."
         )
-    for spelling in (key, "/".join(filter(None, parts))):
+    for spelling in spellings:
         require(principal, action, f"arn:aws:s3:::{bucket}/{spelling}")
     return {"Bucket": bucket, "Key": key}
+
+
+def _spellings(key: str) -> list[str]:
+    """The key, and what a server that normalizes paths may make of it. Empty stands for no object.
+
+    S3 takes a key literally, but an emulator must not reach another object than the policy allows.
+    """
+    parts = key.split("/")
+    merged = [part for part in parts if part]
+    return [key, "/".join(merged), _without_dots(parts), _without_dots(merged)]
+
+
+def _without_dots(parts: Sequence[str]) -> str:
+    kept: list[str] = []
+    for part in parts:
+        if part == "..":
+            if not kept:
+                return ""
+            kept.pop()
+        elif part != ".":
+            kept.append(part)
+    return "/".join(kept)
 
 
 async def import_object(access: Access, backend: Backend, arguments: Sequence[str]) -> None:

@@ -31,7 +31,11 @@ IMPORT = (
 )
 EXPORT = "select * from aws_s3.query_export_to_s3(%s, 'data', %s, options := %s)"
 ACTIONS = ["s3:GetObject", "s3:PutObject", "lambda:InvokeFunction"]
-ALLOWED = ["arn:aws:s3:::data/open/*", "arn:aws:lambda:*:*:function:echo"]
+ALLOWED = [
+    "arn:aws:s3:::data/open/*",
+    "arn:aws:s3:::data/*a.csv",
+    "arn:aws:lambda:*:*:function:echo",
+]
 
 
 class Others:
@@ -109,6 +113,16 @@ def test_an_export_is_imported_again(cluster, others, session):
             one(reader, IMPORT, "loaded", "", "", "open/small")
 
 
+def test_a_key_is_taken_literally(others, session):
+    keys = ("a.csv", "./a.csv", "x/../a.csv", "open/./b", "open/b/", "open/b/.", "open/\t\\ #&%2e")
+    for number, key in enumerate(keys):
+        one(session, EXPORT, f"select {number}, 'x'", key, None)
+    for number, key in enumerate(keys):
+        assert others.get(key) == b"%d\tx\n" % number
+        one(session, IMPORT, "loaded", "", "", key)
+    assert one(session, "select array_agg(n) from loaded") == ([*range(len(keys))],)
+
+
 def test_gzip_columns_and_keys_of_a_user(others, session):
     others.put("closed/z", gzip.compress(b"x|1\n"), ContentEncoding="gzip")
     load = (
@@ -132,7 +146,10 @@ def test_gzip_columns_and_keys_of_a_user(others, session):
     ("arguments", "error"),
     [
         (("loaded", "", "", "closed/z"), "not authorized to perform: s3:GetObject"),
-        (("loaded", "", "", "open/../closed/z"), "not a file path"),
+        (("loaded", "", "", "open/../closed/z"), "not authorized.*data/closed/z"),
+        (("loaded", "", "", "open//../closed/z"), "not authorized.*data/closed/z"),
+        (("loaded", "", "", "open/../../data/open/bad"), "not a file path"),
+        (("loaded", "", "", "open/.."), "not a file path"),
         (("loaded", "", "", "//"), "not a file path"),
         (("loaded", "", "", "open//bad"), "NoSuchKey"),
         (("loaded", "", "", "open/none"), "NoSuchKey"),
