@@ -27,13 +27,15 @@ from boreal.testing.cluster import Cluster, cloned
 
 __all__ = ["AwsApi", "Cluster", "cloned"]
 
+pytest_plugins = ["boreal.pytest_options"]
+"""For a pytest that loads no plugins by their entry points."""
+
 if TYPE_CHECKING or importlib.util.find_spec("pytest"):
     from boreal.testing.plugin import (  # noqa: F401 - pytest finds them here
         boreal_database,
         boreal_dsn,
         boreal_prepare,
         boreal_session_dsn,
-        pytest_addoption,
         pytest_configure_node,
         pytest_fixture_setup,
     )

@@ -1,4 +1,4 @@
-"""The pytest plugin: its options and fixtures."""
+"""The pytest plugin's fixtures. Its options are in `boreal.pytest_options`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from typing import Any, Final
 import pytest
 
 from boreal.errors import BadUsage
-from boreal.names import ENGINE_TITLES
 from boreal.testing.cluster import named_data_dir
 from boreal.testing.run import Prepare, Run
 from boreal.testing.workspace import Workspace
@@ -20,18 +19,6 @@ _RUN: Final = pytest.StashKey[Run]()
 _TEMPLATE_KEYS: Final = pytest.StashKey[dict[int, str]]()
 """By the id of a value of `boreal_prepare`. They are the same in all workers."""
 _WORKER_INPUT: Final = "boreal_workspace"
-
-
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the options that say what is cloned."""
-    group = parser.getgroup("boreal")
-    group.addoption("--boreal-data-dir", type=Path, help="The cluster's --data-dir.")
-    group.addoption("--boreal-from", default="", help="Its clone or snapshot.  [default: main]")
-    group.addoption(
-        "--boreal-engine",
-        choices=list(ENGINE_TITLES),
-        help="The engine that the tests need.  [default: the running cluster's, else postgres]",
-    )
 
 
 @pytest.hookimpl(optionalhook=True)
