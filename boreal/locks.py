@@ -46,6 +46,18 @@ def held(
         yield file.fileno()
 
 
+def holder_pid(path: Path) -> int | None:
+    """The process that holds a lock now. Trying the lock instead would make others fail to."""
+    import psutil  # few commands need it
+
+    try:
+        process = psutil.Process(int(path.read_text()))
+        is_open = str(path.resolve()) in {each.path for each in process.open_files()}
+    except (OSError, ValueError, psutil.Error):
+        return None
+    return process.pid if is_open else None
+
+
 def _await(path: Path, mode: int, within_s: float) -> IO[bytes]:
     return wait_until(lambda: _try(path, mode), timeout_s=within_s, otherwise=TimeoutError)
 

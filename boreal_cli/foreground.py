@@ -101,7 +101,7 @@ def _summary(config: ClusterConfig, aws_port: int | None) -> str:
 
 
 async def _serve(config: ClusterConfig, at: ServicePorts, summary: str) -> None:
-    stopping, ready = asyncio.Event(), _is_initialized(config.data_dir)
+    stopping, ready = asyncio.Event(), not init_progress.is_pending(config.data_dir)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is not signal.SIG_IGN:  # as under nohup
             asyncio.get_running_loop().add_signal_handler(number, stopping.set)
@@ -112,17 +112,15 @@ async def _serve(config: ClusterConfig, at: ServicePorts, summary: str) -> None:
     ):
         click.echo(summary)
         while not stopping.is_set():
-            ready = _is_initialized(config.data_dir) and await _is_ready(config.data_dir)
+            ready = await _is_ready(config.data_dir)
             with suppress(TimeoutError):
                 await asyncio.wait_for(stopping.wait(), _CHECK_S)
 
 
-def _is_initialized(data_dir: Path) -> bool:
-    return not (data_dir / init_progress.FILE).exists()
-
-
 async def _is_ready(data_dir: Path) -> bool:
     """Whether the services run, and the first cluster has the writer that it should have."""
+    if init_progress.is_pending(data_dir):
+        return False
     if any(
         look(data_dir, name).state is not ProcessState.RUNNING for name in (ENDPOINTS, aws.NAME)
     ):

@@ -29,7 +29,7 @@ def run_remaining(config: ClusterConfig, reporter: Reporter) -> None:
     if not init_progress.read(fleet).remaining:
         return
     busy = BadUsage("another command is running the fleet's init scripts; wait for that")
-    with locks.held(fleet / "run" / "init.lock", within_s=0, otherwise=lambda _: busy):
+    with locks.held(fleet / init_progress.LOCK, within_s=0, otherwise=lambda _: busy):
         while (progress := init_progress.read(fleet)).remaining:
             script, began = Path(progress.remaining[0]), time.monotonic()
             if progress.has_begun:
@@ -50,7 +50,8 @@ def _unfinished(fleet: Path, script: Path, what: str) -> ProcessFailed:
     return ProcessFailed(
         f"the init script {script} {what}, so the database may be half made. Correct it and start "
         f"over: `boreal delete{where_option(fleet)}`, or `docker compose down --volumes`. To keep "
-        f"the database as it is, delete {fleet / init_progress.FILE} and start again"
+        f"the database as it is, delete {fleet / init_progress.FILE} and start again. Until then "
+        "the endpoints refuse clients; to look at the data, connect with `--instance db-1`"
     )
 
 

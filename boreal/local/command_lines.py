@@ -6,7 +6,7 @@ import sys
 from collections.abc import Sequence
 
 from boreal.errors import BadUsage
-from boreal.local import proxy_list
+from boreal.local import init_progress, proxy_list
 from boreal.local.aws import NAME as AWS
 from boreal.local.aws import find as find_aws
 from boreal.local.aws import keys_file
@@ -136,6 +136,7 @@ def _control_options(config: ClusterConfig) -> tuple[str, ...]:
 
 
 def _endpoints_options(config: ClusterConfig) -> tuple[str, ...]:
+    fleet = config.fleet.directory
     return (
         f"--control={config.control_address}",
         f"--host={HOST}",
@@ -145,6 +146,7 @@ def _endpoints_options(config: ClusterConfig) -> tuple[str, ...]:
         f"--others={config.data_dir}",
         *(f"--external-host={each}" for each in config.fleet.exposure.external_addresses()),
         *_option("instance-ports", config.fleet.exposure.instance_ports or None),
+        *((f"--await-init={fleet}",) if init_progress.is_pending(fleet) else ()),
     )
 
 

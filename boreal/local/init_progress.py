@@ -11,6 +11,8 @@ from boreal.errors import BadUsage
 from boreal.files import sync_directory, write_atomic
 
 FILE: Final = "init-scripts.json"
+LOCK: Final = Path("run/init.lock")
+"""The command that runs the scripts holds it."""
 SUFFIXES: Final = (".sql", ".sql.gz", ".sh")
 _FORMAT: Final = 1
 
@@ -22,6 +24,11 @@ class InitProgress:
     remaining: list[str]
     has_begun: bool = False
     """Whether the first of them was started, and so may be half done."""
+
+
+def is_pending(fleet: Path) -> bool:
+    """Whether a script is yet to run, runs, or has failed."""
+    return (fleet / FILE).exists()
 
 
 def read(fleet: Path) -> InitProgress:

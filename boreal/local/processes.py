@@ -45,6 +45,7 @@ STOP_TIMEOUT_S = 30.0
 
 _ORPHANS_TIMEOUT_S = 2.0
 """How long the children may outlive a process that stopped."""
+_COMMAND_LOCK = "command.lock"
 _LOCK_TIMEOUT_S = STOP_TIMEOUT_S + 5.0
 _START_TIMEOUT_S = 30.0
 _DETACH = Path(__file__).with_name("detach.py")
@@ -243,8 +244,12 @@ class LocalProcesses:
         With `patient`, wait for it first.
         """
         within_s = _LOCK_TIMEOUT_S if patient else 0.0
-        with locks.held(self._run / "command.lock", within_s=within_s, otherwise=self._busy):
+        with locks.held(self._run / _COMMAND_LOCK, within_s=within_s, otherwise=self._busy):
             yield
+
+    def command_pid(self) -> int | None:
+        """The command that is starting or stopping the cluster, if there is one."""
+        return locks.holder_pid(self._run / _COMMAND_LOCK)
 
     def _busy(self, holder: str) -> BadUsage:
         return BadUsage(

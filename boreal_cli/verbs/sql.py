@@ -11,8 +11,9 @@ import click
 
 from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import BadUsage
-from boreal.local import cluster
+from boreal.local import cluster, init_progress
 from boreal.local.cluster import ClusterConfig
+from boreal.local.exposure import Exposure
 from boreal.local.process_record import ProcessState, look
 from boreal.names import DATABASES, ENGINE_TITLES, HOST, MASTER_USER
 from boreal.operations import current
@@ -53,6 +54,9 @@ def _login(
         return asyncio.run(_remote_login(place, program, reader, instance, global_))
     config = current.load(data_dir)
     _check_engine(program, config.engine, cluster.where_option(data_dir))
+    if program and init_progress.is_pending(config.fleet.directory):
+        # An exposed port is an endpoint's. At its own, an instance shows what a failed script left.
+        config = config.with_fleet(exposure=Exposure())
     host, port = _local_address(config, reader, instance, global_)
     return Login(
         engine=config.engine, host=host, port=port, password=config.password, major=config.major

@@ -13,6 +13,7 @@ exists, as during a failover, new connections wait for a bounded time.
     global_writer     the global endpoint of a secondary: tunnels to the primary's region
     routing_watch     follows the control plane's routing
     clone_endpoints   follows the catalog: the other clusters, and custom endpoints (`listeners`)
+    init_gate         lets clients wait for the init scripts of a new local fleet
     auto_pause        pauses an idle cluster and resumes it on the next connection
 
 Start reading at `router.py`.

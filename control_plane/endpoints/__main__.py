@@ -26,6 +26,7 @@ from boreal.rpc.options import identity_options, take_identity
 from boreal.takeover import allow_takeover
 from boreal.tasks import TaskGroup
 from control_plane.endpoints.clone_endpoints import CatalogWatcher, ClusterEndpoints
+from control_plane.endpoints.init_gate import InitGate
 from control_plane.endpoints.listeners import Addresses, open_listeners
 from control_plane.endpoints.router import Limits, Router
 from control_plane.endpoints.routing_watch import open_control_channel
@@ -41,12 +42,13 @@ async def serve(
     *,
     name: str,
     others: bool,
+    gate: InitGate | None,
     health_port: int | None,
     metrics_port: int | None,
 ) -> None:
     """Serve until SIGTERM or SIGINT."""
     async with open_control_channel(control) as channel:
-        new_cluster = partial(ClusterEndpoints, channel=channel, limits=limits, tls=tls)
+        new_cluster = partial(ClusterEndpoints, channel=channel, limits=limits, tls=tls, gate=gate)
         cluster = new_cluster(name)
         router = cluster.router
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -107,6 +109,12 @@ _PORT = click.IntRange(1, 65535)
     metavar="CLUSTER_DIR",
     help="Also serve all other clusters of the catalog. The directory is not read.",
 )
+@click.option(
+    "--await-init",
+    type=click.Path(path_type=Path, file_okay=False),
+    metavar="DATA_DIR",
+    help="Let clients wait until the init scripts of this local fleet have finished.",
+)
 @click.option("--health-port", type=_PORT, help="Of the gRPC health service.  [default: none]")
 @click.option("--metrics-port", type=_PORT, help="HTTP: Prometheus metrics.")
 @click.option(
@@ -136,6 +144,7 @@ def main(
     custom_ports: str,
     cluster: str,
     others: Path | None,
+    await_init: Path | None,
     health_port: int | None,
     metrics_port: int | None,
     patience: float,
@@ -165,6 +174,7 @@ def main(
             identity.public_context() if identity else None,
             name=cluster or FIRST,
             others=others is not None,
+            gate=InitGate(await_init) if await_init else None,
             health_port=health_port,
             metrics_port=metrics_port,
         )

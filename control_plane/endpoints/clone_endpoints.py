@@ -24,6 +24,7 @@ from boreal.observability.metrics import by_cluster
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, CustomEndpoint
 from boreal.tasks import TaskGroup
 from control_plane.endpoints.auto_pause import AutoPause
+from control_plane.endpoints.init_gate import InitGate
 from control_plane.endpoints.listeners import Addresses, Listener, open_listeners
 from control_plane.endpoints.load_balancing import Selection
 from control_plane.endpoints.metrics import endpoint_metrics
@@ -40,12 +41,17 @@ class ClusterEndpoints:
     """The router of one cluster, with its routing watch and auto-pause."""
 
     def __init__(
-        self, name: str, channel: aio.Channel, limits: Limits, tls: ssl.SSLContext | None
+        self,
+        name: str,
+        channel: aio.Channel,
+        limits: Limits,
+        tls: ssl.SSLContext | None,
+        gate: InitGate | None,
     ) -> None:
         self.name = name
         self._channel = channel
         self._protocol = EngineProtocol(tls)
-        self.router = Router(limits, self._protocol)
+        self.router = Router(limits, self._protocol, gate)
         self._entry = CatalogEntry()
         self._custom_hosts: dict[int, str] = {}
         self._auto_pause = AutoPause(CatalogClient(channel), self.router)

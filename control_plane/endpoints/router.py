@@ -18,6 +18,7 @@ from boreal.tasks import TaskGroup
 from control_plane.endpoints.global_writer import GlobalWriter
 from control_plane.endpoints.handover import Offer, Outcome
 from control_plane.endpoints.hangups import Hangups
+from control_plane.endpoints.init_gate import InitGate
 from control_plane.endpoints.listeners import Listener
 from control_plane.endpoints.load_balancing import Endpoint, Route, Routing
 from control_plane.endpoints.pending_connection import PendingConnection
@@ -102,7 +103,10 @@ class _Waiting:
 class Router:
     """Routes the connections of one cluster's endpoints. `run` serves until `stop` is called."""
 
-    def __init__(self, limits: Limits, protocol: WireProtocol) -> None:
+    def __init__(
+        self, limits: Limits, protocol: WireProtocol, gate: InitGate | None = None
+    ) -> None:
+        self._gate = gate
         self._protocol = protocol
         self._table = RouteTable(asyncio.get_running_loop().time)
         self._limits = limits
@@ -280,7 +284,9 @@ class Router:
             else:
                 await self._protocol.forward_cancel(connection, self._table.known)
             return Disposition.CANCEL
-        outcome = await self._hand_over(connection)
+        gate, wait_s = self._gate, self._limits.wait_s
+        refusal = await gate.wait(connection, wait_s, self._stopping) if gate else None
+        outcome = refusal or await self._hand_over(connection)
         if isinstance(outcome, Disposition):
             return outcome
         await self._protocol.refuse(connection, outcome)

@@ -29,6 +29,7 @@ app="--db-cluster-identifier app --engine aurora-postgresql"
 rds create-db-cluster $app $group --master-username dbadmin --manage-master-user-password
 rds create-db-instance $app --db-instance-identifier app-1 --db-instance-class db.r6g.large
 boreal wait --cluster app
+boreal psql --cluster app -c 'create table seeded ()'
 """
 
 
@@ -53,6 +54,10 @@ def fleet(tmp_path_factory):
 def test_init_scripts_run_once_in_order_and_a_failure_stays_visible(fleet):
     with pytest.raises(AssertionError, match=r"4\.sql did not finish"):
         fleet.up()
+    for dsn in (fleet.dsn, fleet.reader_dsn, fleet.boreal("dsn", "--cluster=app").strip()):
+        with pytest.raises(psycopg.OperationalError, match="an init script has failed"):
+            fleet.connect(dsn)
+    assert fleet.boreal("psql", "--instance=db-1", "-Atc", "select sum(n) from ran") == "7\n"
     (fleet.directory / "init-scripts.json").unlink()
     fleet.up(fleet.init_option)
     assert fleet.query("select n from ran") == [(1,), (2,), (4,)]

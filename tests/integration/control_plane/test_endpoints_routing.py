@@ -11,6 +11,7 @@ import os
 import signal
 import socket
 import struct
+import sys
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -20,6 +21,8 @@ from typing import Any
 import psycopg
 import pytest
 
+from boreal import locks
+from boreal.local import init_progress
 from boreal.loopback import Hosts
 from boreal.names import HOST
 from boreal.rpc.generated import control_pb2
@@ -94,6 +97,25 @@ async def test_connections_wait_for_a_writer(instances: Instances, tmp_path: Pat
         await process.logged("no connections wait")
         assert await process.instance() == "db-2"
         assert await process.instance(reader=True) == "db-1"
+
+
+async def test_only_init_scripts_are_served_until_they_end(
+    instances: Instances, tmp_path: Path
+) -> None:
+    """This process stands for `boreal up`, so its children are the scripts."""
+    init_progress.write(tmp_path, init_progress.InitProgress(["1.sh"], has_begun=True))
+    route, arguments = instances[0].route(writer=True), (f"--await-init={tmp_path}",)
+    async with endpoints(tmp_path, route, arguments=arguments) as (process, _):
+        with pytest.raises(psycopg.OperationalError, match="an init script has failed"):
+            await process.instance()
+        with locks.held(tmp_path / init_progress.LOCK, within_s=0, otherwise=RuntimeError):
+            waiting = [asyncio.create_task(process.instance(reader=x)) for x in (False, True)]
+            connecting = f"import psycopg; psycopg.connect(**{process.connection()}).close()"
+            script = await asyncio.create_subprocess_exec(sys.executable, "-c", connecting)
+            assert await script.wait() == 0
+            assert not any(task.done() for task in waiting)
+            init_progress.write(tmp_path, init_progress.InitProgress([]))
+        assert await asyncio.gather(*waiting) == ["db-1", "db-1"]
 
 
 async def test_the_first_routing_may_be_late(instances: Instances, tmp_path: Path) -> None:
