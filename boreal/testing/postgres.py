@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 import psycopg
+from psycopg import errors
 
-from boreal.testing.template import TEMPLATE, with_database
+from boreal.testing.template import DROP_WAIT_S, TEMPLATE, with_database
 
 _LOG_SEQUENCES: Final = """
     SELECT setval(oid, pg_sequence_last_value(oid)) FROM pg_class
@@ -14,6 +15,11 @@ _LOG_SEQUENCES: Final = """
         THEN has_sequence_privilege(oid, 'UPDATE') AND has_sequence_privilege(oid, 'SELECT, USAGE')
     END"""
 """The WAL has a sequence up to 32 values ahead, and a clone would continue from there."""
+_END_LOCK_HOLDERS: Final = """
+    SELECT pg_terminate_backend(pid) FROM pg_locks JOIN pg_stat_activity USING (pid)
+    WHERE locktype = 'object' AND classid = 'pg_database'::regclass AND datid <> objid
+        AND backend_type = 'client backend'
+        AND objid = (SELECT oid FROM pg_database WHERE datname = %s)"""
 
 
 class PostgresTemplate:
@@ -49,9 +55,17 @@ class PostgresTemplate:
         """FILE_COPY writes one WAL record. The default strategy logs every page."""
         self._execute(f"CREATE DATABASE {name} TEMPLATE {TEMPLATE} STRATEGY file_copy")
 
-    def drop(self, name: str) -> None:
-        """Drop a copy, even if it has sessions."""
-        self._execute(f"DROP DATABASE IF EXISTS {name} WITH (FORCE)")
+    def drop(self, name: str) -> bool:
+        """FORCE ends the copy's own sessions, but waits for those elsewhere that have locked it."""
+        self._connection.execute(_END_LOCK_HOLDERS, [name])
+        self._execute(f"SET lock_timeout = '{DROP_WAIT_S}s'")
+        try:
+            self._execute(f"DROP DATABASE IF EXISTS {name} WITH (FORCE)")
+        except (errors.LockNotAvailable, errors.ObjectInUse):
+            return False
+        finally:
+            self._execute("SET lock_timeout = 0")
+        return True
 
     def lsn(self) -> int:
         """The end of the server's WAL, in bytes."""

@@ -87,8 +87,8 @@ class Run:
         try:
             server.template.copy(name)
             yield with_database(server.clone.dsn, name)
-            server.template.drop(name)
-            is_reusable = server.template.lsn() - server.first_lsn < _CLONE_WAL_BYTES
+            if server.template.drop(name):  # else it ends with the clone
+                is_reusable = server.template.lsn() - server.first_lsn < _CLONE_WAL_BYTES
         finally:
             if not is_reusable:  # also after a failure, which must not fail all later tests
                 self._servers.pop(key).template.close()

@@ -7,6 +7,8 @@ from urllib.parse import urlsplit
 
 TEMPLATE: Final = "boreal_template"
 """The database that is copied for each test."""
+DROP_WAIT_S: Final = 3
+"""How long a drop waits for a lock whose holder cannot be ended."""
 
 
 class Template(Protocol):
@@ -24,8 +26,8 @@ class Template(Protocol):
     def copy(self, name: str) -> None:
         """Create a database with the template's contents."""
 
-    def drop(self, name: str) -> None:
-        """Drop a copy, even if it has sessions."""
+    def drop(self, name: str) -> bool:
+        """Drop a copy and end its sessions. False if it stays, as under a prepared transaction."""
 
     def lsn(self) -> int:
         """The end of the server's WAL, in bytes."""

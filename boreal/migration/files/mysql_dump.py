@@ -22,7 +22,7 @@ class MysqlDump:
 
     def check(self) -> Sequence[Finding]:
         """What would be skipped or changed. BorealError if the file is truncated or damaged."""
-        dump = Dump((), enable_events=True)
+        dump = Dump(())
         with with_progress("checking the dump", self._path) as content:
             text = Text(content)
             script = Script(chunks_of(text.content))

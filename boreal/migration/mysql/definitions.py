@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 
 from boreal.errors import Failed
 from boreal.migration.mysql import full_text, inventory, literals
+from boreal.migration.mysql.definition_reader import float_defaults
 from boreal.migration.mysql.dump import identifier
 from boreal.migration.mysql.inventory import USERS_SCHEMAS, Name
 from boreal.migration.mysql.labels import read_labels
@@ -65,10 +66,17 @@ def difference(source: Session, target: Session) -> str:
     ours = read_labels(target)
     labels = (label for table in ours.values() for column in table.values() for label in column)
     theirs = read_labels(source) if any(b"?" in label for label in labels) else {}
-    if odd := [str(Name(*table)) for table in theirs if theirs[table] != ours.get(table)]:
+    if odd := [str(table) for table in theirs if theirs[table] != ours.get(table)]:
         text = (
             "the binlog has ? for characters of an ENUM or SET in these tables; --abort and import "
             "again"
+        )
+        return str(note(text, odd))
+    exact, copied = float_defaults(source), float_defaults(target)
+    if odd := [str(table) for table in exact if exact[table] != copied.get(table)]:
+        text = (
+            "the binlog has only six digits of a FLOAT's default in these tables. On the source, "
+            "set it again with ALTER TABLE ... ALTER ... SET DEFAULT"
         )
         return str(note(text, odd))
     return full_text.token_difference(source, target)

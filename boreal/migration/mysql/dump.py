@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection
 
 from boreal.errors import BadUsage
 from boreal.migration.mysql.script import Statement
@@ -11,16 +11,13 @@ from boreal.migration.truncation import ADMINER, Markers, Sections, missing_end
 
 SYSTEM_SCHEMAS = ("mysql", "sys", "performance_schema", "information_schema")
 
-Labels = Mapping[tuple[str, str], Mapping[str, Sequence[bytes]]]
-"""By schema and table, and then by column: the labels of an ENUM or SET, in its character set."""
-
 _HEAD_BYTES = 4096
 """All that is edited or recognized lies this close to the start of a statement."""
-_NAME = rb"(`(?:[^`]|``)*`|\"(?:[^\"]|\"\")*\"|'[^']*'|[\w$.%\x80-\xff-]+)"
+NAME = rb"(`(?:[^`]|``)*`|\"(?:[^\"]|\"\")*\"|'[^']*'|[\w$.%\x80-\xff-]+)"
 _VERSION_MARK = re.compile(rb"/\*!\d*|\*/")
-_USE = re.compile(rb"(?i)USE\b\s*%s" % _NAME)
+_USE = re.compile(rb"(?i)USE\b\s*%s" % NAME)
 _DATABASE = re.compile(
-    rb"(?i)(?:CREATE|DROP|ALTER)\s+(?:DATABASE|SCHEMA)\s+(?:IF\s+(?:NOT\s+)?EXISTS\s+)?%s" % _NAME
+    rb"(?i)(?:CREATE|DROP|ALTER)\s+(?:DATABASE|SCHEMA)\s+(?:IF\s+(?:NOT\s+)?EXISTS\s+)?%s" % NAME
 )
 _FOR_THE_SERVER = re.compile(
     rb"(?i)SET\s+(?:@@GLOBAL\.GTID_PURGED|GLOBAL\s+INNODB_STATS_AUTO_RECALC)"
@@ -31,10 +28,7 @@ _GLOBAL = re.compile(rb"(?i)SET\s+(?:@@)?(?:GLOBAL|PERSIST)[\s.]+(\w+)(?:[^,']|'
 _DEFINER = re.compile(
     rb"(?i)(?:(?:DROP|USE)\s[^;]*;\s*)*"  # after DELIMITER, these are a part of the same text
     rb"(?:/\*!\d+ )?(?:CREATE|ALTER)(?:\s+OR\s+REPLACE)?(?:\s+ALGORITHM\s*=\s*\w+)?\s*"
-    rb"(?:\*/\s*/\*!\d+ )?(?P<clause>DEFINER\s*=\s*%s\s*@\s*%s)" % (_NAME, _NAME)
-)
-_ENABLED_EVENT = re.compile(
-    rb"\*/ /\*!\d+ EVENT %s ON SCHEDULE .*? ON COMPLETION (?:NOT )?PRESERVE (?P<state>\w+)" % _NAME
+    rb"(?:\*/\s*/\*!\d+ )?(?P<clause>DEFINER\s*=\s*%s\s*@\s*%s)" % (NAME, NAME)
 )
 _REMOVED_MODE = re.compile(rb",NO_AUTO_CREATE_USER|NO_AUTO_CREATE_USER,?")
 _SQL_MODE = re.compile(rb"(?i)\bsql_mode\s*=")
@@ -47,8 +41,8 @@ _TABLE_OPTION = re.compile(
     rb"|\b(?P<format>ROW_FORMAT\s*=?\s*(?:FIXED|PAGE|COMPRESSED)\b)"
 )
 """The alternatives without a group pass over text that only resembles a table's option."""
-_CREATED = re.compile(rb"CREATE TABLE (?:IF NOT EXISTS )?%s" % _NAME)
-_LABELS = re.compile(rb"(?P<column>\n  %s (?:enum|set)\()(?P<labels>(?:x?'[^']*',?)+)" % _NAME)
+_CREATED = re.compile(rb"CREATE TABLE (?:IF NOT EXISTS )?%s" % NAME)
+LABELS = re.compile(rb"(?P<column>\n  %s (?:enum|set)\()(?P<labels>(?:x?'[^']*',?)+)" % NAME)
 """As SHOW CREATE TABLE prints them."""
 _TABLE_ENGINE = re.compile(rb"\n\) ENGINE=(\w+)")
 _BECOME_INNODB = "tables of these engines have become InnoDB"
@@ -93,22 +87,18 @@ def identifier(name: str) -> str:
     return "`" + name.replace("`", "``") + "`"
 
 
+def _head(text: bytes) -> bytes:
+    return _VERSION_MARK.sub(b" ", text[:_HEAD_BYTES]).strip()
+
+
 class Dump:
     """Takes the statements of one dump in order."""
 
-    def __init__(
-        self,
-        accounts: Collection[tuple[str, str]],
-        *,
-        enable_events: bool,
-        labels: Labels | None = None,
-    ) -> None:
-        """`accounts` (user, host) may stay definers. `labels` replace those in the dump."""
-        self._labels = labels or {}
+    def __init__(self, accounts: Collection[tuple[str, str]]) -> None:
+        """`accounts` (user, host) may stay definers."""
         self.doubtful_columns: dict[str, str] = {}
         """By their names, the tables of columns whose labels may have lost characters."""
         self._accounts = accounts
-        self._enable_events = enable_events
         self._database: str | None = None
         self._named_database = ""
         self._has_header = self._is_old_phpmyadmin = self._has_restored_settings = False
@@ -126,7 +116,7 @@ class Dump:
         self._read_comments(statement)
         if not statement.text:
             return []
-        head = _VERSION_MARK.sub(b" ", statement.text[:_HEAD_BYTES]).strip()
+        head = _head(statement.text)
         self._statements += 1
         if _ENDS_TRANSACTION.match(head):
             self._transaction_line = 0
@@ -147,6 +137,10 @@ class Dump:
             raise BadUsage(missing_end(self._transaction_line, "COMMIT;"))
         if not self._statements:
             raise BadUsage("the dump has no statements; make it again")
+        return self.notices()
+
+    def notices(self) -> list[str]:
+        """What has been changed or left out so far."""
         return [f"{what}: {', '.join(names)}" for what, names in self._changes.items()]
 
     def _in_database(self, text: bytes, head: bytes) -> list[bytes]:
@@ -155,12 +149,12 @@ class Dump:
             if found.end() == len(head):  # the client takes names that the server needs quoted
                 text = b"USE " + identifier(self._database).encode(errors="surrogateescape")
         if found := found or _DATABASE.match(head):
-            return [] if self._skips(unquote(found[1])) else [self._edit(text, head)]
+            return [] if self._skips(unquote(found[1])) else [self.adapt(text)]
         first = self._choose_database() if self._database is None else []
         if self._skips(self._database):
             return []
         self.databases.add(self._database or "")
-        return [*first, self._edit(text, head)]
+        return [*first, self.adapt(text)]
 
     def _read_comments(self, statement: Statement) -> None:
         lines = [line.strip() for line in statement.comments.split(b"\n")]
@@ -217,39 +211,28 @@ class Dump:
             self._changed("system schemas are not loaded, and so are no accounts", str(database))
         return database in SYSTEM_SCHEMAS
 
-    def _edit(self, text: bytes, head: bytes) -> bytes:
-        if _TABLE.match(head):
-            text = _TABLE_OPTION.sub(self._table_option, self._restore_labels(text))
+    def adapt(self, text: bytes) -> bytes:
+        """The statement, without a definer or a table option that the cluster cannot have."""
+        if _TABLE.match(_head(text)):
+            self._note_doubtful_labels(text)
+            text = _TABLE_OPTION.sub(self._table_option, text)
             engine = _TABLE_ENGINE.search(text)
             if engine and engine[1].lower() != b"innodb":
                 self._changed(_BECOME_INNODB, engine[1].decode())
         definer = _DEFINER.match(text)
         if definer is None:
             return text
-        event = _ENABLED_EVENT.match(text, definer.end())
-        if event and event["state"] == b"ENABLE" and not self._enable_events:
-            text = text[: event.start("state")] + b"DISABLE ON REPLICA" + text[event.end("state") :]
         user, host = unquote(definer[2]), unquote(definer[3])
         if (user, host) in self._accounts:
             return text
         self._changed("the master user replaces these missing definers", f"{user}@{host}")
         return text[: definer.start("clause")] + b"DEFINER=CURRENT_USER" + text[definer.end() :]
 
-    def _restore_labels(self, text: bytes) -> bytes:
-        if not (created := _CREATED.match(text)):
-            return text
-        table = unquote(created[1])
-        known = self._labels.get((self._database or "", table), {})
-
-        def restore(found: re.Match[bytes]) -> bytes:
-            column = unquote(found[2])
-            if column in known:
-                return found["column"] + ",".join(f"x'{x.hex()}'" for x in known[column]).encode()
-            if b"?" in found["labels"]:
-                self.doubtful_columns[column] = table
-            return found[0]
-
-        return _LABELS.sub(restore, text)
+    def _note_doubtful_labels(self, text: bytes) -> None:
+        if created := _CREATED.match(text):
+            for found in LABELS.finditer(text):
+                if b"?" in found["labels"]:
+                    self.doubtful_columns[unquote(found[2])] = unquote(created[1])
 
     def _changed(self, what: str, name: str) -> None:
         self._changes.setdefault(what, {})[name] = None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Any
 
 from boreal.engines.mysql.counters import TABLES, VALUES, opening_queries
 from boreal.engines.mysql.tokens import TableName
@@ -99,12 +100,25 @@ def tables(session: Session) -> dict[Name, Table]:
     }
 
 
-def definition(session: Session, name: Name) -> str:
-    """The table's CREATE TABLE. A binary string in it may be garbled."""
+def show_create(session: Session, what: str) -> Row:
+    """The row of SHOW CREATE. Its text is in bytes, since a conversion would lose characters."""
     session.rows("SET character_set_results = binary")
-    text = session.rows(f"SHOW CREATE TABLE {name.sql}")[0][1]
+    row = session.rows(f"SHOW CREATE {what}")[0]
     session.rows("SET character_set_results = utf8mb4")
-    return text.decode(errors="replace") if isinstance(text, bytes) else str(text)
+    return row
+
+
+def definition(session: Session, name: Name) -> str:
+    """The table's CREATE TABLE, for inspection. A copy needs that of `definition_reader`."""
+    return str(show_create(session, f"TABLE {name.sql}")[1], errors="replace")
+
+
+def column_default(session: Session, table: Name, column: str, suffix: str = "") -> Any:
+    """The value of a column's constant default. `suffix` continues that expression."""
+    quoted = identifier(column)
+    # DEFAULT() needs a row. The derived table has one, and its column keeps the default.
+    row = f"SELECT t.{quoted} FROM (SELECT 1) one LEFT JOIN {table.sql} t ON FALSE LIMIT 1"  # noqa: S608
+    return session.value(f"SELECT DEFAULT({quoted}) {suffix} FROM ({row}) d")  # noqa: S608
 
 
 def table_names(session: Session) -> set[Name]:

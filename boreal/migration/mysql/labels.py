@@ -10,34 +10,39 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from boreal.engines.mysql.tokens import tokenize
-from boreal.migration.mysql.dump import Labels, identifier
-from boreal.migration.mysql.inventory import USERS_SCHEMAS, Name, definition
+from boreal.migration.mysql.dump import identifier
+from boreal.migration.mysql.inventory import USERS_SCHEMAS, Name, column_default, definition
 from boreal.migration.mysql.session import Session, SqlFailed
 from boreal.migration.source import Finding, refused
 
 # ruff: noqa: S608 - the queries are composed of constants and quoted names
 
-_DOUBTFUL = f"""SELECT table_schema, table_name, column_name, CAST(column_type AS CHAR)
+_DOUBTFUL = """SELECT table_schema, table_name, column_name, CAST(column_type AS CHAR)
     FROM information_schema.columns JOIN information_schema.tables USING (table_schema, table_name)
-    WHERE table_type = 'BASE TABLE' AND table_schema {USERS_SCHEMAS}
-        AND data_type IN ('enum', 'set') AND column_type LIKE '%?%'
-        AND character_set_name IN ('utf8mb4', 'utf16', 'utf16le', 'utf32', 'gb18030')"""
+    WHERE table_type = 'BASE TABLE' AND data_type IN ('enum', 'set') AND column_type LIKE '%?%'
+        AND character_set_name IN ('utf8mb4', 'utf16', 'utf16le', 'utf32', 'gb18030')
+        AND table_schema """
 _DOUBTFUL_DEFAULTS = f"""SELECT table_schema, table_name, column_name
     FROM information_schema.columns JOIN information_schema.tables USING (table_schema, table_name)
     WHERE table_type = 'BASE TABLE' AND table_schema {USERS_SCHEMAS} AND column_default LIKE '%?%'
         AND character_set_name = 'utf8mb4' AND extra NOT LIKE '%GENERATED%'"""
 
 
-def read_labels(session: Session) -> Labels:
-    """Those of each column that shows a `?` in one. The session must not be in a transaction."""
-    found: dict[tuple[str, str], dict[str, list[bytes]]] = {}
-    for schema, table, column, shown in session.rows(_DOUBTFUL):
+def read_labels(
+    session: Session, schemas: str = USERS_SCHEMAS
+) -> dict[Name, dict[str, list[bytes]]]:
+    """By table and column, and in its character set: those of each column that shows a `?` in one.
+
+    `schemas` is a condition on a schema's name. The session must not be in a transaction.
+    """
+    found: dict[Name, dict[str, list[bytes]]] = {}
+    for schema, table, column, shown in session.rows(_DOUBTFUL + schemas):
         try:
             labels = _of_column(session, Name(schema, table), column, shown)
         except SqlFailed as error:
             what = f"reading the labels of {schema}.{table}.{column} by CREATE TEMPORARY TABLES"
             raise error.during(what) from None
-        found.setdefault((schema, table), {})[column] = labels
+        found.setdefault(Name(schema, table), {})[column] = labels
     return found
 
 
@@ -51,7 +56,7 @@ def check_labels(source: Session) -> Iterator[Finding]:
         yield refused(
             "a ? in an ENUM or SET may stand for a character such as an emoji; to read these "
             "labels, the account needs CREATE TEMPORARY TABLES",
-            [".".join(row[:3]) for row in source.rows(_DOUBTFUL)],
+            [".".join(row[:3]) for row in source.rows(_DOUBTFUL + USERS_SCHEMAS)],
         )
 
 
@@ -59,10 +64,7 @@ def lost_defaults(source: Session) -> Iterator[str]:
     """The columns whose default a dump would change. Newer servers print it in hexadecimal."""
     for schema, name, column in source.rows(_DOUBTFUL_DEFAULTS):
         table = Name(schema, name)
-        default = source.value(
-            f"""SELECT IFNULL(DEFAULT(t.{identifier(column)}), '')
-            FROM (SELECT 1) one LEFT JOIN {table.sql} t ON TRUE LIMIT 1"""
-        )
+        default = column_default(source, table, column) or ""
         is_wide = max(default, default="") > "\uffff"
         if is_wide and default.encode().hex().upper() not in definition(source, table):
             yield f"{table}.{column}"

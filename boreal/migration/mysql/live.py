@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from pathlib import Path
 
 from boreal.client.control import Place
 from boreal.engines import MYSQL
-from boreal.engines.mysql.installation import obtain
-from boreal.local.cluster import ClusterConfig
 from boreal.migration.mysql import address, comparison, cutover, inventory
 from boreal.migration.mysql.accounts import read_accounts
 from boreal.migration.mysql.agent import Agent
@@ -36,12 +33,8 @@ class LiveMysql:
     def __init__(self, url: str, place: Place) -> None:
         self._address = address.parse(url)
         self._place = place
-        self._installation = place.fleet.mysql if isinstance(place, ClusterConfig) else None
         self.address = str(self._address)
-        self._schema = Schema(find_mysqldump=self._mysqldump, address=self._address)
-
-    def _mysqldump(self) -> Path:
-        return obtain(self._installation).home / "bin" / "mysqldump"
+        self._schema = Schema(address=self._address)
 
     def check(self) -> Sequence[Finding]:
         """See `Source.check`."""
@@ -71,7 +64,6 @@ class LiveMysql:
             return False
 
     def _copy(self, job: Job) -> None:
-        self._mysqldump()  # a download must not prolong the snapshot
         agent = Agent(self._place, job.name)
         agent.call(ControlImportRequest.DESCRIBE)  # if it cannot be reached, fail before the copy
         with self._address.connect() as source:

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from pymysql.constants import CLIENT, ER
 
 from boreal.errors import BadUsage
-from boreal.migration.mysql.dump import Dump, Labels
+from boreal.migration.mysql.dump import Dump
 from boreal.migration.mysql.script import Script
 from boreal.migration.mysql.session import Session, SqlFailed, target_session
 from boreal.migration.source import Target
@@ -28,9 +28,7 @@ def load_dump(
     target: Target,
     reporter: Reporter,
     *,
-    enable_events: bool = True,
     is_script: bool = False,
-    labels: Labels | None = None,
 ) -> None:
     """Run a dump, given as pieces of any size. Whatever is not loaded as it is gets a notice.
 
@@ -42,7 +40,7 @@ def load_dump(
     with target_session(target, DEFAULT_DATABASE, client_flag=CLIENT.MULTI_STATEMENTS) as session:
         if is_script:
             session.rows("SET sql_mode = DEFAULT, time_zone = DEFAULT")
-        dump = Dump(_definers(session), enable_events=enable_events, labels=labels)
+        dump = Dump(possible_definers(session))
         session.rows("SET restrict_fk_on_non_standard_key = OFF")  # MySQL 8.0 allows such keys
         script = Script(chunks)
         warned: list[str] = []
@@ -94,7 +92,7 @@ def _check_labels(dump: Dump, problem: str) -> None:
             raise BadUsage(printable(text))
 
 
-def _definers(session: Session) -> set[tuple[str, str]]:
+def possible_definers(session: Session) -> set[tuple[str, str]]:
     """Boreal's and MySQL's own accounts have SYSTEM_USER, and the master user cannot name them."""
     protected = "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'"
     return set(session.rows(f"SELECT user, host FROM mysql.user EXCEPT {protected}"))  # noqa: S608

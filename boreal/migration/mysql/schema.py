@@ -1,92 +1,51 @@
-"""Copies the definitions of the source's objects, by mysqldump."""
+"""Copies the definitions of the source's objects."""
 
 from __future__ import annotations
 
-import subprocess
-import tempfile
-from collections.abc import Callable, Generator, Sequence
-from contextlib import closing
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 
-from boreal.errors import ProcessFailed
 from boreal.migration.mysql.address import Address
-from boreal.migration.mysql.dump import Labels
+from boreal.migration.mysql.definition_reader import Definition, DefinitionReader
+from boreal.migration.mysql.dump import Dump
 from boreal.migration.mysql.inventory import Name
-from boreal.migration.mysql.labels import read_labels
-from boreal.migration.mysql.load import load_dump
+from boreal.migration.mysql.load import possible_definers
+from boreal.migration.mysql.session import SqlFailed, target_session
 from boreal.migration.source import Job
 from boreal.operations.printable import printable
-
-_CHUNK_BYTES = 2**16
-_MESSAGE_BYTES = 2000
-_OPTIONS = (
-    "--no-defaults",
-    "--no-login-paths",
-    "--protocol=TCP",
-    "--get-server-public-key",
-    "--default-character-set=utf8mb4",
-    "--no-data",
-    "--no-tablespaces",
-    "--skip-lock-tables",
-    "--skip-add-drop-table",
-    "--set-gtid-purged=OFF",
-    "--column-statistics=0",
-)
-_ONLY_TRIGGERS = ("--triggers", "--no-create-db", "--no-create-info", "--ignore-views")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Schema:
     """The definitions of the source's objects."""
 
-    find_mysqldump: Callable[[], Path]
-    """It may have to download the program."""
     address: Address
 
     def copy_all_but_triggers(self, job: Job, databases: Sequence[str]) -> None:
         """Create the databases with their tables, views, routines and disabled events."""
         with self.address.connect() as source:
-            labels = read_labels(source)
-        options = ("--skip-triggers", "--routines", "--events", "--databases")
-        self._copy(job, options, databases, labels)
+            _create(job, DefinitionReader(source, databases).all_but_triggers())
 
     def copy_triggers(self, job: Job, databases: Sequence[str]) -> None:
         """They follow the rows, for which they must not fire."""
-        self._copy(job, (*_ONLY_TRIGGERS, "--databases"), databases)
+        with self.address.connect() as source:
+            _create(job, DefinitionReader(source, databases).triggers())
 
     def copy_triggers_of(self, job: Job, table: Name) -> None:
         """`copy_triggers` for one table."""
-        self._copy(job, _ONLY_TRIGGERS, (table.schema, table.name))
+        with self.address.connect() as source:
+            _create(job, DefinitionReader(source, [table.schema]).triggers(table.name))
 
-    def _copy(
-        self, job: Job, options: Sequence[str], names: Sequence[str], labels: Labels | None = None
-    ) -> None:
-        if names:
-            with closing(self._dump((*options, "--", *names))) as chunks:
-                load_dump(chunks, job.target, job.reporter, enable_events=False, labels=labels)
 
-    def _dump(self, arguments: Sequence[str]) -> Generator[bytes]:
-        address = self.address
-        login = (f"--host={address.host}", f"--port={address.port}", f"--user={address.user}")
-        command = [str(self.find_mysqldump()), *_OPTIONS, *login, f"--ssl-mode={address.ssl_mode}"]
-        with (
-            tempfile.TemporaryFile() as errors,
-            subprocess.Popen(
-                [*command, *arguments],
-                env={"MYSQL_PWD": address.password},
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.PIPE,
-                stderr=errors,
-            ) as process,
-        ):
+def _create(job: Job, definitions: Iterable[Definition]) -> None:
+    """Definers and table options that the cluster cannot have are replaced, as in a dump."""
+    with target_session(job.target) as target:
+        dump = Dump(possible_definers(target))
+        for definition in definitions:
             try:
-                while process.stdout and (chunk := process.stdout.read(_CHUNK_BYTES)):
-                    yield chunk
-                process.wait()
-            finally:
-                process.kill()
-            if process.returncode:
-                errors.seek(0)
-                message = errors.read(_MESSAGE_BYTES).decode(errors="replace").strip()
-                raise ProcessFailed(printable(f"reading the source's schema failed: {message}"))
+                for sql in (*definition.before, dump.adapt(definition.text), *definition.after):
+                    target.run(sql)
+            except SqlFailed as error:
+                raise error.during(f"creating {definition}") from None
+    for notice in dump.notices():
+        job.reporter.notice(printable(notice))

@@ -65,6 +65,10 @@ class Session:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the connection, unless it has failed."""
         if self._connection.open:
             self._connection.close()
 

@@ -7,11 +7,14 @@ import os
 import subprocess
 import sys
 import tempfile
+from contextlib import closing
 from pathlib import Path
 
 import psutil
+import psycopg
 import pytest
 
+from boreal.testing.postgres import PostgresTemplate
 from tests.e2e.clones import names
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -104,8 +107,20 @@ def test_workers_share_one_preparation_and_replace_a_full_clone(tmp_path, tempor
 
 def test_a_killed_pytest_leaves_no_clone_snapshot_or_fleet(cluster, tmp_path, temporary):
     databases = cluster.query("select datname from pg_database order by 1")
-    run = run_pytest(tmp_path, temporary, KILLED, f"--boreal-data-dir={cluster.directory}")
+    run = run_pytest(tmp_path, temporary, KILLED, "--boreal-data-dir", cluster.directory)
     assert run.returncode == -9, run.stdout + run.stderr
     until(lambda: left_in(temporary) == [])
     assert names(cluster) == ["main"]
     assert cluster.query("select datname from pg_database order by 1") == databases
+
+
+def test_a_drop_ends_only_a_session_that_has_locked_the_database(cluster):
+    with closing(PostgresTemplate(cluster.dsn)) as template, cluster.connect() as unrelated:
+        unrelated.execute("create database mine strategy file_copy")
+        unrelated.execute("begin; comment on database postgres is 'unrelated'")
+        with closing(cluster.connect()) as blocking:
+            blocking.execute("begin; comment on database mine is 'locked'")
+            assert template.drop("mine")
+            with pytest.raises(psycopg.OperationalError):
+                blocking.execute("select 1")
+        unrelated.execute("rollback")

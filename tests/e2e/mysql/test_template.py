@@ -30,6 +30,11 @@ SCHEMA = (
     "create function label(n int) returns text deterministic return 'no. ' || n",
     f'create procedure clear() begin delete from {TEMPLATE}."audit"; end',
     "set sql_mode = default",
+    (
+        "create table exact (a text default ('👍'), b float not null default 52.520008,"
+        f" c enum('👍', '👎') default '👎', d text default ('{TEMPLATE}'))"
+    ),
+    "create function thumb() returns text deterministic return '👍'",
     "create view v2 as select label(id) label from users",
     "create view v1 as select label from v2, information_schema.engines where engine = 'InnoDB'",
 )
@@ -66,6 +71,10 @@ def test_a_copy_has_everything_and_is_independent(cluster, template):
         ]
         assert rows(session, "table audit") == [("first",), ("second",)]
         assert rows(session, "select * from v1 order by 1") == [("no. 0",), ("no. 10",)]
+        rows(session, "insert into exact () values ()")
+        assert rows(session, "select a, b * 1e0, c, d, thumb() from exact") == [
+            ("👍", 52.5200080871582, "👎", TEMPLATE, "👍")
+        ]
         with pytest.raises(pymysql.IntegrityError):
             rows(session, "insert into `a``order` values (5)")
         rows(session, "call clear()")
@@ -73,8 +82,20 @@ def test_a_copy_has_everything_and_is_independent(cluster, template):
         assert rows(session, f"select id from {TEMPLATE}.users") == [(0,)]
         rows(session, "begin")
         rows(session, "table users")
-        template.drop("mine")
+        assert template.drop("mine")
     assert cluster.query("show databases like 'mine'") == []
+
+
+def test_a_drop_does_not_wait_for_a_prepared_transaction(cluster, template, monkeypatch):
+    monkeypatch.setattr("boreal.testing.mysql.DROP_WAIT_S", 1)
+    prepare(cluster, template, ["create table t (n int)"])
+    template.copy("mine")
+    with connect(cluster.dsn) as session:
+        for step in ("xa start 'x'", "insert mine.t values (1)", "xa end 'x'", "xa prepare 'x'"):
+            rows(session, step)
+    assert not template.drop("mine")
+    cluster.run("xa rollback 'x'")
+    assert template.drop("mine")
 
 
 @pytest.mark.parametrize(
@@ -82,7 +103,6 @@ def test_a_copy_has_everything_and_is_independent(cluster, template):
     [
         (["create event e on schedule every 1 day do select 1"], "the event e"),
         (["create table t (n int)", "create view v as table t", "drop table t"], "exist|invalid"),
-        (["create table t (mood enum('a', '😀'))"], "four-byte characters of t.mood"),
     ],
 )
 def test_what_cannot_be_copied_is_refused(cluster, template, statements, reason):

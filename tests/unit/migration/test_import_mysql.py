@@ -17,10 +17,6 @@ from boreal.migration.mysql.script import Script
 
 HEADER = b"-- MySQL dump 10.13  Distrib 8.4.2\n--\n-- Host: localhost    Database: sh`op\n"
 TRAILER = b"\n-- Dump completed on 2026-01-01 10:00:00\n"
-EVENT = (
-    b"/*!50106 CREATE*/ /*!50117 DEFINER=`a`@`%%`*/ /*!50106 EVENT `e ENABLE` ON SCHEDULE EVERY 1 "
-    b"DAY STARTS '2026-01-01 00:00:00' ON COMPLETION NOT PRESERVE %s DO SELECT 'ENABLE' */"
-)
 STATEMENTS = (
     b"INSERT INTO `a;``'` VALUES ('x;\\'\\\\',\"-- ;\",_binary '\xff\n;''')",
     b"SELECT 1--1 /* ; ' */ # ;\n/ 2",
@@ -34,8 +30,8 @@ def split(*chunks):
     return tuple(each.text for each in Script(chunks) if each.text)
 
 
-def translate(text, **options):
-    dump = Dump({("a", "%")}, **{"enable_events": True, **options})
+def translate(text):
+    dump = Dump({("a", "%")})
     run = [sql for statement in Script([text]) for sql in dump.translate(statement)]
     return run, dump.end()
 
@@ -111,13 +107,6 @@ def test_only_a_missing_definer_is_replaced():
     run, notices = translate(b"%s;%s;%s;" % (*kept, view % b"`b`@`%`"))
     assert run == [*kept, view % b"CURRENT_USER"]
     assert notices[0].endswith(": b@%")
-
-
-def test_events_can_be_kept_from_running():
-    text = b"%s;%s;" % (EVENT % b"ENABLE", EVENT % b"DISABLE")
-    assert translate(text)[0] == [EVENT % b"ENABLE", EVENT % b"DISABLE"]
-    disabled = [EVENT % b"DISABLE ON REPLICA", EVENT % b"DISABLE"]
-    assert translate(text, enable_events=False)[0] == disabled
 
 
 @pytest.mark.parametrize(

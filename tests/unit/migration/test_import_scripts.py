@@ -38,7 +38,7 @@ EXPORTS = {
 
 
 def for_mysql(text):
-    dump = Dump((), enable_events=True)
+    dump = Dump(())
     run = [sql for statement in Script([text]) for sql in dump.translate(statement)]
     dump.end()
     return run

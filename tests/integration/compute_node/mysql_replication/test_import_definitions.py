@@ -47,7 +47,7 @@ def test_a_copy_keeps_characters_of_four_bytes(server, source):
     )
     as_admin(server, "drop database d")
     address = parse(f"mysql://boreal_replication:secret@127.0.0.1:{source.port}")
-    schema = Schema(find_mysqldump=lambda: server.binaries.tool("mysqldump"), address=address)
+    schema = Schema(address=address)
     job = SimpleNamespace(target=target_of(server), reporter=Silent())
     schema.copy_all_but_triggers(job, ["d"])
     with address.connect() as theirs, target_session(job.target) as ours:
@@ -60,6 +60,60 @@ def test_a_copy_keeps_characters_of_four_bytes(server, source):
         "select * from d.v, d.parts partition (down) order by id",
     )
     assert as_admin(server, *later) == source.run(*later)
+
+
+AWKWARD = (
+    """create table d.`é` (n int auto_increment key, a float default 52.520008,
+        `b``` float zerofill not null default 1.2345678, c float default 3.4028234e38,
+        d float(9, 6) default 52.520008, e double default 0.30000000000000004,
+        f float default (1 / 3), g text default (_latin1 x'e9'), h varbinary(2) default x'ff00',
+        i timestamp default '2026-01-01 12:00:00') auto_increment = 7""",
+    "create database other collate latin1_bin",
+    "create view other.z as select '👍' as thumb",
+    "create view d.a as select * from other.z",
+    "create trigger d.z before insert on d.t for each row set @fired = '👍'",
+    "create trigger d.y before insert on d.t for each row set @fired = concat(@fired, 2)",
+    "create trigger d.x before insert on d.t for each row precedes y set @fired = hex(@fired)",
+    "use other",
+    "create function f(x text) returns text deterministic return collation(x)",
+    "alter database other collate utf8mb4_bin",
+    "set sql_mode = 'ANSI', time_zone = '+09:00', character_set_client = latin1",
+    "create function other.\"ü\"() returns text charset utf8mb4 deterministic return 'é' || ';'",
+    'create view other."ö" as select \'é\' as "ä"',
+    "create event d.\"ENABLE\" on schedule at '2037-01-01' do do ' ON COMPLETION PRESERVE ENABLE'",
+    "create event d.off on schedule at '2037-01-01' disable do do ' ON COMPLETION PRESERVE ENABLE'",
+)
+PROGRAMS = """select routine_name, routine_definition, sql_mode, character_set_client,
+        collation_connection, database_collation
+    from information_schema.routines where routine_schema = 'other'
+    union select event_name, event_definition, sql_mode, time_zone, execute_at, database_collation
+    from information_schema.events
+    union select table_name, view_definition, character_set_client, collation_connection, '', ''
+    from information_schema.views where table_schema in ('d', 'other')
+    union select schema_name, default_collation_name, '', '', '', ''
+    from information_schema.schemata where schema_name = 'other' order by 1, 2"""
+
+
+def test_a_copy_has_the_sources_defaults_and_programs(server, source):
+    source.run(*AWKWARD)
+    as_admin(server, "drop database d")
+    schema = Schema(address=parse(f"mysql://boreal_replication:secret@127.0.0.1:{source.port}"))
+    job = SimpleNamespace(target=target_of(server), reporter=Silent())
+    values = """select n, a * 1e0, `b``` * 1e0, c * 1e0, d, e, f * 1e0, g, h, unix_timestamp(i),
+        thumb, other.f(''), @fired from d.`é`, d.a"""
+    later = ("insert d.`é` () values ()", "insert d.t values (1)", values)
+    try:
+        schema.copy_all_but_triggers(job, ["d", "other"])
+        schema.copy_triggers(job, ["d", "other"])
+        assert as_admin(server, *later) == source.run(*later)
+        assert as_admin(server, PROGRAMS) == source.run(PROGRAMS)
+        states = as_admin(
+            server, "select status from information_schema.events order by event_name"
+        )
+        assert states == [("REPLICA_SIDE_DISABLED",), ("DISABLED",)]
+    finally:
+        source.run("drop database other")
+        as_admin(server, "drop database if exists other")
 
 
 def test_labels_that_cannot_be_read_are_refused(source):
@@ -127,12 +181,14 @@ def test_what_differs_is_refused_until_its_remedy(following, source, monkeypatch
         "set default_week_format = 1, time_zone = '+09:00'",
         "create view d.v as select week(n) as w from d.t",
         "create table d.e (v enum('a', '👍')) select 'a' as v",
+        "create table d.f (v float default 52.520008) select 1 as n",
         "create table d.x (at timestamp, v int as (day(at)), key days (v), key hours ((hour(at))))",
         *("begin", "insert d.t values (2)", "insert d.x (at) values ('2026-03-02')", "commit"),
     )
     remedies = {
         r"WEEK.*d\.v": "alter view d.v as select week(n, 1) as w from d.t",
         r"ENUM.*d\.e": "drop table d.e",
+        r"FLOAT.*d\.f": "alter table d.f alter v set default 52.520008",
         r"days of d\.x": "drop index days on d.x",
         r"hours of d\.x": "drop index hours on d.x",
     }
