@@ -32,6 +32,12 @@ _FLOATS = """SELECT table_schema, table_name, column_name
     WHERE table_type = 'BASE TABLE' AND data_type = 'float' AND numeric_scale IS NULL
         AND column_default IS NOT NULL AND extra NOT LIKE '%GENERATED%' AND table_schema """
 _FLOAT_DEFAULT = re.compile(rb"(?P<column>\n  %s float\b[a-zA-Z ]* DEFAULT )'[^']*'" % NAME)
+_NAMES = re.compile(rb"""\A(?:`[^`]*`|"[^"]*"|'[^']*'|[^`"'])*?(?:\(| FOR EACH ROW | DO )""")
+_RETURNS = re.compile(rb"\) RETURNS .*")
+_COMMENT = re.compile(rb"\n    COMMENT .*")
+"""The server writes these three parts of a program in UTF-8, and the rest as its client sent it."""
+_HAS_COMMENT = """SELECT routine_comment != '' FROM information_schema.routines
+    WHERE routine_type = %s AND routine_schema = %s AND routine_name = %s"""
 _ENABLED_EVENT = re.compile(
     rb"\A(CREATE DEFINER=%s@%s EVENT %s ON SCHEDULE .*? ON COMPLETION (?:NOT )?PRESERVE )(\w+)"
     % (NAME, NAME, NAME)
@@ -136,11 +142,27 @@ class DefinitionReader:
             raise Failed(printable(f"the account cannot read {name}; grant it SHOW_ROUTINE"))
         if kind == "EVENT":
             text = _ENABLED_EVENT.sub(_disabled, text)
+        if not (text.isascii() or character_set.startswith(b"utf8")):
+            text = self._in_character_set(kind, name, text, character_set.decode())
         if of_database != (current := self._collations[name.schema].encode()):
             before.append(b"ALTER DATABASE COLLATE '%b'" % of_database)
             after.append(b"ALTER DATABASE COLLATE '%b'" % current)
         before.append(_settings(mode, character_set, collation))
         return Definition(kind=kind, name=name, text=text, before=(*before,), after=(*after,))
+
+    def _in_character_set(self, kind: str, name: Name, text: bytes, character_set: str) -> bytes:
+        def converted(part: re.Match[bytes]) -> bytes:
+            query = f"SELECT CAST(CONVERT(%s USING {character_set}) AS BINARY)"
+            return bytes(self._session.value(query, (part[0].decode(),)))
+
+        has_comment = any(self._session.column(_HAS_COMMENT, (kind, name.schema, name.name)))
+        for part, is_there in (
+            (_NAMES, True),
+            (_RETURNS, kind == "FUNCTION"),
+            (_COMMENT, has_comment),
+        ):
+            text = part.sub(converted, text, count=1) if is_there else text
+        return text
 
     def _show(self, kind: str, name: Name) -> Row:
         # In its own database, the server leaves that name out of a view's definition.

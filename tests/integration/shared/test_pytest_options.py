@@ -12,7 +12,11 @@ import pytest
 from tests.support.waiting import TIMEOUT_S
 
 PROJECT = {
-    "pytest.ini": "[pytest]\ntestpaths = checks\npythonpath = source\naddopts = -Werror -pno:asyncio",
+    "pytest.ini": """[pytest]
+testpaths = checks
+pythonpath = source
+addopts = -Werror -pno:asyncio
+""",
     "source/application.py": "",
     "checks/conftest.py": "import application\npytest_plugins = ['boreal.testing']",
     "checks/test_user.py": """

@@ -78,7 +78,9 @@ AWKWARD = (
     "create function f(x text) returns text deterministic return collation(x)",
     "alter database other collate utf8mb4_bin",
     "set sql_mode = 'ANSI', time_zone = '+09:00', character_set_client = latin1",
-    "create function other.\"ü\"() returns text charset utf8mb4 deterministic return 'é' || ';'",
+    """create function "ü"() returns enum('é;') comment 'ç' deterministic return 'é' || ';'""",
+    'create table d."ß" (n int)',
+    """create trigger d."ß" after insert on d."ß" for each row do 'é'""",
     'create view other."ö" as select \'é\' as "ä"',
     "create event d.\"ENABLE\" on schedule at '2037-01-01' do do ' ON COMPLETION PRESERVE ENABLE'",
     "create event d.off on schedule at '2037-01-01' disable do do ' ON COMPLETION PRESERVE ENABLE'",
@@ -86,6 +88,10 @@ AWKWARD = (
 PROGRAMS = """select routine_name, routine_definition, sql_mode, character_set_client,
         collation_connection, database_collation
     from information_schema.routines where routine_schema = 'other'
+    union select routine_name, routine_comment, dtd_identifier, '', '', ''
+    from information_schema.routines where routine_schema = 'other'
+    union select trigger_name, action_statement, event_object_table, action_order, '', ''
+    from information_schema.triggers where trigger_schema = 'd'
     union select event_name, event_definition, sql_mode, time_zone, execute_at, database_collation
     from information_schema.events
     union select table_name, view_definition, character_set_client, collation_connection, '', ''
