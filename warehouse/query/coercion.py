@@ -12,11 +12,18 @@ from typing import Final
 
 from sqlglot import exp
 
-from warehouse.query import constants, datetime_input, parameters, patterns, quotients, text_output
+from warehouse.query import (
+    constants,
+    datetime_input,
+    operators,
+    parameters,
+    patterns,
+    quotients,
+    text_output,
+)
 from warehouse.query.dialect import Converted, Unrounded
-from warehouse.query.errors import ROUNDED_BY_RECURSION, StatementError
+from warehouse.query.errors import ROUNDED_BY_RECURSION, StatementError, failing
 from warehouse.query.inference import TYPE, Inference, is_star
-from warehouse.query.operators import COMPARISONS
 from warehouse.query.padding import MEETS, TRIMMED, is_group_key, pad
 from warehouse.query.sql_types import (
     ARITHMETIC,
@@ -67,6 +74,24 @@ _QUOTIENT: Final = (
     "THEN round(({0}) * 1e4) / round(({1}) * 1e4) ELSE ({0}) / ({1}) END"
 )
 """A double holds whole numbers exactly, so equal ratios such as 0.3 / 0.1 and 3 / 1 stay equal."""
+_WIDER_IN_DUCKDB: Final = frozenset(
+    """char_length character_length charindex len length octet_length regexp_count strpos
+    strposition textlen""".split()
+)
+"""They return an INTEGER in PostgreSQL, and a BIGINT in DuckDB."""
+_WHOLE_PARTITION: Final = {
+    "kind": "ROWS",
+    "start": "UNBOUNDED",
+    "start_side": "PRECEDING",
+    "end": "UNBOUNDED",
+    "end_side": "FOLLOWING",
+}
+_DISTINCT_BUCKETS: Final = "count(DISTINCT coalesce({0}, 0))"
+_VARYING_BUCKETS: Final = "the argument of NTILE must be the same in all rows of a partition"
+_CHECKED_BUCKETS: Final = (
+    "CASE WHEN {1} = 1 THEN {0} "
+    f"ELSE CAST({failing(_VARYING_BUCKETS, 'CAST({1} AS VARCHAR)')} AS BIGINT) END"
+)
 
 
 def apply(tree: exp.Expr, types: Inference, values: Mapping[str, str]) -> None:
@@ -85,6 +110,7 @@ def apply(tree: exp.Expr, types: Inference, values: Mapping[str, str]) -> None:
         coercion.unify(node)
         coercion.spell(node)
         coercion.visit(node)
+        coercion.align(node)
 
 
 class _Coercion:
@@ -192,6 +218,15 @@ class _Coercion:
         elif isinstance(node, exp.Select):
             self._expand_star(node)
 
+    def align(self, node: exp.Expr) -> None:
+        """Replace the operations that DuckDB defines otherwise for some values."""
+        if isinstance(node, exp.BitwiseLeftShift | exp.BitwiseRightShift):
+            self._shift(node)
+        elif isinstance(node, exp.DPipe):
+            self._concatenate_arrays(node)
+        elif isinstance(node, exp.Window) and operation(node.this) == "ntile":
+            _check_buckets(node)
+
     def _family(self, node: exp.Expr) -> Family:
         return self._types.type_of(node).family
 
@@ -292,6 +327,29 @@ class _Coercion:
             values = filter(None, map(constants.magnitude, operands))
             if value := next((x for x in values if 1 <= x < 2 or 100 <= x < 101), None):
                 _convert(node, f"round({{0}}, {14 - value.adjusted()})".format)
+
+    def _shift(self, node: exp.Expr) -> None:
+        value, count = node.this, constants.magnitude(node.expression)
+        is_constant = node.expression.is_int and isinstance(node.expression, exp.Literal)
+        if is_constant and count is not None and count < (32 if value.is_int else 16):
+            return  # both systems take it for any type of the value
+        if Family.NULL in (self._family(value), self._family(node.expression)):
+            return
+        for call in list(value.find_all(exp.Anonymous, exp.StrPosition)):
+            if operation(call) in _WIDER_IN_DUCKDB:
+                _convert(call, "CAST({0} AS INTEGER)".format)
+        for operand in (node.this, node.expression):
+            self._read(operand, Family.INTEGER)
+        is_left = isinstance(node, exp.BitwiseLeftShift)
+        _replace(node, partial(operators.shift, is_left), [node.this, node.expression])
+
+    def _concatenate_arrays(self, node: exp.DPipe) -> None:
+        """A chain is converted as a whole, because the SQL repeats its operands."""
+        if isinstance(node.parent, exp.DPipe) or not self._types.type_of(node).may_be_array:
+            return
+        operands = list(node.flatten(unnest=False))
+        values = [each for each in operands if self._family(each) is not Family.NULL]
+        _replace(node, partial(operators.concatenation, len(values) < len(operands)), values)
 
     def _cast(self, node: exp.Cast) -> None:
         source, target = self._family(node.this), self._family(node)
@@ -421,6 +479,19 @@ class _Coercion:
             stars[0].replace([exp.column(*each) for each in names])
 
 
+def _check_buckets(window: exp.Window) -> None:
+    """PostgreSQL reads the argument of NTILE in a partition's first row, and DuckDB in each."""
+    arguments = window.this.expressions
+    if len(arguments) != 1 or isinstance(arguments[0], exp.Literal | exp.Placeholder):
+        return
+    values = window.copy()
+    values.set(
+        "this", Converted(to_sql=_DISTINCT_BUCKETS.format, expressions=values.this.expressions)
+    )
+    values.set("spec", exp.WindowSpec(**_WHOLE_PARTITION))
+    _replace(window, _CHECKED_BUCKETS.format, [window, values])
+
+
 def _trim_columns(columns: Sequence[Family], query: str) -> str:
     names = {f"c{place}": family for place, family in enumerate(columns)}
     trimmed = (f"{_STORED_CHAR.format(x)} AS {x}" for x in names if names[x] is Family.CHAR)
@@ -449,7 +520,7 @@ def _is_listed(node: exp.Expr) -> bool:
 def _compared(node: exp.Expr) -> Iterator[Sequence[exp.Expr]]:
     """The groups of operands that a node compares with each other."""
     operands: list[exp.Expr] = []
-    if isinstance(node, (*COMPARISONS, exp.In, exp.Between)):
+    if isinstance(node, (*operators.COMPARISONS, exp.In, exp.Between)):
         operands = list(node.iter_expressions())
     elif isinstance(node, exp.Case) and node.this:
         operands = [node.this, *(each.this for each in node.args["ifs"])]

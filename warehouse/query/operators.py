@@ -1,4 +1,4 @@
-"""Operators whose precedence, or whose treatment of rows, differs in DuckDB. Pure."""
+"""Operators that differ in DuckDB: in their precedence, or on rows, bits or arrays. Pure."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final
 
 from sqlglot import exp
 
-from warehouse.query.errors import StatementError
+from warehouse.query.errors import StatementError, failing
 
 _ORDERINGS: Final[dict[type[exp.Expr], str]] = {
     exp.LT: "<",
@@ -27,6 +27,9 @@ ON_ROWS: Final[tuple[type[exp.Expr], ...]] = (exp.EQ, exp.NEQ, exp.In, exp.Is, *
 _OPERATORS: Final = (exp.Binary, exp.Neg, exp.BitwiseNot, exp.Not, exp.In, exp.Between)
 _CHAINS: Final[tuple[set[type], ...]] = ({exp.And}, {exp.Or}, {exp.Add, exp.Sub}, {exp.DPipe})
 """Left-associative in DuckDB too. Parentheses would make a long chain too deep for it."""
+_SHIFT_COUNT: Final = (
+    "the count of a shift must be from 0 to 31, or to 63 for a BIGINT; cast the value to BIGINT"
+)
 
 
 def parenthesize(tree: exp.Expr) -> None:
@@ -62,3 +65,36 @@ def on_rows(node: exp.Expr, sql_of: Callable[[exp.Expr], str]) -> str | None:
         return sql
     equal = " OR ".join(" AND ".join(map("{} = {}".format, left, each)) for each in others)
     return f"(NOT ({equal}))" if isinstance(node, exp.NEQ) else f"({equal})"
+
+
+def shift(is_left: bool, value: str, count: str) -> str:
+    """SQL for << or >> that has the value's type, and fails where PostgreSQL's bits would wrap.
+
+    PostgreSQL leaves a count outside the type's width to the processor, which takes its lowest
+    bits. It shifts a SMALLINT as an INTEGER. DuckDB would take the wider type of the two operands.
+    """
+    value, count = f"({value})", f"({count})"
+    largest = f"CASE WHEN typeof({value}) IN ('BIGINT', 'HUGEINT') THEN 63 ELSE 31 END"
+    refusal = failing(_SHIFT_COUNT, f"CAST({count} AS VARCHAR) || CAST({value} AS VARCHAR)")
+    checked = (
+        f"CASE WHEN {count} BETWEEN 0 AND {largest} THEN {count} | CAST(0 AS HUGEINT) "
+        f"ELSE CAST({refusal} AS HUGEINT) END"
+    )
+    shifted = f"{value} * (1 << {checked})" if is_left else f"{value} >> {checked}"
+    # The | refuses other types than integers, and tells `inference` the type of a view's column.
+    return f"(cast_to_type({shifted}, {value}) | 0)"
+
+
+def concatenation(has_null: bool, *operands: str) -> str:
+    """SQL for || of values that may be arrays, of which PostgreSQL skips those that are NULL.
+
+    `has_null`: the constant NULL is a further operand.
+    """
+    values = [f"({each})" for each in operands]
+    joined, skipping = " || ".join(values), f"concat({', '.join(values)})"
+    has_value = " OR ".join(f"{each} IS NOT NULL" for each in values)
+    condition = f"typeof({skipping}) <> 'VARCHAR' AND ({has_value})"
+    if has_null:
+        return f"CASE WHEN {condition} THEN {skipping} END"
+    # The cast is for binary strings, of which concat makes text.
+    return f"coalesce({joined}, CASE WHEN {condition} THEN cast_to_type({skipping}, {joined}) END)"

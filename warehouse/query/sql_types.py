@@ -60,6 +60,8 @@ class SqlType:
     """Whether a QUOTIENT comes from divisions, and not from a function such as STDDEV."""
     formula_of: int | None = None
     """In a hidden column of `formulas`: the place of the column that it computes."""
+    may_be_array: bool = False
+    """Whether a TEXT is a concatenation of values of no known type, and so possibly an array."""
 
 
 def _by_word(words: dict[Family, str]) -> dict[str, Family]:
@@ -80,7 +82,7 @@ _NAMED: Final = {
 }
 _RESULTS: Final = _by_word(
     {
-        Family.TEXT: """btrim chr concat dpipe groupconcat json_extract_path_text left lower lpad
+        Family.TEXT: """btrim chr groupconcat json_extract_path_text left lower lpad
             ltrim md5 regexp_replace regexp_substr repeat replace reverse right rpad rtrim
             split_part substr substring to_char translate trim upper""",
         Family.INTEGER: """ascii bitwiseand bitwiseleftshift bitwisenot bitwiseor bitwiserightshift
@@ -155,7 +157,9 @@ def common(types: Iterable[SqlType]) -> SqlType:
         return only
     family = families[0] if STRINGS.issuperset(families) else max(families)
     is_ratio = family is Family.QUOTIENT and any(each.is_ratio for each in given)
-    return _common_char(given) if family is Family.CHAR else SqlType(family, is_ratio=is_ratio)
+    if family is Family.CHAR:
+        return _common_char(given)
+    return SqlType(family, is_ratio=is_ratio, may_be_array=any(x.may_be_array for x in given))
 
 
 def _common_char(types: list[SqlType]) -> SqlType:
@@ -168,6 +172,10 @@ def _common_char(types: list[SqlType]) -> SqlType:
 
 def derive(node: exp.Expr, type_of: Callable[[exp.Expr], SqlType]) -> SqlType:
     """The type of a node that is no column and no query, from those of its operands."""
+    if operation(node) in ("dpipe", "concat"):
+        given = [x for x in map(type_of, node.iter_expressions()) if x.family is not Family.NULL]
+        is_unknown = all(each.may_be_array or each.family is Family.OTHER for each in given)
+        return SqlType(Family.TEXT, may_be_array=bool(given) and is_unknown)
     kind = _derive(node, type_of)
     if kind.family is Family.QUOTIENT and operation(node) in {*_ROUNDING, *_RATIONAL}:
         operands = [x for x in map(type_of, node.iter_expressions()) if x.family is Family.QUOTIENT]

@@ -270,7 +270,21 @@ SAME = """
     i = any((select k from t)); (select count(*) from t u where u.iv > t.iv);
     regexp_substr('a1.50', '[0-9]+([.][0-9]{1,2})?'); regexp_substr(' a ', '^ +| +$');
     json_extract_path_text('{"1": "2", "a": 1.50, "b": "3"}', 'a');
-    json_extract_path_text('{"a":[-1e3,"4",true,0.10]}', 'a')
+    json_extract_path_text('{"a":[-1e3,"4",true,0.10]}', 'a');
+    ntile(1 + 2) over (order by id); ntile(b::int + 1) over (partition by b order by id);
+    ntile((select count(*)::int / 3 from t)) over (order by id rows 1 preceding);
+    select ntile(1 + 2) over w from t window w as (order by id) order by id;
+    select ntile(x) over (order by id) from t, (select 3 x) u order by id;
+    select ntile(count(*)::int) over (order by id), id from t group by id order by id;
+    g >> 32; g >> 63; g << 31; -1::bigint << 63; i >> 31; i << 20; k >> 16; k >> 31; k << id;
+    -5 >> (id + 20)::smallint; 1 << (id + 20)::smallint; g >> id + 54; k >> null; null::int >> 32;
+    length(s) << 20; '8'::int >> id; i >> '17'; rank() over (order by i >> id, id); (i >> id) / 2.0;
+    select i >> 16, sum(i) >> 40 from t group by i >> 16 order by 1;
+    (array[i, 2] || null) = array[i, 2]; to_json(null || array[id]); to_json(null::int[] || null);
+    to_json(array[1] || case when b then array[id] end || null || array[2]);
+    to_json(case when b then array[v] end || case when i > 0 then array[v] end) is null;
+    select to_json(x || null) from (select array[id] || array[1] x from t) u order by x;
+    select to_json((array[1] || null::int[]) || null::int[]); s || null; b || null; null || null
 """
 REFUSED = """
     0x10; 1_000; interval '1.5' day; interval '1:00:00 2 days'; '2024-01-02 03:04:05 BC'::timestamp;
@@ -289,6 +303,12 @@ REFUSED = """
     s ~ '(?m)a.b'; octet_length(greatest(c, e));
     1 + 1e-40 > 1; coalesce(n, 1e38); 1e100; n between 0.1 and 1e100; 1e99 = 1.0000000000000001e99;
     n + '1e-40' > n; coalesce(n, '1e-40'); (select - 1 as id); case when b then 99 else id end;
+    ntile(id + 1) over (order by id); ntile(case when id > 0 then 2 end) over (order by id);
+    select x from (select id, ntile(case when id = 0 then 2 else 5 end) over (order by id) x from t)
+        u where id = 9;
+    k >> 32; i >> 32; g >> 64; 0 << 32; 0::smallint << 32; 0::bigint << 64; i >> id + 30;
+    k >> -1; i >> -1; g >> -1; k << -1; i << -1; g << -1; length(s) >> 32; 1::smallint << id + 10;
+    1 << length(s) + 31; i << 31; g << 63; rank() over (order by i >> 32); to_json(array[1] || i);
     with recursive w(x) as (select 1.0 union all select x * 1.5 from w where x < 2) select x from w;
     with recursive w(x) as (select 9.0 union all select x / 7 from w where x > 1) select x from w
 """
@@ -348,6 +368,15 @@ async def test_views_keep_the_types_that_duckdb_lacks(pair):
         "create view nested (id, x, y) as select id, max(c), avg(n) from plain group by id"
     )
     query = "select x, x = 'open ', x like '%n', y::int from {}nested order by id"
+    assert await pair.compare(query.format("dev.public."), query.format("")) == ("same", "")
+    await pair.change(
+        "create view operated as select id, i >> id x, array[id] || null y, "
+        "array[id] || array[1] z, ntile(1 + 2) over (order by id) w from {t}"
+    )
+    query = (
+        "select (x / 2.0)::int, (w / 2.0)::int, to_json(y || null), to_json(z || null) "
+        "from {}operated order by id"
+    )
     assert await pair.compare(query.format("dev.public."), query.format("")) == ("same", "")
 
 
