@@ -222,9 +222,11 @@ class Records:
 
     def drop(self, record: Record) -> None:
         """Delete a record."""
-        self._file.execute(
-            "delete from records where kind = ? and name = ?", (type(record).__name__, record.name)
-        )
+        self.drop_rows([(type(record).__name__, record.name)])
+
+    def drop_rows(self, keys: Iterable[tuple[str, str]]) -> None:
+        """Delete documents by kind and name."""
+        self._file.executemany("delete from records where kind = ? and name = ?", keys)
 
     def close(self) -> None:
         """Close the file."""

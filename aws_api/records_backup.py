@@ -2,7 +2,8 @@
 
 Invariant: the file stores a revision before the archive gets it, and nothing is uploaded before the
 archive's copy was read. So a copy with a higher revision proves that the file is new or an older
-one, and is merged into it. An older copy changes nothing.
+one, and is merged into it. An older copy changes nothing. When the fleet gets another archive, that
+one is read first too.
 
 A second AWS API of the fleet has a new file too. Its directory tells it from the copy's owner, and
 it neither takes nor replaces that copy.
@@ -12,26 +13,35 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 import zlib
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NoReturn
 
 from aws_api.rds.context import RdsContext
 from aws_api.records import FORMAT, Rows
-from boreal.errors import BadUsage, BorealError, NewerFormat
+from aws_api.records_merge import USERS_KINDS, Merge, adopted, recovered
+from boreal.errors import BadUsage, BorealError, DamagedObject, NewerFormat, OversizeRequest
 from boreal.observability import logs
+from boreal.rpc.edge import MAX_MESSAGE_BYTES
 from boreal.rpc.generated.replicator_pb2 import AwsRecordCopies, AwsRecords
 from boreal.tasks import Backoff
 from boreal.threads import in_thread
 from boreal.waiting import until_beat_s
 
-_USERS_KINDS: Final = frozenset(
-    ("Secret", "Group", "IamUser", "IamGroup", "IamRole", "IamPolicy", "IamAccessKey")
-)
-"""What users create. Only these make a copy necessary, and go to another fleet."""
-_KINDS: Final = _USERS_KINDS | {"Private", "ClusterRoles", "IamSigningKey"}
+_KINDS: Final = (*USERS_KINDS, "Private", "ClusterRoles", "IamSigningKey")
+"""Only the users' kinds make a copy necessary, and go to another fleet."""
 _CHECK_S: Final = 1.0
 _LONGEST_RETRY_S: Final = 30.0
+SETTLE_S: Final = 5.0
+"""How long uploads may fail, as during the replicator's restart, before that is reported."""
+VERIFY_EVERY_S: Final = 300.0
+"""Between two checks that the archive still has the copy."""
+_MIB: Final = 1 << 20
+_MAX_COPY_BYTES: Final = MAX_MESSAGE_BYTES - 8
+"""The rest is for the request around the copy."""
+_MAX_WARNINGS: Final = 50
 
 _log = logs.Log()
 
@@ -44,80 +54,86 @@ class BackupRevision:
     number: int = 0
 
 
-def recovered(copy: Rows, at_start: Rows, now: Rows) -> Rows:
-    """What to take of the fleet's newer copy: all that no call has changed meanwhile. Pure.
-
-    The service itself makes `Private` records at its start, so those never count as changed.
-    """
-    return {
-        key: body
-        for key, body in copy.items()
-        if key[0] == "Private" or now.get(key) == at_start.get(key)
-    }
-
-
-def adopted(copy: Rows, now: Rows) -> Rows:
-    """What to take of another fleet's copy: the users' records whose names are free. Pure."""
-    taken = {}
-    for key in sorted(copy.keys() - now.keys()):
-        document = json.loads(copy[key])
-        if key[0] == "Secret":
-            document["cluster"] = ""  # no cluster of this fleet manages it
-        # A key must not act as another user who has the same name here.
-        is_foreign_key = key[0] == "IamAccessKey" and ("IamUser", document["user"]) in now
-        if key[0] in _USERS_KINDS and not is_foreign_key:
-            taken[key] = json.dumps(document)
-    return taken
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Failure:
+    problem: str
+    since: float
+    """When the first of the steps began that have failed in a row."""
 
 
 class RecordsBackup:
     """Create it before the first call is served."""
 
-    def __init__(self, context: RdsContext, owner: str) -> None:
+    def __init__(
+        self, context: RdsContext, owner: str, clock: Callable[[], float] = time.monotonic
+    ) -> None:
         """`owner`: see AwsRecords in proto/replicator.proto."""
         self._context = context
         self._owner = owner
+        self._clock = clock
         self._records = context.records
-        self._at_start: Rows | None = self._records.rows(_KINDS)
-        """None once the archive's copy was read."""
+        self._at_start = self._records.rows(_KINDS)
+        """With what was recovered since. A record that differs was changed by a call."""
+        self._merged_url: str | None = None
+        """The archive whose copies were merged last."""
         self._archived: Rows | None = None
+        """What that archive has; None if that is not known."""
+        self._has_uploaded = False
+        """Whether that archive's copy is this process's."""
+        self._verified_at = clock()
         self._has_adopted = False
+        self._left_out: list[str] = []
+        self._synchronized: tuple[object, ...] = ()
+        """The file's version and the archive's URL before the last step, if that succeeded."""
+        self._failure: _Failure | None = None
+        self._is_reported_current = False
 
     async def run(self) -> NoReturn:
         """Work until cancelled."""
-        backoff, synced, problem = Backoff(_CHECK_S, _LONGEST_RETRY_S), None, ""
+        backoff = Backoff(_CHECK_S, _LONGEST_RETRY_S)
         while True:
-            try:
-                if (version := self._records.version) != synced:
-                    await self.synchronize()
-            except BorealError as error:
-                if error.message != problem:
-                    _log.warning("secrets and IAM records are not archived", why=error.message)
-                problem = error.message
-                await backoff.wait()
-            else:
-                synced, problem = version, ""
+            if await self.step():
                 backoff.reset()
                 await asyncio.sleep(until_beat_s(_CHECK_S))
+            else:
+                await backoff.wait()
+
+    async def step(self) -> bool:
+        """Synchronize if need be, and tell the control plane. False means the copy is behind."""
+        began, present = self._clock(), (self._records.version, self._url)
+        try:
+            if present != self._synchronized or self._is_verification_due:
+                self._synchronized = ()
+                await self.synchronize()
+        except BorealError as error:
+            await self._note_failure(error.message, began)
+            return False
+        self._synchronized, self._failure = present, None
+        if not self._is_reported_current:
+            self._is_reported_current = await self._report("")
+        return True
 
     async def synchronize(self) -> None:
-        """Merge what the archive has, the first time; then upload any change. BorealError."""
-        deployment = self._context.deployment
-        if self._at_start is not None and (self._needs_copy or deployment.has_archive()):
-            await self._merge(self._at_start)
-            self._at_start = None
+        """Merge what an archive has, the first time; then upload any change. BorealError."""
+        deployment, url = self._context.deployment, self._url
+        if url != self._merged_url and (self._needs_copy or deployment.has_archive()):
+            self._archived, self._has_uploaded = None, False
+            await self._merge()
+            self._merged_url = url
+        if self._is_verification_due:
+            if await self._is_copy_lost():
+                self._archived = None
+            self._verified_at = self._clock()
         if self._needs_copy and (rows := self._records.rows(_KINDS)) != self._archived:
-            if self._archived is None:
+            if not self._has_uploaded:
                 await in_thread(deployment.ensure_master_key)
                 await self._read_copies()  # another API may have stored one since the merge
-            self._records.put(revision := BackupRevision(number=self._revision + 1))
-            listed = json.dumps([(*key, body) for key, body in rows.items()])
-            packed = await in_thread(zlib.compress, listed.encode())
-            copy = AwsRecords(
-                format=FORMAT, revision=revision.number, records=packed, owner=self._owner
-            )
-            await self._context.control.backups.put_aws_records(copy, has_adopted=self._has_adopted)
-            self._archived, self._has_adopted = rows, False
+            await self._upload(rows)
+
+    @property
+    def _url(self) -> str:
+        watched = self._context.watched
+        return watched.listing.archive_url if watched else ""
 
     @property
     def _revision(self) -> int:
@@ -125,7 +141,38 @@ class RecordsBackup:
 
     @property
     def _needs_copy(self) -> bool:
-        return bool(self._revision or self._has_adopted or self._records.rows(_USERS_KINDS))
+        return bool(self._revision or self._has_adopted or self._records.rows(USERS_KINDS))
+
+    @property
+    def _is_verification_due(self) -> bool:
+        return self._archived is not None and self._clock() - self._verified_at >= VERIFY_EVERY_S
+
+    async def _is_copy_lost(self) -> bool:
+        """Whether the archive was emptied, damaged or replaced by an older one."""
+        try:
+            return (await self._read_copies()).own.revision < self._revision
+        except DamagedObject:
+            return True
+
+    async def _upload(self, rows: Rows) -> None:
+        listed = json.dumps([(*key, body) for key, body in rows.items()])
+        copy = AwsRecords(
+            format=FORMAT,
+            revision=self._revision + 1,
+            records=await in_thread(zlib.compress, listed.encode()),
+            owner=self._owner,
+            left_out=self._left_out,
+        )
+        if copy.ByteSize() > _MAX_COPY_BYTES:
+            raise OversizeRequest(
+                f"the records take {copy.ByteSize() / _MIB:.1f} MiB after compression, and the "
+                f"limit is {MAX_MESSAGE_BYTES // _MIB} MiB. Delete large secrets with "
+                "`aws secretsmanager delete-secret --force-delete-without-recovery`"
+            )
+        self._records.put(BackupRevision(number=copy.revision))
+        self._archived = None  # a call that fails may have stored the copy all the same
+        await self._context.control.backups.put_aws_records(copy, has_adopted=self._has_adopted)
+        self._archived, self._has_uploaded, self._has_adopted = rows, True, False
 
     async def _read_copies(self) -> AwsRecordCopies:
         copies = await self._context.control.backups.aws_records()
@@ -136,17 +183,55 @@ class RecordsBackup:
             )
         return copies
 
-    async def _merge(self, at_start: Rows) -> None:
+    async def _merge(self) -> None:
         copies, records = await self._read_copies(), self._records
         with records.transaction():
             if copies.own.revision > self._revision:
-                records.put_rows(recovered(_rows(copies.own), at_start, records.rows(_KINDS)))
+                merge = recovered(_rows(copies.own), self._at_start, records.rows(_KINDS))
+                self._apply(merge)
+                kept = {key: x for key, x in self._at_start.items() if key not in merge.delete}
+                self._at_start = {**kept, **merge.put}
                 records.put(BackupRevision(number=copies.own.revision))
                 _log.warning("secrets and IAM records were recovered from the archive")
             if copies.HasField("adopted"):
-                records.put_rows(adopted(_rows(copies.adopted), records.rows(_KINDS)))
+                self._apply(adopted(_rows(copies.adopted), self._account_rows()))
                 self._has_adopted = True
         self._context.changed.set()
+
+    def _account_rows(self) -> Rows:
+        """This fleet's records, and those of IAM that its linked fleets share with it."""
+        shared = [kind for kind in USERS_KINDS if kind.startswith("Iam")]
+        rows = dict(self._records.rows(_KINDS))
+        for store in reversed(self._context.account.records().stores):
+            rows.update(store.rows(shared))
+        return rows
+
+    def _apply(self, merge: Merge) -> None:
+        self._records.put_rows(merge.put)
+        self._records.drop_rows(merge.delete)
+        warnings = merge.warnings()
+        for warning in warnings:
+            _log.warning("a record was not recovered", why=warning)
+        self._left_out = warnings[:_MAX_WARNINGS]
+        if more := len(warnings) - len(self._left_out):
+            self._left_out.append(f"{more} more were left out; `boreal logs aws` names them")
+
+    async def _note_failure(self, problem: str, began: float) -> None:
+        if self._failure is None or self._failure.problem != problem:
+            _log.warning("secrets and IAM records are not archived", why=problem)
+        since = self._failure.since if self._failure else began
+        self._failure = _Failure(problem=problem, since=since)
+        if self._clock() - since >= SETTLE_S and self._needs_copy:
+            self._is_reported_current = False
+            await self._report(problem)
+
+    async def _report(self, problem: str) -> bool:
+        """Return whether the control plane took the report. The next step repeats it otherwise."""
+        try:
+            await self._context.control.backups.report_aws_records(problem)
+        except BorealError:
+            return False
+        return True
 
 
 def _rows(copy: AwsRecords) -> Rows:

@@ -6,7 +6,7 @@ The AWS API merges the archive's copies when it starts (aws_api.records_backup).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +19,7 @@ from boreal.local.master_key import ensure_key_of
 from boreal.local.processes import LocalProcesses
 from boreal.names import AWS_RECORDS_FILE
 from boreal.operations.aws import serve
+from boreal.operations.printable import printable
 from boreal.rpc.generated.replicator_pb2 import ArchiveAccess
 
 _MERGE_S: Final = 60.0
@@ -42,8 +43,7 @@ def recover_own(config: ClusterConfig, echo: Callable[[str], None]) -> None:
         echo(f"warning: the archive was not checked for {_WHAT}: {error.message}")
         return
     if revision:
-        _restart(config, revision)
-        echo(_DONE)
+        _restart(config, revision, echo)
 
 
 def adopt(place: Place, archive: ArchiveAccess, fleet: str, echo: Callable[[str], None]) -> None:
@@ -59,8 +59,7 @@ def adopt(place: Place, archive: ArchiveAccess, fleet: str, echo: Callable[[str]
         return
     ensure_key_of(place.fleet.directory)
     asyncio.run(store())
-    _restart(cluster.load(place.fleet.directory), 0)
-    echo(_DONE)
+    _restart(cluster.load(place.fleet.directory), 0, echo)
 
 
 async def _revision(place: Place) -> int:
@@ -68,19 +67,21 @@ async def _revision(place: Place) -> int:
         return (await control.backups.aws_records()).own.revision
 
 
-def _restart(config: ClusterConfig, former_revision: int) -> None:
+def _restart(config: ClusterConfig, former_revision: int, echo: Callable[[str], None]) -> None:
     """Returns once the AWS API has merged the copies, which it shows by a new one."""
 
-    async def merged() -> None:
+    async def merged() -> Sequence[str]:
         timeout = LoadAwareTimeout(_MERGE_S)
         async with connect(config) as control:
             while not timeout.is_over():
                 copies = await control.backups.aws_records()
                 if copies.own.revision > former_revision and not copies.HasField("adopted"):
-                    return
+                    return copies.own.left_out
                 await asyncio.sleep(_POLL_S)
         raise NotNow(f"the AWS API has not taken {_WHAT} yet; `boreal logs aws` says why")
 
     LocalProcesses(config.fleet.directory).stop(aws.NAME)
     serve(config)
-    asyncio.run(merged())
+    for warning in asyncio.run(merged()):
+        echo(f"warning: {printable(warning)}")
+    echo(_DONE)

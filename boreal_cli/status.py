@@ -203,6 +203,7 @@ def to_json(found: Gathered) -> Json:
         "warehouse": _process(found, WAREHOUSE) if WAREHOUSE in found.processes else None,
         "proxies": _proxies(found),
         "backup": state_json(found.entry),
+        "aws_records": {"error": status.aws_records_problem or None} if known else None,
         "restore": _restore(found.entry),
         "global": _membership(found),
         "maintenance": upgrades.to_json(found.entry) if found.entry else None,

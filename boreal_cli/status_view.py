@@ -135,7 +135,7 @@ def _proxies(report: Json, width: int) -> list[Line]:
 
 
 def backup(report: Json, width: int) -> list[Line]:
-    """The cluster's continuous backup and its restore; nothing if it has neither."""
+    """The cluster's continuous backup and its restore, and AWS records that are not archived."""
     messages = []
     if state := report["restore"]:
         done = f"{state['step']}, {size(state['done_bytes'])} of {size(state['total_bytes'])}"
@@ -149,6 +149,9 @@ def backup(report: Json, width: int) -> list[Line]:
             messages.append(("the backup has gaps; `boreal backups` shows them", "yellow"))
         if state["error"]:
             messages.append((f"the backup fails: {state['error']}", "bold red"))
+    if (state := report["aws_records"]) and state["error"]:
+        behind = "the archive's copy of the secrets and IAM records is behind"
+        messages.append((f"{behind}: {state['error']}", "bold red"))
     return [line(), *wrapped(messages, width)] if messages else []
 
 

@@ -30,6 +30,7 @@ from control_plane.fleet.heartbeats import StorageHeartbeats
 from control_plane.recovery.copy_service import CatalogCopies
 from control_plane.regions import views
 from control_plane.regions.service import RegionsService
+from control_plane.replication.aws_records import AwsRecordsMonitor
 from control_plane.replication.service import Replication
 
 _LONGEST_POLL_S: Final = 1.0
@@ -55,6 +56,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self._storage = storage
         self._replication = replication
         self._regions = regions
+        self._aws_records = AwsRecordsMonitor(self._catalog.first.state)
 
     @asynccontextmanager
     async def local_heartbeats(self, host: str, port: int) -> AsyncIterator[None]:
@@ -83,6 +85,13 @@ class ControlService(control_pb2_grpc.ControlServicer):
         answer = await self._replication.heartbeat(request, wait_s)
         await self._copies.check_confirmed()
         return answer
+
+    async def ReportAwsRecords(
+        self, request: control_pb2.AwsRecordsReport, context: _Context
+    ) -> control_pb2.AwsRecordsReportResponse:
+        """Note whether the archive's copy of the AWS API's records is behind."""
+        self._aws_records.reported(request.problem)
+        return control_pb2.AwsRecordsReportResponse()
 
     async def RegionMessage(self, request: Envelope, context: _Context) -> Envelope:
         """Take a call of a linked region's control plane."""
@@ -207,6 +216,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         status = entry.service.status()
         status.engine = entry.spec.engine
         status.backtrack_window_s = entry.spec.backtrack_window_s
+        status.aws_records_problem = self._aws_records.problem
         _add_identifiers(status.instances, entry.spec)
         return status
 

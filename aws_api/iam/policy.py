@@ -124,6 +124,12 @@ def decide(
     return decision
 
 
+def allows_by_name(statements: Iterable[Statement], arn: str, other_arn: str) -> bool:
+    """Whether an Allow covers `arn` for its name: not `other_arn`, which differs only in that."""
+    allowed = (each.targets for each in statements if each.allows)
+    return any(each.covers(arn) and not each.covers(other_arn) for each in allowed)
+
+
 def size_of(document: str) -> int:
     """Its size as AWS's quotas count it: without white space."""
     return len("".join(document.split()))

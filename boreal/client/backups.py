@@ -95,6 +95,12 @@ class BackupsClient:
         with calling(CONTROL, "PutAwsRecords"):
             await self.stub.PutAwsRecords(request, timeout=stretched_s(_CALL_S))
 
+    async def report_aws_records(self, problem: str) -> None:
+        """Tell the control plane why the fleet's own copy is behind; empty if it is current."""
+        request = control_pb2.AwsRecordsReport(problem=problem)
+        with calling(CONTROL, "ReportAwsRecords"):
+            await self._control.ReportAwsRecords(request, timeout=stretched_s(_CALL_S))
+
     async def adopt_aws_records(self, archive: ArchiveAccess, fleet: str) -> None:
         """Have the AWS API add another fleet's records at its next start."""
         request = replicator_pb2.AdoptAwsRecordsRequest(archive=archive, fleet=fleet)

@@ -271,6 +271,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             region=self._regions.region,
             linked_regions=self._regions.linked,
             builds=self.builds.known,
+            archive_url=self.catalog.first.state.current.archive_url,
         )
 
     async def await_dropped(self, entry: Entry) -> None:

@@ -273,6 +273,7 @@ class Replication:
             backup.report, self._backup_lsn = BackupReport(), None
             self._show_backup(entry, backup.monitor.state)
         first.save_archive_url(url)
+        self._publish()
 
     def _note_known_drops(self, request: ReplicatorHeartbeatRequest) -> None:
         """A replicator that has the present tasks knows which snapshots are being dropped."""

@@ -53,9 +53,12 @@ class CatalogListing(_message.Message):
     REGION_FIELD_NUMBER: _builtins.int
     LINKED_REGIONS_FIELD_NUMBER: _builtins.int
     BUILDS_FIELD_NUMBER: _builtins.int
+    ARCHIVE_URL_FIELD_NUMBER: _builtins.int
     runtime: _builtins.str
     """local, docker or kubernetes; empty: instances are started from outside"""
     region: _builtins.str
+    archive_url: _builtins.str
+    """as in ReplicatorHeartbeatRequest"""
     @_builtins.property
     def entries(self) -> _containers.RepeatedCompositeFieldContainer[Global___CatalogEntry]: ...
     @_builtins.property
@@ -74,10 +77,11 @@ class CatalogListing(_message.Message):
         region: _builtins.str = ...,
         linked_regions: _abc.Iterable[_builtins.str] | None = ...,
         builds: _abc.Iterable[Global___EngineBuild] | None = ...,
+        archive_url: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["builds", b"builds", "entries", b"entries", "linked_regions", b"linked_regions", "region", b"region", "runtime", b"runtime"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_url", b"archive_url", "builds", b"builds", "entries", b"entries", "linked_regions", b"linked_regions", "region", b"region", "runtime", b"runtime"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

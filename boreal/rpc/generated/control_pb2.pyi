@@ -568,6 +568,41 @@ class Members(_message.Message):
 Global___Members: _TypeAlias = Members  # noqa: Y015
 
 @_typing.final
+class AwsRecordsReport(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROBLEM_FIELD_NUMBER: _builtins.int
+    problem: _builtins.str
+    """why the archive's copy is behind, with the remedy; empty: it is current"""
+    def __init__(
+        self,
+        *,
+        problem: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["problem", b"problem"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AwsRecordsReport: _TypeAlias = AwsRecordsReport  # noqa: Y015
+
+@_typing.final
+class AwsRecordsReportResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AwsRecordsReportResponse: _TypeAlias = AwsRecordsReportResponse  # noqa: Y015
+
+@_typing.final
 class Branch(_message.Message):
     """A volume that begins as another one, its parent, was at some point of the log. Only points that no
     recovery ever cuts away will do: record's ends at or below a VDL, or anywhere in a WAL that will never
@@ -1207,6 +1242,7 @@ class ClusterStatus(_message.Message):
     BACKTRACK_WINDOW_S_FIELD_NUMBER: _builtins.int
     USED_VOLUMES_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
+    AWS_RECORDS_PROBLEM_FIELD_NUMBER: _builtins.int
     volume_ready: _builtins.bool
     writer: _builtins.str
     """the instance assigned last; empty when there was none"""
@@ -1219,6 +1255,8 @@ class ClusterStatus(_message.Message):
     """likewise"""
     version: _builtins.str
     """of Boreal on this control plane; empty before 1.0.0"""
+    aws_records_problem: _builtins.str
+    """the fleet's last AwsRecordsReport.problem"""
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     @_builtins.property
@@ -1243,10 +1281,11 @@ class ClusterStatus(_message.Message):
         backtrack_window_s: _builtins.int = ...,
         used_volumes: _abc.Iterable[Global___UsedVolume] | None = ...,
         version: _builtins.str = ...,
+        aws_records_problem: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backtrack_window_s", b"backtrack_window_s", "engine", b"engine", "host", b"host", "instances", b"instances", "pid", b"pid", "storage", b"storage", "used_volumes", b"used_volumes", "version", b"version", "volume", b"volume", "volume_ready", b"volume_ready", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["aws_records_problem", b"aws_records_problem", "backtrack_window_s", b"backtrack_window_s", "engine", b"engine", "host", b"host", "instances", b"instances", "pid", b"pid", "storage", b"storage", "used_volumes", b"used_volumes", "version", b"version", "volume", b"volume", "volume_ready", b"volume_ready", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -50,6 +50,11 @@ class ControlStub:
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatResponse.FromString,
                 _registered_method=True)
+        self.ReportAwsRecords = channel.unary_unary(
+                '/boreal.Control/ReportAwsRecords',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.AwsRecordsReport.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.AwsRecordsReportResponse.FromString,
+                _registered_method=True)
         self.RegionMessage = channel.unary_unary(
                 '/boreal.Control/RegionMessage',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
@@ -141,6 +146,14 @@ class ControlServicer:
     def ReplicatorHeartbeat(self, request, context):
         """The replicator reports; the answer has all its tasks. It comes at once if they are not those of
         `known_version`, else after `wait_ms`.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReportAwsRecords(self, request, context):
+        """The AWS API reports whether the archive has its records. The first cluster gets a BACKUP_FAILING
+        or BACKUP_RESUMED event, about the instance `aws`, when that changes.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -265,6 +278,11 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.ReplicatorHeartbeat,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatResponse.SerializeToString,
+            ),
+            'ReportAwsRecords': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReportAwsRecords,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.AwsRecordsReport.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.AwsRecordsReportResponse.SerializeToString,
             ),
             'RegionMessage': grpc.unary_unary_rpc_method_handler(
                     servicer.RegionMessage,
@@ -413,6 +431,33 @@ class Control:
             '/boreal.Control/ReplicatorHeartbeat',
             boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReportAwsRecords(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Control/ReportAwsRecords',
+            boreal_dot_rpc_dot_generated_dot_control__pb2.AwsRecordsReport.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_control__pb2.AwsRecordsReportResponse.FromString,
             options,
             channel_credentials,
             insecure,

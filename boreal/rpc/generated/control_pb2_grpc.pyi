@@ -51,6 +51,10 @@ class ControlStub:
     """The replicator reports; the answer has all its tasks. It comes at once if they are not those of
     `known_version`, else after `wait_ms`.
     """
+    ReportAwsRecords: _grpc.UnaryUnaryMultiCallable[_control_pb2.AwsRecordsReport, _control_pb2.AwsRecordsReportResponse]
+    """The AWS API reports whether the archive has its records. The first cluster gets a BACKUP_FAILING
+    or BACKUP_RESUMED event, about the instance `aws`, when that changes.
+    """
     RegionMessage: _grpc.UnaryUnaryMultiCallable[_region_port_pb2.Envelope, _region_port_pb2.Envelope]
     """A message from a linked region's control plane, which the replicator has authenticated."""
     VolumeCreated: _grpc.UnaryUnaryMultiCallable[_control_pb2.VolumeCreatedRequest, _control_pb2.VolumeCreatedResponse]
@@ -112,6 +116,10 @@ class ControlAsyncStub(ControlStub):
     ReplicatorHeartbeat: _aio.UnaryUnaryMultiCallable[_control_pb2.ReplicatorHeartbeatRequest, _control_pb2.ReplicatorHeartbeatResponse]  # type: ignore[assignment]
     """The replicator reports; the answer has all its tasks. It comes at once if they are not those of
     `known_version`, else after `wait_ms`.
+    """
+    ReportAwsRecords: _aio.UnaryUnaryMultiCallable[_control_pb2.AwsRecordsReport, _control_pb2.AwsRecordsReportResponse]  # type: ignore[assignment]
+    """The AWS API reports whether the archive has its records. The first cluster gets a BACKUP_FAILING
+    or BACKUP_RESUMED event, about the instance `aws`, when that changes.
     """
     RegionMessage: _aio.UnaryUnaryMultiCallable[_region_port_pb2.Envelope, _region_port_pb2.Envelope]  # type: ignore[assignment]
     """A message from a linked region's control plane, which the replicator has authenticated."""
@@ -189,6 +197,16 @@ class ControlServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_control_pb2.ReplicatorHeartbeatResponse, _abc.Awaitable[_control_pb2.ReplicatorHeartbeatResponse]]:
         """The replicator reports; the answer has all its tasks. It comes at once if they are not those of
         `known_version`, else after `wait_ms`.
+        """
+
+    @_abc_1.abstractmethod
+    def ReportAwsRecords(
+        self,
+        request: _control_pb2.AwsRecordsReport,
+        context: _ServicerContext,
+    ) -> _typing.Union[_control_pb2.AwsRecordsReportResponse, _abc.Awaitable[_control_pb2.AwsRecordsReportResponse]]:
+        """The AWS API reports whether the archive has its records. The first cluster gets a BACKUP_FAILING
+        or BACKUP_RESUMED event, about the instance `aws`, when that changes.
         """
 
     @_abc_1.abstractmethod

@@ -800,6 +800,7 @@ class AwsRecords(_message.Message):
     REVISION_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
+    LEFT_OUT_FIELD_NUMBER: _builtins.int
     format: _builtins.int
     """of the records (aws_api.records)"""
     revision: _builtins.int
@@ -808,6 +809,10 @@ class AwsRecords(_message.Message):
     """JSON, compressed with zlib: [[kind, name, document], ...]"""
     owner: _builtins.str
     """the AWS API's --data-dir; empty for a local fleet's own"""
+    @_builtins.property
+    def left_out(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """for people: what the API's last merge of a copy left out, and why"""
+
     def __init__(
         self,
         *,
@@ -815,10 +820,11 @@ class AwsRecords(_message.Message):
         revision: _builtins.int = ...,
         records: _builtins.bytes = ...,
         owner: _builtins.str = ...,
+        left_out: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "owner", b"owner", "records", b"records", "revision", b"revision"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "left_out", b"left_out", "owner", b"owner", "records", b"records", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -114,6 +114,15 @@ def test_a_loaded_cluster_keeps_its_names_on_80_columns(config: cluster.ClusterC
     assert "WAL kept" in "\n".join(shown(to_lines(found, 200)))
 
 
+def test_aws_records_that_are_not_archived_are_shown(config: cluster.ClusterConfig) -> None:
+    gathered = asyncio.run(gather(config))
+    for problem in ("", "it is full"):
+        status = control_pb2.ClusterStatus(aws_records_problem=problem)
+        found = to_json(replace(gathered, cluster=status))
+        assert found["aws_records"] == {"error": problem or None}
+        assert (f"is behind: {problem}" in "".join(shown(to_lines(found, 200)))) == bool(problem)
+
+
 def test_a_draining_reader_is_shown_as_such(config: cluster.ClusterConfig) -> None:
     names = ("db-1", "db-2", "db-3")
     instances = {

@@ -164,6 +164,31 @@ async def test_a_backup_from_its_task_to_the_loss_of_its_replicator(control):
     assert not (await control.state("main")).HasField("backup")
 
 
+async def test_aws_records_that_are_behind_show_in_the_status_and_as_one_event(control):
+    async def problem():
+        request = control_pb2.GetClusterStatusRequest()
+        return (await control.stub.GetStatus(request, timeout=TIMEOUT_S)).aws_records_problem
+
+    for each in ("", "full", "too large"):
+        await control.backups.report_aws_records(each)
+        assert await problem() == each
+    await control.restart()
+    assert await problem() == "full"
+    for each in ("too large", "", ""):
+        await control.backups.report_aws_records(each)
+    await control.restart()
+    assert await problem() == ""
+    assert await control.events("main") == [Event.BACKUP_FAILING, Event.BACKUP_RESUMED]
+
+
+async def test_the_watchers_learn_of_a_new_archive(control):
+    async with aclosing(control.catalog.watch()) as listings, asyncio.timeout(TIMEOUT_S):
+        await anext(listings)
+        await control.beat(archive_url="s3://second")
+        while (await anext(listings)).archive_url != "s3://second":
+            continue
+
+
 async def test_lag_does_not_wake_the_watchers(control):
     spec = await control.change("main", backup_retention_days=7)
     await control.beat(backups=[{"uid": spec.uid, "state": WINDOW}])
