@@ -29,13 +29,8 @@ from compute_node.engines.mysql import plugin, shim
 from compute_node.engines.mysql.bundles import DurableState
 from compute_node.engines.mysql.context import InstanceContext
 from compute_node.engines.mysql.data_directory import NewRedo
-from compute_node.engines.mysql.replication import (
-    cache_limit,
-    conflicts,
-    prewarm,
-    replay_gate,
-    topology_gate,
-)
+from compute_node.engines.mysql.replication import cache_limit, prewarm, replay_gate, topology_gate
+from compute_node.engines.mysql.replication.conflicts import Conflicts
 from compute_node.engines.mysql.replication.follower import Follower, Source
 from compute_node.engines.mysql.replication.local_source import LocalSource
 from compute_node.engines.mysql.replication.progress import Mark, Progress
@@ -294,7 +289,7 @@ class Reader:
         config = self._context.config
         replica = Replica(session, config.run_dir / AUTHORITY_FILE if config.tls_dir else None)
         await session.execute("DO 0")  # it connects before clients can take every connection
-        awaited, awaited_since = None, 0.0
+        conflicts = Conflicts(session)
         while True:
             self._check_prewarm()
             self._admit_if_caught_up()
@@ -304,15 +299,13 @@ class Reader:
             if mark is None:
                 await self._next_change(_CHECK_S if self._prewarm_until else None)
                 continue
-            if mark is not awaited:
-                awaited, awaited_since = mark, time.monotonic()
             if await replica.has_applied(mark.gtids, within_s=_CHECK_S):
+                conflicts.reset()
                 self._progress.reach(mark.lsn)
                 self._follower.report_soon()
                 continue
             await self._check_health(replica, source)
-            if time.monotonic() - awaited_since > conflicts.MAX_WAIT_S:
-                await conflicts.end_blocking_session(session)
+            await conflicts.check()
 
     def _admit_if_caught_up(self) -> None:
         caught_up = self._admit_at is not None and self.replayed >= self._admit_at

@@ -290,7 +290,7 @@ def test_a_transaction_that_blocks_replicated_ddl_is_ended(cluster):
     cluster.run("create table altered (n int primary key)")
     cluster.await_replay()
     with cluster.connect(dsn, autocommit=False) as blocking, cluster.connect(dsn) as bystander:
-        rows(blocking, "select * from altered")
+        rows(blocking, "select * from altered where 1 = 0")
         cluster.run("alter table altered add m int")
         until(lambda: cluster.instance_status(reader).replay_lag_us > 1e6, "the lag to show")
         cluster.await_replay()

@@ -9,15 +9,11 @@
  *
  * The server asks the table's handler which lock an ALTER TABLE needs, whatever statement led to
  * it. No event reports that, so the method is wrapped in the virtual tables of InnoDB's handlers.
- * The server then takes the lock, or refuses LOCK=NONE, as it does for a spatial index.
+ * The server then takes the lock. It would refuse LOCK=NONE, so that becomes LOCK=SHARED.
  */
 #include "plugin.h"
 
 #include <stdio.h>
-#include <sys/mman.h>
-#include <unistd.h>
-
-enum { HANDLER_METHODS = 160 }; /* both virtual tables have more */
 
 /* The conditions of ha_innobase::inplace_alter_table_impl and innobase_need_rebuild. */
 static bool
@@ -38,12 +34,11 @@ exclude_writes(int answer, AlterInplaceInfo *change)
 		return answer;
 	if (change->alter_info->requested_lock == ALTER_TABLE_LOCK_NONE)
 	{
-		if (is_replication_applier(current_session())) /* its source has accepted the statement */
-			change->alter_info->requested_lock = ALTER_TABLE_LOCK_SHARED;
-		else
-			change->unsupported_reason =
-				"MySQL can lose rows if a table is written while it is rebuilt or indexed "
-				"(bug 115608)";
+		change->alter_info->requested_lock = ALTER_TABLE_LOCK_SHARED;
+		push_warning(current_session(), SEVERITY_WARNING, ER_ALTER_OPERATION_NOT_SUPPORTED_REASON,
+					 "LOCK=SHARED is used instead of LOCK=NONE, so the table's writes wait. MySQL "
+					 "can lose rows if a table is written while it is rebuilt or indexed "
+					 "(bug 115608)");
 	}
 	return INPLACE_SHARED_LOCK_AFTER_PREPARE;
 }
@@ -60,32 +55,14 @@ check_partitioned_table(void *handler, void *altered_table, AlterInplaceInfo *ch
 	return exclude_writes(innopart_check_inplace(handler, altered_table, change), change);
 }
 
-/* The page stays writable, because in a build without RELRO it may hold variables too. */
-static bool
-replace_method(InplaceCheck **methods, InplaceCheck *original, InplaceCheck *wrapper)
-{
-	const uintptr_t page_bytes = sysconf(_SC_PAGESIZE);
-
-	for (int slot = 0; slot < HANDLER_METHODS; slot++)
-	{
-		if (methods[slot] != original)
-			continue;
-
-		void *page = (void *) ((uintptr_t) &methods[slot] & ~(page_bytes - 1));
-
-		if (mprotect(page, page_bytes, PROT_READ | PROT_WRITE) != 0)
-			break;
-		methods[slot] = wrapper;
-		return true;
-	}
-	fprintf(stderr, "Boreal's plugin cannot protect this build of MySQL from bug 115608. "
-					"Use the bundled MySQL\n");
-	return false;
-}
-
 bool
 init_online_ddl(void)
 {
-	return replace_method(innobase_methods, innobase_check_inplace, check_table) &&
-		   replace_method(innopart_methods, innopart_check_inplace, check_partitioned_table);
+	if (replace_method(innobase_methods, (Method) innobase_check_inplace, (Method) check_table) &&
+		replace_method(innopart_methods, (Method) innopart_check_inplace,
+					   (Method) check_partitioned_table))
+		return true;
+	fprintf(stderr, "Boreal's plugin cannot protect this build of MySQL from bug 115608. "
+					"Use the bundled MySQL\n");
+	return false;
 }

@@ -13,6 +13,8 @@
  *	read_only.c			refuses the master user's writes under the setting read_only
  *	purge.c				stops purge during in-place DDL, which could otherwise lose rows
  *	online_ddl.c		holds back a table's writes during such DDL, for the same reason
+ *	snapshot_reads.c	a reader's sessions take no row locks, which would stop its replication
+ *	virtual_table.c		wraps the methods of InnoDB's handlers for those two
  *	authentication.c	IAM tokens, and the agent's own login
  *	connections.c		reserves connections for Boreal
  *	session_report.c	tells RDS Proxy what a command has left in its session
@@ -107,7 +109,8 @@ init(void *plugin)
 	init_disk_full();
 	millicores.value = &budget->millicores;
 	return !(init_tokens() && init_replay() && init_purge() && init_online_ddl() &&
-			 show_role_as_innodb_read_only() && init_session_report() && register_functions());
+			 init_snapshot_reads() && show_role_as_innodb_read_only() && init_session_report() &&
+			 register_functions());
 }
 
 static int

@@ -33,7 +33,9 @@ extern AuthenticationDescriptor agent_authentication, iam_authentication;
 void *innodb_variable(const char *name);		 /* NULL if there is none */
 bool is_command(int command, const char *names); /* of sql_statement_names, separated by spaces */
 bool is_among(const char *command, const char *const *prefixes);
+bool replace_method(Method *methods, Method original, Method wrapper); /* false if it cannot */
 bool init_online_ddl(void);
+bool init_snapshot_reads(void);
 bool init_purge(void);
 bool hold_purge(Session *, const QueryEvent *); /* false if the statement must fail */
 void release_purge(Session *);

@@ -382,6 +382,10 @@ replace_status_table(Lexer lexer, const ParseEvent *event)
 	submit(event, text, output);
 }
 
+/*
+ * An import copies accounts at its cut-over, so that its applier needs no right to manage them. A
+ * replication filter would not do: the server checks privileges first.
+ */
 static bool
 is_about_accounts_or_caches(Token first, Lexer after)
 {
@@ -392,14 +396,14 @@ is_about_accounts_or_caches(Token first, Lexer after)
 	return is_keyword(first, "grant revoke flush");
 }
 
-/*
- * An import copies accounts at its cut-over, so that its applier needs no right to manage them. A
- * replication filter would not do: the server checks privileges first. COMMIT records the GTID.
- */
-static void
-skip_statement(const ParseEvent *event)
+static bool
+is_skipped(Session *session, Token first, Lexer after)
 {
-	replace_statement(event, "COMMIT");
+	if (is_import_applier(session))
+		return is_about_accounts_or_caches(first, after);
+	/* The writer's FLUSH TABLES changes no data, and would wait for a reader's running queries. */
+	return options.reader && is_replication_applier(session) && is_keyword(first, "flush") &&
+		   accept_keyword(&after, "table tables");
 }
 
 void
@@ -409,9 +413,9 @@ rewrite_query(Session *session, const ParseEvent *event)
 	Lexer lexer = start;
 	const Token first = next_token(&lexer);
 
-	if (is_import_applier(session) && is_about_accounts_or_caches(first, lexer))
+	if (is_skipped(session, first, lexer))
 	{
-		skip_statement(event);
+		replace_statement(event, "COMMIT"); /* it records the GTID */
 		return;
 	}
 	if (is_keyword(first, "set"))

@@ -221,7 +221,8 @@ enum {
 	ER_CON_COUNT_ERROR = 1040,
 	ER_LOCK_WAIT_TIMEOUT = 1205,
 	ER_SPECIFIC_ACCESS_DENIED_ERROR = 1227,
-	ER_OPTION_PREVENTS_STATEMENT = 1290
+	ER_OPTION_PREVENTS_STATEMENT = 1290,
+	ER_ALTER_OPERATION_NOT_SUPPORTED_REASON = 1846
 };
 
 typedef struct CharacterSet
@@ -293,7 +294,27 @@ int log_statement(Session *, int format, const char *text, size_t length, bool i
 
 void raise_error(unsigned code, const char *format, int flags,
 				 ...) __asm__("_Z15my_printf_errorjPKciz");
+enum { SEVERITY_WARNING = 1 };
+void push_warning(Session *, int severity, unsigned code, const char *text) __asm__(
+	"_Z12push_warningP3THDN13Sql_condition19enum_severity_levelEjPKc");
 void *server_malloc(unsigned key, size_t size, int flags) __asm__("_Z9my_mallocjmi");
+
+/* --- InnoDB's handlers ----------------------------------------------------------------------- */
+
+typedef void (*Method)(void);
+
+/* The arrays are the virtual tables of the handlers of plain and of partitioned tables. */
+extern Method innobase_methods[] __asm__("_ZTV11ha_innobase");
+extern Method innopart_methods[] __asm__("_ZTV11ha_innopart");
+
+typedef int ExternalLock(void *handler, Session *, int lock_type); /* F_RDLCK, F_WRLCK or F_UNLCK */
+
+ExternalLock innobase_external_lock __asm__("_ZN11ha_innobase13external_lockEP3THDi");
+ExternalLock innopart_external_lock __asm__("_ZN11ha_innopart13external_lockEP3THDi");
+
+enum { HA_EXTRA_NO_READ_LOCKING = 48 };
+int innobase_extra(void *handler,
+				   int request) __asm__("_ZN11ha_innobase5extraE17ha_extra_function");
 
 /* --- in-place ALTER TABLE -------------------------------------------------------------------- */
 
@@ -333,18 +354,11 @@ typedef struct AlterInplaceInfo
 	AlterInfo *alter_info;
 	char unused[0x60];
 	uint64_t handler_flags;
-	void *modified_part_info;
-	bool online;
-	unsigned handler_trivial_ctx;
-	const char *unsupported_reason;
 } AlterInplaceInfo;
 
 /* handler::check_if_supported_inplace_alter */
 typedef int InplaceCheck(void *handler, void *altered_table, AlterInplaceInfo *);
 
-/* The arrays are the virtual tables of the handlers of plain and of partitioned tables. */
-extern InplaceCheck *innobase_methods[] __asm__("_ZTV11ha_innobase");
-extern InplaceCheck *innopart_methods[] __asm__("_ZTV11ha_innopart");
 InplaceCheck innobase_check_inplace __asm__(
 	"_ZN11ha_innobase32check_if_supported_inplace_alterEP5TABLEP18Alter_inplace_info");
 InplaceCheck innopart_check_inplace __asm__(

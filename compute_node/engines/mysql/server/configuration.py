@@ -122,7 +122,7 @@ def settings_of(config: ComputeConfig, binaries: MysqlBinaries, *, writer: bool)
     return {
         **DEFAULTS,
         "innodb_redo_log_capacity": f"{_redo_capacity_mib(config)}M",
-        **performance_schema.options(dict(config.settings)),
+        **performance_schema.options(dict(config.settings), writer=writer),
         **dict(config.settings),
         **VOLUME_SETTINGS,
         **_BINLOG_SETTINGS,

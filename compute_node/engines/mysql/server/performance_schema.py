@@ -1,7 +1,8 @@
 """The Performance Schema's options, and the instruments that Performance Insights needs.
 
 It can be switched on only at a start. So unless users set the parameter `performance_schema`, it is
-on, small, and collects nothing until a sampler enables what it needs.
+on, small, and collects nothing until a sampler enables what it needs. Only a reader always has its
+metadata locks recorded, since a lock that was taken before the instrument was enabled never shows.
 """
 
 from __future__ import annotations
@@ -38,6 +39,13 @@ _MANAGED_OPTIONS: Final[Mapping[str, str]] = {
     f"{PARAMETER}_consumer_events_transactions_current": "OFF",
 }
 """They take 25 MiB, where MySQL's own defaults take 230 MiB."""
+_READER_OPTIONS: Final[Mapping[str, str]] = {
+    # The option is given twice, so it needs another spelling. The longer pattern wins.
+    f"{PARAMETER}-instrument": "wait/lock/metadata/sql/mdl=COUNTED",
+    f"{PARAMETER}_max_metadata_locks": "-1",
+    f"{PARAMETER}_consumer_global_instrumentation": "ON",
+}
+"""They show which sessions block replication (`replication/conflicts.py`)."""
 
 _STATEMENTS: Final = """name LIKE 'statement/%' AND name NOT LIKE 'statement/sp/%'
     AND name <> 'statement/abstract/relay_log'"""
@@ -60,9 +68,11 @@ _WITHOUT_AGENT: Final = (
 Execute = Callable[[str, Arguments], Awaitable[list[Row]]]
 
 
-def options(chosen: Mapping[str, str]) -> Mapping[str, str]:
+def options(chosen: Mapping[str, str], *, writer: bool) -> Mapping[str, str]:
     """The server options that go with the users' settings."""
-    return {} if PARAMETER in chosen else _MANAGED_OPTIONS
+    if PARAMETER in chosen:
+        return {}
+    return _MANAGED_OPTIONS if writer else {**_MANAGED_OPTIONS, **_READER_OPTIONS}
 
 
 class Instruments:

@@ -50,3 +50,24 @@ def source(server, shared_source):
     """It is reset after `server`, which may still have replicated it."""
     shared_source.run(*_RESET)
     return shared_source
+
+
+@pytest.fixture(scope="package")
+def shared_replica():
+    with prepared_mysql(writer=False) as running:
+        yield running
+
+
+@pytest.fixture
+def replica(shared_replica, server):
+    """A server with a reader's options, to which `replay` applies the binlog of `server`."""
+    as_admin(
+        server,
+        "alter user boreal_replication identified by 'secret' account unlock",
+        "reset binary logs and gtids",
+        "drop database if exists d",
+        "create database d",
+        "create table d.t (n int)",
+    )
+    yield shared_replica
+    as_admin(shared_replica, "stop replica", "reset replica all", "reset binary logs and gtids")

@@ -5,11 +5,29 @@ from __future__ import annotations
 import asyncio
 import threading
 from contextlib import contextmanager
+from dataclasses import replace
+from types import SimpleNamespace
 
+from boreal.tasks import task_group
+from compute_node.engines.mysql.reader import Reader
+from compute_node.engines.mysql.replication.follower import Source
 from compute_node.engines.mysql.replication.import_channel import ImportChannel
 from compute_node.engines.mysql.server.configuration import data_directory
+from compute_node.storage.volume_client import VolumeClient
 from tests.support.prepared_mysql import run
-from tests.support.waiting import until
+from tests.support.waiting import until, until_async
+
+LSN = 100
+TEMPORARY_DDL = (
+    "create temporary table d.t (n int)",  # it hides the real table
+    "alter table d.t add m int",
+    "create index i on d.t (m)",
+    "drop index i on d.t",
+    "truncate d.t",
+    "optimize local table d.t",
+    "alter table d.t rename d.scratch",
+    "drop table d.scratch",
+)
 
 
 def as_admin(server, *statements):
@@ -53,3 +71,29 @@ def purge_binlogs(source):
     ((newest, *_),) = source.run("flush binary logs", "show binary log status")
     purge = f"purge binary logs to '{newest}'"
     until(lambda: len(source.run(purge, "show binary logs")) == 1, "the purge")
+
+
+async def replay(script, server, replica, charset="utf8mb4"):
+    """Run the script at the writer, and return once the reader has applied it.
+
+    Within a stored program, `|` stands for a semicolon.
+    """
+    statements = [each.replace("|", ";") for each in script.split(";")]
+    with server.admin() as session:
+        session.set_character_set(charset)
+        ((gtids,),) = run(session, "use d", *statements, "select @@gtid_executed")
+    context = SimpleNamespace(
+        config=replace(replica.config, tls_dir=None),
+        binaries=replica.binaries,
+        storage=VolumeClient("vol-1", 0),
+        view=SimpleNamespace(is_secondary=False),
+        report_now=lambda: None,
+        write_replica_status=lambda: None,
+    )
+    reader = Reader(context)
+    reader.following(Source(host="127.0.0.1", port=server.config.postgres_port, password="secret"))
+    reader.marked(LSN, gtids)
+    async with task_group() as tasks:
+        tasks.spawn(reader._apply_binlog(replica), "replication")
+        await until_async(lambda: reader.replayed == LSN, "the script to be applied")
+        await tasks.end()

@@ -207,7 +207,7 @@ def test_a_baseline_misses_no_change(source):
         assert baseline.unchanged_tables(session) == set()
 
 
-def test_the_channel_applies_a_lock_none_that_a_client_is_refused(following, server, source):
+def test_the_channel_applies_lock_none(following, server, source):
     source.run(
         "alter table d.t force, lock = none",
         "create index i on d.t (n) lock = none",

@@ -18,6 +18,7 @@ import pytest
 from boreal.errors import ProcessFailed
 from boreal.tasks import task_group
 from compute_node.engines.mysql.reader import MAX_LAG_S, Reader
+from compute_node.engines.mysql.replication import conflicts
 from compute_node.engines.mysql.replication.follower import Source
 from compute_node.engines.mysql.shim import Counts
 from compute_node.storage.volume_client import VolumeClient
@@ -124,7 +125,9 @@ async def test_it_takes_no_clients_and_may_lag_during_its_prewarm(reader, server
         await tasks.end()
 
 
-async def test_a_transaction_that_blocks_ddl_is_ended(reader, server, source):
+async def test_without_lock_records_an_old_transaction_ends(reader, server, source, monkeypatch):
+    """This server has a writer's options, so it records as little as with performance_schema=0."""
+    monkeypatch.setattr(conflicts, "MAX_WAIT_S", 1)
     new_channel(server)  # its guard answers the applier
     with server.connect() as blocking, server.connect() as bystander:
         run(blocking, "begin", "select * from d.t")

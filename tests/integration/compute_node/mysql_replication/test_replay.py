@@ -6,21 +6,13 @@ fails, or silently gives another result, in most of these cases.
 
 from __future__ import annotations
 
-from dataclasses import replace
-from types import SimpleNamespace
-
 import pytest
 
 from boreal.errors import Moved
-from boreal.tasks import task_group
-from compute_node.engines.mysql.reader import Reader
-from compute_node.engines.mysql.replication.follower import Source
-from compute_node.storage.volume_client import VolumeClient
-from tests.integration.compute_node.mysql_replication.servers import as_admin
-from tests.support.prepared_mysql import prepared_mysql, run
+from tests.integration.compute_node.mysql_replication.servers import as_admin, replay
+from tests.support.prepared_mysql import run
 from tests.support.waiting import until_async
 
-LSN = 100
 ROWS = "select * from d.x order by 1"
 NAMES = "create table x (name text, n int); insert into x values ('about ann', 1), ('bob', 2)"
 DAYS = """create table x (n int key, at timestamp default '2026-03-01 20:00',
@@ -41,53 +33,6 @@ WEEK = "w int as (extract(week from d)) stored"
 IMPORT = """create table if not exists mysql.boreal_import_source (n int);
     drop table if exists mysql.boreal_import_source"""
 WIDE = ", ".join(f"c{number} varchar(10)" for number in range(221))
-
-
-@pytest.fixture(scope="module")
-def shared_replica():
-    with prepared_mysql(writer=False) as running:
-        yield running
-
-
-@pytest.fixture
-def replica(shared_replica, server):
-    as_admin(
-        server,
-        "alter user boreal_replication identified by 'secret' account unlock",
-        "reset binary logs and gtids",
-        "drop database if exists d",
-        "create database d",
-        "create table d.t (n int)",
-    )
-    yield shared_replica
-    as_admin(shared_replica, "stop replica", "reset replica all", "reset binary logs and gtids")
-
-
-async def replay(script, server, replica, charset="utf8mb4"):
-    """Run the script at the writer, and return once the reader has applied it.
-
-    Within a stored program, `|` stands for a semicolon.
-    """
-    statements = [each.replace("|", ";") for each in script.split(";")]
-    with server.admin() as session:
-        session.set_character_set(charset)
-        ((gtids,),) = run(session, "use d", *statements, "select @@gtid_executed")
-    context = SimpleNamespace(
-        config=replace(replica.config, tls_dir=None),
-        binaries=replica.binaries,
-        storage=VolumeClient("vol-1", 0),
-        view=SimpleNamespace(is_secondary=False),
-        report_now=lambda: None,
-        write_replica_status=lambda: None,
-    )
-    reader = Reader(context)
-    reader.following(Source(host="127.0.0.1", port=server.config.postgres_port, password="secret"))
-    reader.marked(LSN, gtids)
-    async with task_group() as tasks:
-        tasks.spawn(reader._apply_binlog(replica), "replication")
-        await until_async(lambda: reader.replayed == LSN, "the script to be applied")
-        await tasks.end()
-
 
 REPLAYED = {
     "no rows to number": "create table x (n int); alter table x add id serial; insert x values ()",

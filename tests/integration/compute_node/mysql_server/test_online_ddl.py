@@ -14,8 +14,14 @@ import pytest
 from tests.support.prepared_mysql import run
 from tests.support.waiting import until
 
-ER_ALTER_OPERATION_NOT_SUPPORTED_REASON = 1846
+SHARED = "Warning 1846: LOCK=SHARED is used instead of LOCK=NONE"
 WAITING = "select id from information_schema.processlist where state like '%metadata lock'"
+
+
+def warnings(session, statement):
+    """Run the statement, and return the first clause of each warning."""
+    found = run(session, statement, "show warnings")
+    return [f"{level} {code}: {text.split(',')[0]}" for level, code, text in found]
 
 
 @pytest.fixture(params=["", "partition by hash (n) partitions 2"], ids=["plain", "partitioned"])
@@ -30,8 +36,8 @@ def table(master, request):
     [
         "alter table t force",
         "optimize table t",
-        "create index i on t (text)",
-        "prepare s from 'alter table t engine = innodb'; execute s",
+        "create index i on t (text) lock = none",
+        "prepare s from 'alter table t engine = innodb, lock none'; execute s",
         "create procedure p() alter table t force; call p()",
     ],
 )
@@ -73,28 +79,43 @@ def test_a_scan_admits_reads_and_holds_back_writes(server, master, script):
 
 
 @pytest.mark.usefixtures("table")
-def test_lock_none_is_refused_for_a_scan(master):
+def test_lock_none_gets_a_warning_for_a_scan(master):
     for change in (
         "force",
         "row_format = compact",
         "tablespace = innodb_file_per_table",
         "add index (text)",
         "add unique (n, m)",
-        "drop primary key, add primary key (n, m)",
         "modify m int not null",
+        "drop primary key, add primary key (n, m)",
         "modify n int after m, algorithm = inplace",
         "add extra int, algorithm = inplace",
         "drop text, algorithm = inplace",
         "drop index by_m, comment = 'InnoDB rebuilds for this pair'",
     ):
-        with pytest.raises(pymysql.Error, match=r"115608\)\. Try LOCK=SHARED") as refusal:
-            run(master, f"alter table t {change}, lock = none")
-        assert refusal.value.args[0] == ER_ALTER_OPERATION_NOT_SUPPORTED_REASON
-    run(master, "alter table t force, algorithm = inplace, lock = shared")
+        assert warnings(master, f"alter table t {change}, lock = none") == [SHARED], change
+    assert warnings(master, "alter table t force, algorithm = inplace, lock = shared") == []
+    assert warnings(master, "alter table t force") == []
 
 
 @pytest.mark.usefixtures("table")
-def test_lock_none_is_accepted_without_a_scan(master):
+def test_lock_none_in_other_spellings_and_statements(master):
+    run(master, "prepare s from 'alter table t force, lock = none'")
+    run(master, "create procedure p() alter table t force, lock = none")
+    for statement in (
+        "CREATE INDEX a ON t (text) LOCK = NONE",
+        "create unique index b on t (n, m) lock none algorithm inplace",
+        "alter table t lock = `none`, force",
+        "alter table t force /*!50600 , lock = None */",
+        *["execute s", "call p()"] * 2,
+    ):
+        assert warnings(master, statement) == [SHARED], statement
+    with pytest.raises(pymysql.Error, match="LOCK=NONE is not supported"):  # as by stock MySQL
+        run(master, "alter table t modify m bigint, lock = none")
+
+
+@pytest.mark.usefixtures("table")
+def test_lock_none_holds_without_a_scan(master):
     for change in (
         "add extra int",
         "drop extra",
@@ -105,4 +126,4 @@ def test_lock_none_is_accepted_without_a_scan(master):
         "rename index by_m to by_k",
         "drop index by_k",
     ):
-        run(master, f"alter table t {change}, lock = none")
+        assert warnings(master, f"alter table t {change}, lock = none") == [], change

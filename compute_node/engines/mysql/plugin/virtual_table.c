@@ -1,0 +1,28 @@
+/* Wraps a method of InnoDB's handlers, for a call that no event reports. */
+#include "plugin.h"
+
+#include <sys/mman.h>
+#include <unistd.h>
+
+enum { HANDLER_METHODS = 160 }; /* both virtual tables have more */
+
+/* The page stays writable, because in a build without RELRO it may hold variables too. */
+bool
+replace_method(Method *methods, Method original, Method wrapper)
+{
+	const uintptr_t page_bytes = sysconf(_SC_PAGESIZE);
+
+	for (int slot = 0; slot < HANDLER_METHODS; slot++)
+	{
+		if (methods[slot] != original)
+			continue;
+
+		void *page = (void *) ((uintptr_t) &methods[slot] & ~(page_bytes - 1));
+
+		if (mprotect(page, page_bytes, PROT_READ | PROT_WRITE) != 0)
+			return false;
+		methods[slot] = wrapper;
+		return true;
+	}
+	return false;
+}
