@@ -6,6 +6,7 @@ import time
 from collections.abc import Collection
 
 from boreal.engines.mysql.compared_server import LONG_STATEMENTS
+from boreal.engines.mysql.schema_changes import ALTER_COUNT, DEFINITIONS, digest
 from boreal.errors import NotNow
 from boreal.migration.mysql import inventory
 from boreal.migration.mysql.address import Address
@@ -17,9 +18,10 @@ from boreal.migration.source import Job
 
 _LOCK_ATTEMPTS = 10
 _LOCK_WAIT_TIMEOUT = 1205
-_DEFINITION_CHANGES = """SHOW GLOBAL STATUS WHERE variable_name IN ('Com_alter_table',
-    'Com_rename_table', 'Com_create_trigger', 'Com_drop_trigger')"""
-"""After one of these, the copy might be wrong although the binlog applies without an error."""
+_DEFINITION_CHANGES = """SHOW GLOBAL STATUS WHERE variable_name IN ('Com_rename_table',
+    'Com_create_trigger', 'Com_drop_trigger')"""
+"""After one of these or ALTER TABLE, the copy might be wrong although the binlog applies without an
+error. These do not work on temporary tables."""
 
 
 class Snapshot:
@@ -27,8 +29,11 @@ class Snapshot:
 
     def __init__(self, address: Address, source: Session) -> None:
         """Begin it in the session `source`. The source's writes wait for a few round trips."""
+        self._address = address
         self._source = source
         self._definition_changes = source.rows(_DEFINITION_CHANGES)
+        self._alter_count = source.rows(ALTER_COUNT)
+        self._definitions = digest(map(source.rows, DEFINITIONS))
         source.rows("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         with address.connect() as lock:
             # The server ends this session, and so its lock, if this process is suspended.
@@ -59,7 +64,12 @@ class Snapshot:
 
     def check_definitions(self) -> None:
         """NotNow if a table's definition may have changed since the snapshot began."""
-        if self._source.rows(_DEFINITION_CHANGES) != self._definition_changes:
+        with self._address.connect() as now:  # the snapshot would show the former definitions
+            has_changed = now.rows(_DEFINITION_CHANGES) != self._definition_changes or (
+                now.rows(ALTER_COUNT) != self._alter_count
+                and digest(map(now.rows, DEFINITIONS)) != self._definitions
+            )
+        if has_changed:
             raise NotNow(
                 "a table or trigger of the source was altered or renamed during the copy; "
                 "import again while its schema does not change"

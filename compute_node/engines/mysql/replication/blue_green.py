@@ -155,7 +155,7 @@ class MysqlDeployment(Deployment):
         """The position is the set of executed GTIDs."""
         response = await self.watch()
         async with aclosing(self.own_server()) as blue:
-            if await self.schema_version(blue) != compared.schema_version:
+            if await exactness.has_changed(blue, compared.schema_version):
                 raise Failed(
                     "blue has run DDL or changed its writer since the comparison of the tables "
                     "began. Repeat the switchover"

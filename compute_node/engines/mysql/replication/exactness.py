@@ -7,22 +7,21 @@ comparison has begun.
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from pymysql.converters import escape_str
 
 from boreal.comparison.server import Pair, Server, Table
 from boreal.engines.mysql.compared_server import USERS_TABLES
+from boreal.engines.mysql.schema_changes import ALTER_COUNT, DEFINITIONS, digest
 
 # ruff: noqa: S608 - the queries are composed of constants and quoted values
 
 _SCHEMA: Final = (
-    f"SELECT table_schema, table_name, create_time FROM {USERS_TABLES} ORDER BY 1, 2",
-    # The times have whole seconds.
-    "SHOW GLOBAL STATUS WHERE variable_name IN ('Com_alter_table', 'Com_rename_table')",
-    # A restart resets those counters, and the update times.
+    f"SELECT table_schema, table_name, create_time FROM {USERS_TABLES}",
+    "SHOW GLOBAL STATUS LIKE 'Com_rename_table'",  # it cannot rename a temporary table
+    # A restart resets the counters, and the update times.
     """SELECT UNIX_TIMESTAMP() - variable_value FROM performance_schema.global_status
     WHERE variable_name = 'Uptime'""",
 )
@@ -43,9 +42,28 @@ _WRITES: Final = """SELECT update_time,
 
 
 async def schema_version(blue: Server) -> str:
-    """A value that changes if a table is created, altered, renamed or dropped, or at a restart."""
-    results = [await blue.rows(query) for query in _SCHEMA]
-    return hashlib.sha256(str(results).encode()).hexdigest()
+    """What `has_changed` needs to know about the present moment."""
+    parts = (_SCHEMA, [ALTER_COUNT], DEFINITIONS)
+    return " ".join([await _digest(blue, queries) for queries in parts])
+
+
+async def has_changed(blue: Server, version: str) -> bool:
+    """Whether blue has restarted, or created, altered, renamed or dropped a table, since then.
+
+    Temporary tables do not count.
+    """
+    schema, *parts = version.split(" ")  # green's agent of an earlier release sends one part
+    if not parts or await _digest(blue, _SCHEMA) != schema:
+        return True
+    alter_count, definitions = parts
+    return (
+        await _digest(blue, [ALTER_COUNT]) != alter_count
+        and await _digest(blue, DEFINITIONS) != definitions
+    )
+
+
+async def _digest(blue: Server, queries: Iterable[str]) -> str:
+    return digest([await blue.rows(query) for query in queries])
 
 
 async def inexact_tables(pair: Pair, tables: Collection[Table]) -> dict[Table, str]:

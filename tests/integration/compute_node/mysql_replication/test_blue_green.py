@@ -20,7 +20,11 @@ from compute_node.engines.mysql.replication.import_channel import ImportChannel
 from compute_node.engines.mysql.server.configuration import sql_socket
 from compute_node.engines.mysql.server.session import Session
 from tests.e2e.verifying import repeating
-from tests.integration.compute_node.mysql_replication.servers import as_admin, new_channel
+from tests.integration.compute_node.mysql_replication.servers import (
+    TEMPORARY_DDL,
+    as_admin,
+    new_channel,
+)
 from tests.support.compute_node.blue_green_kit import Switchovers, ask, orders
 from tests.support.waiting import until_async
 
@@ -92,7 +96,7 @@ async def test_a_cascade_that_only_green_has(switchover, server, source):
 async def test_what_green_computes_after_the_comparison(switchover, source):
     source.run("create table d.g (n int primary key, part decimal(20, 15) as (1 / n) stored)")
     await switchover.compare()
-    source.run("insert into d.g (n) values (2)")
+    source.run("insert into d.g (n) values (2)", *TEMPORARY_DDL)
     assert await switchover.take_over() == {"g"}
 
     precise = ("set div_precision_increment = 12", "flush local tables")
@@ -101,6 +105,11 @@ async def test_what_green_computes_after_the_comparison(switchover, source):
         await switchover.take_over()
 
     source.run("delete from d.g", "alter table d.t add m int")
+    with pytest.raises(Failed, match="blue has run DDL"):
+        await switchover.take_over()
+
+    await switchover.compare()
+    source.run("alter table d.t alter m set default 1")
     with pytest.raises(Failed, match="blue has run DDL"):
         await switchover.take_over()
 
