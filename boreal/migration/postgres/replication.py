@@ -196,6 +196,8 @@ class Replication:
         The source still hears only of durable changes (shim/decoding.h in the compute node). That
         holds for flushed commits, hence `local`: with `off`, a restarted apply worker could confirm
         one that its predecessor had not flushed.
+
+        The compute node completes a TRUNCATE (extension/remote_apply.c) only without `streaming`.
         """
         try:
             with explained("the new cluster cannot subscribe to the source"):
@@ -204,7 +206,7 @@ class Replication:
                     f"create subscription {self.name} connection {literal(conninfo)}"
                     f" publication {self.publications}"
                     f" with (create_slot = false, copy_data = false, enabled = {enabled},"
-                    " synchronous_commit = local)",
+                    " streaming = off, synchronous_commit = local)",
                 )
         except Unreachable as error:
             if target.broken:
