@@ -77,6 +77,7 @@ async def create(place: Place, green: Green, reporter: Reporter) -> CatalogEntry
             f"{printable(entry.spec.blue_green.error)}. `boreal blue-green delete --with-green` "
             "removes the deployment"
         )
+    _warn(entry, reporter)
     return entry
 
 
@@ -92,7 +93,13 @@ async def switch_over(place: Place, timeout_s: int, reporter: Reporter) -> Catal
         reporter.notice(printable(f"not compared: {text}"))
     if deployment.stage != BlueGreen.COMPLETED:
         raise Failed(f"{entry.spec.name} stays as it was: {printable(deployment.error)}")
+    _warn(entry, reporter)
     return entry
+
+
+def _warn(entry: CatalogEntry, reporter: Reporter) -> None:
+    if warning := entry.spec.blue_green.warning:
+        reporter.notice(printable(f"WARNING: {warning}"))
 
 
 async def delete(place: Place, *, with_green: bool) -> None:
@@ -165,6 +172,7 @@ def to_json(entry: CatalogEntry) -> dict[str, Any]:
         "problem": state.problem or None,
         "comparison": state.comparison or None,
         "not_compared": list(deployment.not_compared),
+        "warning": deployment.warning or None,
     }
 
 

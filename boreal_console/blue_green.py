@@ -40,7 +40,8 @@ def notices(fleet: Fleet, entry: CatalogEntry) -> list[Node]:
         text = f"Blue/green deployment with {green}: {'; '.join(details_of(deployment, state))}."
         return [notice(text, WARNING, *([] if deployment.stage in UNDELETABLE else [delete]))]
     if deployment.stage == BlueGreen.COMPLETED:
-        parts = (f"Switched over. {green} has the former state", not_compared_text(deployment))
+        done = f"Switched over. {green} has the former state"
+        parts = (done, not_compared_text(deployment), deployment.warning)
         return [notice(f"{'; '.join(filter(None, parts))}.", IDLE, delete)]
     if deployment.stage == BlueGreen.INVALID:
         return [notice(f"{green} cannot take over: {deployment.error}.", WARNING, delete)]

@@ -122,8 +122,8 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
         self, request: compute_pb2.CheckUpgradeRequest, context: _Context
     ) -> compute_pb2.CheckUpgradeResponse:
         """Look for what would make a major upgrade fail, or lose something."""
-        await self._agent.writer.check_upgrade(request.build)
-        return compute_pb2.CheckUpgradeResponse()
+        warning = await self._agent.writer.check_upgrade(request.build)
+        return compute_pb2.CheckUpgradeResponse(warning=warning)
 
     async def ControlBlueGreen(
         self, request: compute_pb2.BlueGreenRequest, context: _Context

@@ -65,6 +65,7 @@ def details_of(deployment: BlueGreen, state: BlueGreenState) -> list[str]:
         deployment.error,
         state.problem,
         not_compared_text(deployment),
+        deployment.warning,
     )
     return list(dict.fromkeys(filter(None, texts)))
 

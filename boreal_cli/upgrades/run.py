@@ -36,9 +36,11 @@ async def upgrade(place: Place, request: UpgradeRequest, reporter: Reporter) -> 
     async with connect(place) as control:
         entry = await of_control_plane(control.catalog.upgrade(request), place)
         while entry.spec.upgrade.stage in BUSY:
-            began, step = time.monotonic(), entry.spec.upgrade.step
+            began, before = time.monotonic(), entry.spec.upgrade
             entry = await _next_step(control.catalog, entry)
-            reporter.phase(printable(step), time.monotonic() - began)
+            reporter.phase(printable(before.step), time.monotonic() - began)
+            if (warning := entry.spec.upgrade.warning) != before.warning:
+                reporter.notice(printable(f"WARNING: {warning}"))
     last = entry.spec.upgrade
     if last.stage == Upgrade.COMPLETED and last.snapshot:
         reporter.notice(

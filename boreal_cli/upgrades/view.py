@@ -36,6 +36,7 @@ def to_json(entry: CatalogEntry) -> Json:
             "error": last.error or None,
             "automatic": last.automatic,
             "snapshot": last.snapshot or None,
+            "warning": last.warning or None,
         }
         if last.stage
         else None,
@@ -64,4 +65,6 @@ def summary(found: Json, *, window: bool = False) -> str:
         last = found["upgrade"]
         if last and last["stage"] == "failed":
             rows.append(("failed", printable(f"{last['to']}: {last['error']}")))
+        elif last and last["warning"]:
+            rows.append(("warning", printable(last["warning"])))
     return "\n".join(f"  {label:<9}{text}" for label, text in rows)

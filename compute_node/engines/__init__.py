@@ -173,8 +173,8 @@ class Instance(ABC):
         """Control the replication from an import's source, if the engine needs it. Writer only."""
         raise BadUsage("this engine's agent has no import channel")
 
-    async def check_upgrade(self, build: str) -> None:  # noqa: ARG002
-        """Raise BadUsage unless `upgrade` could go to this build. Writer only."""
+    async def check_upgrade(self, build: str) -> str:  # noqa: ARG002
+        """A warning, if any. BadUsage unless `upgrade` could go to this build. Writer only."""
         raise BadUsage("this engine has one major version")
 
     async def upgrade(

@@ -55,11 +55,19 @@ class ComparedEngine(ABC):
 
     @abstractmethod
     async def schema_version(self, blue: Server) -> str:
-        """A value that changes with any DDL that green would repeat."""
+        """A value that changes with any DDL after which the tables must be compared again."""
 
     @abstractmethod
     async def inexact_tables(self, pair: Pair, tables: Collection[Table]) -> dict[Table, str]:
         """Those of `tables` that are not exact, each with its `BlueContents.Table.writes_query`."""
+
+    async def known_causes(
+        self,
+        pair: Pair,  # noqa: ARG002
+        tables: Collection[Table],  # noqa: ARG002
+    ) -> dict[Table, str]:
+        """Those of `tables` that are expected to differ, each with the cause and the remedy."""
+        return {}
 
 
 class Comparison:
@@ -71,6 +79,7 @@ class Comparison:
         self._progress = "waiting for green to catch up"
         self._queries: dict[Table, str] = {}
         """Green's checksum queries for the inexact tables."""
+        self._causes: dict[Table, str] = {}
         self._task = asyncio.create_task(self._run(pair))
 
     async def poll(self) -> BlueGreenResponse:
@@ -91,7 +100,7 @@ class Comparison:
                 if await _checksum(green, table, self._queries[table]) != checksum
             ]
         if differing:
-            raise Failed(_rows_differ(differing))
+            raise Failed(_rows_differ(differing, self._causes))
 
     async def cancel(self) -> None:
         """Return once the task has ended."""
@@ -126,6 +135,7 @@ class Comparison:
             for table, query in (await self._engine.inexact_tables(pair, sizes_bytes)).items():
                 entry = contents.tables.add(**table._asdict(), writes_query=query)
                 entry.writes = await _writes(blue, entry)
+            self._causes = await self._engine.known_causes(pair, sizes_bytes)
             results = await compare_tables(pair, sizes_bytes, self._show)
             # Two major versions may quote one name differently.
             others = sorted((await green.tables()).keys() - sizes_bytes.keys())
@@ -133,7 +143,7 @@ class Comparison:
             additional = [
                 x for x in others if x.database not in databases or not await blue.describe(x)
             ]
-        if reasons := list(_refusals(results)):
+        if reasons := list(_refusals(results, self._causes)):
             raise Failed(". ".join(reasons))
         for entry in contents.tables:
             table = Table(entry.database, entry.name)
@@ -178,7 +188,7 @@ async def read_changed(
         ) from None
 
 
-def _refusals(results: Mapping[Table, Result]) -> Iterator[str]:
+def _refusals(results: Mapping[Table, Result], causes: Mapping[Table, str]) -> Iterator[str]:
     found = {
         x: result.definitions
         for x, result in results.items()
@@ -187,16 +197,16 @@ def _refusals(results: Mapping[Table, Result]) -> Iterator[str]:
     if missing := [table for table, definitions in found.items() if not definitions]:
         yield f"green lacks {listed(missing)}. Drop or rename tables only after the switchover"
     if differing := {table: definitions for table, definitions in found.items() if definitions}:
-        yield _rows_differ(differing)
+        yield _rows_differ(differing, causes)
     if generated := [
         f"{table}.{name}"
         for table, definitions in differing.items()
         for name, column in definitions.source.columns.items()
-        if column.is_generated
+        if column.is_generated and table not in causes
     ]:
         yield (
-            f"Green computes {listed(generated)} again: if the values depend on a session's "
-            "settings, first make that an ordinary column on blue"
+            f"Green computes {listed(generated)} again: if the values depend on the engine's "
+            "version or a session's settings, first make that an ordinary column on blue"
         )
     if changing := [table for table in results if results[table].verdict is Verdict.CHANGING]:
         yield (
@@ -205,11 +215,13 @@ def _refusals(results: Mapping[Table, Result]) -> Iterator[str]:
         )
 
 
-def _rows_differ(tables: Iterable[Table]) -> str:
-    return (
-        f"green's rows differ from blue's in {listed(tables)}. Undo what was changed on green, or "
-        "delete the deployment and create another"
-    )
+def _rows_differ(tables: Collection[Table], causes: Mapping[Table, str]) -> str:
+    sentences = [causes[table] for table in tables if table in causes][:_SHOWN]
+    if any(table not in causes for table in tables):
+        sentences.append(
+            "Undo what was changed on green, or delete the deployment and create another"
+        )
+    return ". ".join((f"green's rows differ from blue's in {listed(tables)}", *sentences))
 
 
 async def _writes(blue: Server, table: BlueContents.Table) -> str:

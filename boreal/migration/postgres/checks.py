@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from boreal.engines.postgres import stemming
 from boreal.engines.postgres.relations import RELATIONS, USER_SCHEMA
 from boreal.errors import BadUsage
 from boreal.migration.postgres.capabilities import Capabilities
@@ -143,6 +144,10 @@ _VIRTUAL = (
     refused("virtual generated columns; make them STORED, or use --engine-version 18"),
     relations("oid in (select attrelid from pg_attribute where attgenerated = 'v')"),
 )
+_STEMMED = (
+    note(f"{stemming.CAUSE}; after the import, compute these columns again from their text"),
+    stemming.COLUMNS,
+)
 _COLLATIONS = f"""
 select collname, collprovider::text, collcollate::text, collctype::text
 from pg_collation c join pg_namespace n on n.oid = collnamespace
@@ -176,6 +181,9 @@ def check_contents(source: Session, capabilities: Capabilities) -> Iterator[Find
         yield from matching(source, _VIRTUAL)
     if not capabilities.major.has_maintain:
         yield from matching(source, _MAINTAIN)
+    majors = source.info.server_version // 10_000, capabilities.major.number
+    if stemming.has_changed(*sorted(majors)):
+        yield from matching(source, _STEMMED)
     installed = column(source, "select extname from pg_extension order by 1")
     if lacking := [name for name in installed if name not in capabilities.extensions]:
         yield refused(

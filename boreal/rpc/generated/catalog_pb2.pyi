@@ -1071,6 +1071,7 @@ class BlueGreen(_message.Message):
     START_LSN_FIELD_NUMBER: _builtins.int
     NOT_COMPARED_FIELD_NUMBER: _builtins.int
     COUNTERPARTS_FIELD_NUMBER: _builtins.int
+    WARNING_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     stage: Global___BlueGreen.Stage.ValueType
     step: _builtins.str
@@ -1086,6 +1087,8 @@ class BlueGreen(_message.Message):
     """blue's, from EXCHANGING on"""
     start_lsn: _builtins.int
     """where green was cloned"""
+    warning: _builtins.str
+    """that of green's upgrade"""
     @_builtins.property
     def green(self) -> Global___ClusterSpec:
         """what is to be created; from UPGRADING on only its name and uid"""
@@ -1136,10 +1139,11 @@ class BlueGreen(_message.Message):
         start_lsn: _builtins.int = ...,
         not_compared: _abc.Iterable[_builtins.str] | None = ...,
         counterparts: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        warning: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["former", b"former", "green", b"green", "target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "counterparts", b"counterparts", "created_unix_ms", b"created_unix_ms", "error", b"error", "former", b"former", "former_volume_id", b"former_volume_id", "green", b"green", "id", b"id", "not_compared", b"not_compared", "settings", b"settings", "stage", b"stage", "start_lsn", b"start_lsn", "step", b"step", "switchover_unix_ms", b"switchover_unix_ms", "tags", b"tags", "target", b"target", "timeout_s", b"timeout_s"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "counterparts", b"counterparts", "created_unix_ms", b"created_unix_ms", "error", b"error", "former", b"former", "former_volume_id", b"former_volume_id", "green", b"green", "id", b"id", "not_compared", b"not_compared", "settings", b"settings", "stage", b"stage", "start_lsn", b"start_lsn", "step", b"step", "switchover_unix_ms", b"switchover_unix_ms", "tags", b"tags", "target", b"target", "timeout_s", b"timeout_s", "warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1272,6 +1276,7 @@ class Upgrade(_message.Message):
     FAILOVERS_FIELD_NUMBER: _builtins.int
     TEMPORARY_READER_FIELD_NUMBER: _builtins.int
     SNAPSHOT_FIELD_NUMBER: _builtins.int
+    WARNING_FIELD_NUMBER: _builtins.int
     stage: Global___Upgrade.Stage.ValueType
     step: _builtins.str
     """for people, such as "restarting db-2" """
@@ -1288,6 +1293,8 @@ class Upgrade(_message.Message):
     """added so that a cluster with one instance can fail over"""
     snapshot: _builtins.str
     """of the last state before a major upgrade"""
+    warning: _builtins.str
+    """from its check on: what the user has to do afterwards"""
     @_builtins.property
     def former(self) -> Global___EngineBuild: ...
     @_builtins.property
@@ -1307,10 +1314,11 @@ class Upgrade(_message.Message):
         failovers: _builtins.int = ...,
         temporary_reader: _builtins.str = ...,
         snapshot: _builtins.str = ...,
+        warning: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["former", b"former", "target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["automatic", b"automatic", "error", b"error", "failovers", b"failovers", "former", b"former", "requested_unix_ms", b"requested_unix_ms", "snapshot", b"snapshot", "stage", b"stage", "started_unix_ms", b"started_unix_ms", "step", b"step", "target", b"target", "temporary_reader", b"temporary_reader", "timeout_s", b"timeout_s"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["automatic", b"automatic", "error", b"error", "failovers", b"failovers", "former", b"former", "requested_unix_ms", b"requested_unix_ms", "snapshot", b"snapshot", "stage", b"stage", "started_unix_ms", b"started_unix_ms", "step", b"step", "target", b"target", "temporary_reader", b"temporary_reader", "timeout_s", b"timeout_s", "warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -88,12 +88,16 @@ Global___CheckUpgradeRequest: _TypeAlias = CheckUpgradeRequest  # noqa: Y015
 class CheckUpgradeResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    WARNING_FIELD_NUMBER: _builtins.int
+    warning: _builtins.str
     def __init__(
         self,
+        *,
+        warning: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -285,9 +285,9 @@ class PostgresInstance(Instance):
             volume_id=self._storage.volume,
         )
 
-    async def check_upgrade(self, build: str) -> None:
+    async def check_upgrade(self, build: str) -> str:
         """See `MajorUpgrade`."""
-        await self._upgrade.check(build)
+        return await self._upgrade.check(build)
 
     async def upgrade(
         self, volume: VolumeId, view: ClusterView, progress: Callable[[str], None]

@@ -65,6 +65,11 @@ _MAX_NOT_COMPARED: Final = 100
 _MAX_NOT_COMPARED_BYTES: Final = 400
 _BEHIND: Final = "green does not keep up with blue's writes"
 _OVERDUE: Final = "it took longer than its timeout"
+_ON_GREEN: Final = (
+    "You can REINDEX on green now. Drop such a generated column on green, and add it again after "
+    "the switchover; all else has to wait until then too"
+)
+"""The comparison of the tables would find values that were computed again on green."""
 
 _NEXT: Final = {
     BlueGreen.PUBLISHING: {BlueGreen.CLONING, BlueGreen.INVALID},
@@ -223,7 +228,9 @@ def _upgrade(now: Situation, _: Progress) -> Action:
         unused = deepcopy(now.upgrade_snapshot)  # blue has that state
         unused.deleting = True
         return Save(unused)
-    return Save(_enter(now.blue.spec, BlueGreen.SUBSCRIBING, "starting the replication"))
+    spec = _enter(now.blue.spec, BlueGreen.SUBSCRIBING, "starting the replication")
+    spec.blue_green.warning = green.upgrade.warning and f"{green.upgrade.warning}. {_ON_GREEN}"
+    return Save(spec)
 
 
 def _subscribe(now: Situation, progress: Progress) -> Action:

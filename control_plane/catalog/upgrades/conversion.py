@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from copy import deepcopy
-from typing import Final
+from typing import Final, NamedTuple
 
 from boreal.engines import majors
 from boreal.errors import BadUsage, BorealError, NotNow, Refused, UnknownCall
@@ -23,6 +23,17 @@ from control_plane.cluster.switchover import serving_writer
 from control_plane.runtime.builds import BUNDLED, Builds
 
 _CHECK_S: Final = 120.0
+_MAX_WARNING_BYTES: Final = 3000
+"""It is stored in the spec, whose size is limited."""
+
+
+class Checked(NamedTuple):
+    """The result of the check of a new build."""
+
+    problem: str = ""
+    """Why the upgrade would fail; empty if it may go on."""
+    warning: str = ""
+    """What the user has to do afterwards."""
 
 
 def obstacle(entry: Entry) -> str:
@@ -37,28 +48,31 @@ def obstacle(entry: Entry) -> str:
     return ""
 
 
-async def check(entry: Entry) -> str:
-    """Why the upgrade would fail; empty if the writer is ready. NotNow if that is not known."""
+async def check(entry: Entry) -> Checked:
+    """Have the writer check its databases. NotNow if the result is not known."""
     if reason := obstacle(entry):
-        return reason
+        return Checked(reason)
     coordinator = entry.service.coordinator
     view = coordinator.view()
     writer = serving_writer(view)
     if down := [node.name for node in view.storage if not node.alive]:
-        return f"a new volume needs all of its storage nodes; start {', '.join(down)}"
+        return Checked(f"a new volume needs all of its storage nodes; start {', '.join(down)}")
     request = CheckUpgradeRequest(build=entry.spec.upgrade.target.source)
     try:
         async with entry.service.writer_agent("CheckUpgrade") as stub:
-            await stub.CheckUpgrade(request, timeout=stretched_s(_CHECK_S))
+            response = await stub.CheckUpgrade(request, timeout=stretched_s(_CHECK_S))
     except UnknownCall:
-        return f"{writer.instance} runs an earlier release of Boreal; restart it"
+        return Checked(f"{writer.instance} runs an earlier release of Boreal; restart it")
     except BadUsage as error:
-        return error.message
+        return Checked(error.message)
     except BorealError as error:
         raise NotNow(error.message) from error
     if serving_writer(coordinator.view()) != writer:
         raise NotNow("there was a failover")
-    return ""
+    kept = response.warning.encode()[:_MAX_WARNING_BYTES].decode(errors="ignore")
+    if kept != response.warning:
+        kept += f"... The log of {writer.instance} names all of them"
+    return Checked(warning=kept)
 
 
 def commit(request: VolumeCreatedRequest, entry: Entry, catalog: Catalog, builds: Builds) -> None:

@@ -22,6 +22,7 @@ from control_plane.catalog.plan import Observed
 from control_plane.catalog.status import observed, running_versions
 from control_plane.catalog.store import Catalog, Entry, now_ms
 from control_plane.catalog.upgrades import agents, choice, conversion, transitions
+from control_plane.catalog.upgrades.conversion import Checked
 from control_plane.catalog.upgrades.transitions import DEFAULT_TIMEOUT_S, Situation, Step
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.view import ReplicaStage
@@ -60,29 +61,29 @@ class UpgradeDriver:
         entry = self._entry
         if not entry.spec.HasField("build") or entry.placement is None:
             return
-        spec, problem = entry.spec, None
+        spec, checked = entry.spec, None
         if spec.upgrade.stage == Upgrade.CHECKING:
-            problem = await self._check(spec.upgrade)
+            checked = await self._check(spec.upgrade)
             if entry.spec.upgrade != spec.upgrade:
                 return
         # Just after the control plane's start, instances that serve have not reported yet.
         while entry.service.coordinator.output.informed and not entry.spec.deleting:
-            step = transitions.advance(entry.spec, self._situation(problem))
+            step = transitions.advance(entry.spec, self._situation(checked))
             if step is None or not self._take(step) or step.switch_to:
                 break
-            problem = None
+            checked = None
         if entry.spec.upgrade.stage == Upgrade.CONVERTING and _conversion(entry):
             self._ensure_snapshot(entry.spec.upgrade.snapshot)  # so it has the last commit
         self._note_replaced_files()
 
-    async def _check(self, upgrade: Upgrade) -> str | None:
-        """`Situation.problem`."""
+    async def _check(self, upgrade: Upgrade) -> Checked | None:
+        """None if it has to be repeated."""
         if upgrade != self._build_checked:
             if problem := await self._runtime.builds.problem(upgrade.target, upgrade.former):
-                return problem
+                return Checked(problem)
             self._build_checked = upgrade
         if not is_major(upgrade):
-            return ""
+            return Checked()
         if self._entry.spec.power == ClusterSpec.PAUSED:
             resumed = deepcopy(self._entry.spec)
             resumed.power = ClusterSpec.RUNNING
@@ -90,7 +91,8 @@ class UpgradeDriver:
         try:
             return await conversion.check(self._entry)
         except NotNow as error:
-            return error.message if upgrade == self._timed and self._timeout.is_over() else None
+            is_overdue = upgrade == self._timed and self._timeout.is_over()
+            return Checked(error.message) if is_overdue else None
 
     def _take(self, step: Step) -> bool:
         if step.switch_to:
@@ -107,7 +109,7 @@ class UpgradeDriver:
         self._timed = None
         return True
 
-    def _situation(self, problem: str | None) -> Situation:
+    def _situation(self, checked: Checked | None) -> Situation:
         spec, seen = self._entry.spec, observed(self._entry)
         if self._runtime.builds.in_image:
             seen = agents.as_reported(self._entry, seen)
@@ -129,7 +131,8 @@ class UpgradeDriver:
             builds=self._runtime.builds.known,
             obstacle=_obstacle(self._entry, seen, self._runtime.builds)
             or (excluded.reason if excluded else ""),
-            problem=problem,
+            problem=checked.problem if checked else None,
+            warning=checked.warning if checked else "",
             failing=self._failing(spec, seen),
             overdue=self.is_busy and self._timeout.is_over(),
             free_name=next(free, "") if has_room else "",

@@ -66,6 +66,8 @@ class Situation:
     """Why no upgrade can begin now."""
     problem: str | None = None
     """The result of the new build's check, empty if it passed; None: it was not checked."""
+    warning: str = ""
+    """What that check says the user has to do after a major upgrade."""
     failing: frozenset[str] = frozenset()
     """The instances whose servers keep ending."""
     overdue: bool = False
@@ -143,6 +145,7 @@ def advance(spec: ClusterSpec, now: Situation) -> Step | None:
         return _begin_if_due(spec, now)
     before, spec = spec, deepcopy(spec)
     if spec.upgrade.stage == Upgrade.CHECKING:
+        spec.upgrade.warning = now.warning
         return _after_check(spec, now.problem)
     if spec.upgrade.stage == Upgrade.CONVERTING:
         return _while_converting(spec, now)
@@ -235,8 +238,10 @@ def _after_conversion(spec: ClusterSpec, now: Situation) -> Step | None:
     serves = {now.seen.writer, *awaited} <= now.seen.serving
     if not (serves or now.overdue or spec.power != ClusterSpec.RUNNING):
         return None
-    event = EventKind.UPGRADE_COMPLETED, f"the cluster runs {title(spec.build)}"
-    return _enter(spec, Upgrade.COMPLETED, "", event)
+    message = ". ".join(
+        filter(None, (f"the cluster runs {title(spec.build)}", spec.upgrade.warning))
+    )
+    return _enter(spec, Upgrade.COMPLETED, "", (EventKind.UPGRADE_COMPLETED, message))
 
 
 def _roll_back(spec: ClusterSpec, why: str, broken: Sequence[InstanceSpec] = ()) -> Step:

@@ -17,6 +17,7 @@ _SCHEMA = (
     "insert into t (note) select string_agg(md5(n::text), '') from generate_series(1, 2000) n",
     "delete from t where id % 10 = 0",
     "create unlogged table scratch as select 7 n",
+    "create table docs as select to_tsvector('english', 'added') words",
     "select lo_from_bytea(4242, 'large')",
     "create view replicas as select count(*) from aurora_replica_status()",
     "create extension pg_stat_statements",
@@ -61,6 +62,7 @@ def test_aws_upgrades_a_cluster_whose_snapshot_and_backup_still_restore(fleet, r
     assert described["DBClusterParameterGroup"] == "default.aurora-postgresql18"
     assert (major_of(shop), shop.query(_CONTENTS)) == (18, contents)
     assert major_of(shop, shop.reader_dsn) == 18
+    assert "by UPDATE: public.docs.words" in shop.boreal("maintenance")
     assert "0  pages differ" in shop.boreal("verify")
     assert "upgrade" in shop.boreal("backtrack", f"--to={time_text(before)}", check=False)
     assert shop.query("select n, nextval('t_id_seq') from scratch, replicas") == [(7, 20002)]
@@ -122,7 +124,7 @@ def test_a_failure_leaves_the_old_version_serving_and_says_why(shop, name):
     assert (major_of(shop, shop.reader_dsn), shop.query(_CONTENTS)) == (17, contents)
     assert "0  pages differ" in shop.boreal("verify")
     shop.boreal("failover")
-    shop.boreal(*_UPGRADE)
+    assert "public.docs.words" in shop.boreal(*_UPGRADE)
     assert (major_of(shop), shop.query(_CONTENTS)) == (18, contents)
 
 

@@ -3,6 +3,7 @@
 Method: the checks, the rehearsal and pg_upgrade run on one server without a volume, from 16 to 18.
 """
 
+import re
 from types import SimpleNamespace
 
 import psycopg
@@ -156,6 +157,35 @@ async def test_what_pg_upgrade_would_refuse_or_change_is_named_with_a_remedy(pos
             "reindex index half; select pg_replication_origin_drop('11')",
         )
         assert await checks.check(server, postgres.data, postgres.engine, target)
+
+
+async def test_what_stores_the_stems_of_words_is_named_with_a_remedy(postgres, target):
+    as_master(
+        postgres,
+        """create domain words as tsvector;
+        create function stems(t text) returns text[] immutable
+          return tsvector_to_array(to_tsvector('english', t));
+        create table docs (
+          body text, filled words, whole tsvector generated always as (to_tsvector('simple', body))
+          stored, stemmed tsvector generated always as (to_tsvector('english', body)) stored
+        ) partition by list (body);
+        create table some_docs partition of docs default;
+        create index by_column on docs using gin (stemmed); create index on docs (lower(body));
+        create index by_whole_words on docs using gin (to_tsvector('simple', body));
+        create index by_stems on docs using gin (to_tsvector('english', body));
+        create index by_function on docs using gin (stems(body));
+        create materialized view found as select filled from docs;
+        create materialized view bodies as select body from docs""",
+    )
+    async with admin_sessions(postgres) as server:
+        assert await checks.warning(server, target, target) == ""
+        warning = await checks.warning(server, postgres.engine, target)
+    assert re.findall(r"(REINDEX|SET EXPRESSION|UPDATE|REFRESH)[^:]*: ([^;]*)", warning) == [
+        ("REINDEX", "public.by_function, public.by_stems"),
+        ("SET EXPRESSION", "public.docs.stemmed"),
+        ("UPDATE", "public.docs.filled"),
+        ("REFRESH", "public.found"),
+    ]
 
 
 async def test_indexes_that_depend_on_icu_are_named(postgres, target):

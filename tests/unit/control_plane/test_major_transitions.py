@@ -56,6 +56,14 @@ def test_a_conversion_that_ends_or_hangs_leaves_the_old_build(now, why):
     assert why in spec.upgrade.error
 
 
+def test_the_checks_warning_is_stored_before_the_writer_stops_and_ends_up_in_the_event():
+    spec = transitions.request(cluster(), NEW, 0, at_once=True).spec
+    spec = transitions.advance(spec, replace(NOW, problem="", warning="REINDEX words")).spec
+    assert (spec.upgrade.stage, spec.upgrade.warning) == (Upgrade.CONVERTING, "REINDEX words")
+    _, message = transitions.advance(transitions.converted(spec).spec, NOW).event
+    assert message.endswith(". REINDEX words")
+
+
 def test_it_can_be_cancelled_only_before_the_commit():
     spec = converting(cluster())
     assert transitions.cancel(spec).spec.upgrade.stage == Upgrade.FAILED

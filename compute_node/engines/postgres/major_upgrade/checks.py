@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from boreal.engines.postgres import stemming
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.versions import POSTGIS, release_of, version_of
 from boreal.errors import BadUsage, OversizeRequest
@@ -64,6 +65,18 @@ async def check(
     return frozenset(files)
 
 
+async def warning(server: AdminSessions, former: PostgresBinaries, target: PostgresBinaries) -> str:
+    """What the user has to do after the upgrade; empty if nothing."""
+    if not stemming.has_changed(former.major.number, target.major.number):
+        return ""
+    found = list[str]()
+    for database in await open_databases(await server.session()):
+        async with server.connect(database) as connection:
+            remedies = await _remedies(connection, stemming.REMEDIES, shown=None)
+            found += (f"in database {database}, {each}" for each in remedies)
+    return f"{stemming.CAUSE}. After the upgrade, {'; '.join(found)}" if found else ""
+
+
 def _extension_problem(target: PostgresBinaries, name: str, installed: str) -> str:
     """pg_upgrade keeps an extension's version, so the new library must have all its functions."""
     build = version_of(target.version)
@@ -77,9 +90,11 @@ def _extension_problem(target: PostgresBinaries, name: str, installed: str) -> s
     return ""
 
 
-async def _remedies(connection: Connection, queries: Mapping[str, str]) -> list[str]:
+async def _remedies(
+    connection: Connection, queries: Mapping[str, str], shown: int | None = SHOWN
+) -> list[str]:
     return [
-        f"{remedy}: {', '.join(names[:SHOWN])}"
+        f"{remedy}: {', '.join(names[:shown])}"
         for query, remedy in queries.items()
         if (names := [str(name) for (name,) in await rows(connection, query)])
     ]

@@ -9,6 +9,7 @@ import psycopg
 
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.errors import BadUsage, BorealError, Failed, NotNow, ProcessFailed
+from boreal.observability import logs
 from boreal.types import Lsn, VolumeId
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
@@ -19,6 +20,8 @@ from compute_node.engines.postgres.server.admin_session import AdminSessions
 from compute_node.storage.volume_client import VolumeClient
 
 _UNREADABLE = "the writer cannot check its databases"
+
+_log = logs.Log()
 
 
 class MajorUpgrade:
@@ -36,11 +39,12 @@ class MajorUpgrade:
             "the writer could not be drained"
         )
 
-    async def check(self, build: str) -> None:
-        """Raise BadUsage unless the databases can be upgraded to that build. NotNow."""
+    async def check(self, build: str) -> str:
+        """A warning, if any. BadUsage unless the databases can get that build; NotNow."""
         self._target = await asyncio.to_thread(find_binaries, self._config.engine_dir, build)
         try:
             await self._check()
+            warning = await checks.warning(self._server, self._binaries, self._target)
             async with self._rehearsing:  # a cancelled call may still be removing the workspace
                 reasons = await rehearse(self._config, self._server, self._target)
         except psycopg.Error as error:
@@ -49,6 +53,9 @@ class MajorUpgrade:
             raise BadUsage(f"the writer cannot try the new version: {error}") from error
         if reasons:
             raise BadUsage("; ".join(reasons))
+        if warning:
+            _log.warning("the upgrade will leave work for the user", what=warning)
+        return warning
 
     async def check_drained(self) -> None:
         """Check again, now that no client can change anything. `convert` raises a failure."""
