@@ -30,6 +30,19 @@ STORED_COLUMNS: Final = """array(select quote_ident(attname) from pg_attribute
   where attrelid = r.oid and attnum > 0 and not attisdropped and attgenerated = ''
   order by attnum)"""
 """The quoted names of the columns of pg_class r, without generated ones."""
+NAME_VERSIONS: Final = f"""select coalesce(sum(hashtextextended(version, 0)), 0) from (
+  select concat_ws(' ', t.oid, t.xmin, n.xmin, e.xmin, a.xmin) as version
+  from pg_type t join pg_namespace n on n.oid = typnamespace and {USER_SCHEMA}
+  left join pg_class c on c.oid = typrelid left join pg_enum e on enumtypid = t.oid
+  left join pg_attribute a on attrelid = c.oid and attnum > 0
+  where typtype = 'e' or relkind in ('r', 'c')) v"""
+"""A comparison of tables holds only while this value stays the same.
+
+Changes are applied by name, so exchanging two names for a while makes a replica differ. So does
+ALTER COLUMN ... TYPE ... USING. Both can leave every definition as it was. A table's row in pg_type
+changes with its name, but unlike that in pg_class not with TRUNCATE. VACUUM FULL can change the
+value too, so it must never decide more than that the tables are compared again.
+"""
 SEQUENCE_NAMES: Final = f"select name from ({RELATIONS}) r where relkind = 'S' order by 1"
 SET_SEQUENCES: Final[LiteralString] = (
     "select count(setval(name::regclass, last_value, is_called))"

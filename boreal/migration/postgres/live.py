@@ -38,8 +38,10 @@ from boreal.waiting import wait_until
 _RESTART_S = 120.0
 _CONNECT_S = 30.0
 _STEADY_S = 0.3
-_SCHEMA, _ROLES, _VERIFIED = "schema", "roles", "verified"
+_SCHEMA, _ROLES, _VERIFIED = "schema 2", "roles", "verified"
 """Keys of `Job.notes`."""
+_SCHEMA_FORMAT_1 = "schema"
+"""An import that release 1.0.0 began has this note instead, until its next check."""
 _SUSPENDED = "comparison"
 """A key of `Job.notes` that is present once all of `Suspended` is. Earlier releases named it."""
 _SCHEMA_CHANGED = (
@@ -238,7 +240,13 @@ class LivePostgres(OneShot):
         return Server.of(job.target, self._server.database)
 
     def _has_schema_changed(self, source: Session, job: Job) -> bool:
-        digest = live_checks.schema_digest(self._server, source, Replication(job.token))
+        replication = Replication(job.token)
+        digest = live_checks.schema_digest(self._server, source, replication)
+        if _SCHEMA not in job.notes:  # the former digest is read last, so it vouches for this one
+            former = live_checks.format_1_digest(self._server, source, replication)
+            if former != job.notes[_SCHEMA_FORMAT_1]:
+                return True
+            job.remember({_SCHEMA: digest})
         return digest != job.notes[_SCHEMA]
 
 

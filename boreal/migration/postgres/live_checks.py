@@ -68,16 +68,25 @@ _CHECKS = (
     ),
 )
 _HISTORY = f"""
-select format('%s %s %s', r.oid, attnum, a.xmin) from ({RELATIONS}) r
-join pg_attribute a on attrelid = r.oid and attnum > 0 where relkind = 'r'
+{{tables}}
 union all
 select format('%s %s %s', p.oid, p.xmin, m.oid)
 from pg_publication p left join pg_publication_rel m on prpubid = p.oid
-where starts_with(pubname, '{{}}')
+where starts_with(pubname, '{{name}}')
 union all select ({LARGE_OBJECTS})::text order by 1
 """
-"""Changes that leave the definition as it was: a table created again, a column rewritten by ALTER
-TYPE ... USING, a table taken out of its publication for a while."""
+"""Changes that leave the dump as it was, such as a table that left its publication for a while."""
+_IDENTITIES = f"""
+select format('%s %s', r.oid, part) from ({RELATIONS}) r, lateral (
+  select attnum::oid from pg_attribute where attrelid = r.oid and attnum > 0
+  union all select oid from pg_constraint where conrelid = r.oid
+  union all select oid from pg_attrdef where adrelid = r.oid
+) p (part) where relkind = 'r'"""
+"""They change if a table or a column is created again. ALTER COLUMN ... TYPE ... USING creates the
+column's constraints and default again; for a column that has neither, see `NAME_VERSIONS`."""
+_FORMAT_1_VERSIONS = f"""
+select format('%s %s %s', r.oid, attnum, a.xmin) from ({RELATIONS}) r
+join pg_attribute a on attrelid = r.oid and attnum > 0 where relkind = 'r'"""
 
 
 def check_replication(server: Server, source: Session) -> Iterator[Finding]:
@@ -109,8 +118,14 @@ def check_replication(server: Server, source: Session) -> Iterator[Finding]:
 
 def schema_digest(server: Server, source: Session, replication: Replication, *options: str) -> str:
     """It changes with the database's schema. `options` are pg_dump's."""
-    history = column(source, _HISTORY.format(replication.name))
+    history = column(source, _HISTORY.format(tables=_IDENTITIES, name=replication.name))
     return _hash((history, schema.digest(server, major_version(source), *options)))
+
+
+def format_1_digest(server: Server, source: Session, replication: Replication) -> str:
+    """The `schema_digest` of release 1.0.0, which VACUUM FULL and CLUSTER can change."""
+    history = column(source, _HISTORY.format(tables=_FORMAT_1_VERSIONS, name=replication.name))
+    return _hash((history, schema.digest(server, major_version(source), whole=True)))
 
 
 def roles_digest(source: Session) -> str:

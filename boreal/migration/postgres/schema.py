@@ -61,6 +61,11 @@ _TABLE_PRIVILEGES = re.compile(
     rb"([A-Z,]+)( ON TABLE.*)" % (_NAME, _NAME),
     re.DOTALL,
 )
+_INCIDENTAL = re.compile(
+    rb"ALTER (TABLE|MATERIALIZED VIEW) %b\.%b CLUSTER ON " % (_NAME, _NAME)
+    + rb"|(CREATE|COMMENT ON) CAST \(.*\bpg_temp_\d+\."
+)
+"""CLUSTER ... USING marks the index, and pg_dump includes the casts of temporary types."""
 _EVALUATES = re.compile(rb"CREATE |ALTER |INSERT ")
 """These may run users' functions."""
 _NOT_OURS_TO_GRANT = ("42501", "42883", "42P01")
@@ -106,12 +111,13 @@ def _statements(script: IO[bytes]) -> Iterator[bytes]:
     return (item.text for item in items(script) if isinstance(item, Statement))
 
 
-def digest(server: Server, major: int, *options: str) -> str:
-    """A hash of the schema's definition."""
+def digest(server: Server, major: int, *options: str, whole: bool = False) -> str:
+    """A hash of the schema's definition. Unless `whole`, ordinary work does not change it."""
     total = hashlib.sha256()
     with dump(server, major, "--schema-only", *options) as statements:
         for statement in statements:
-            total.update(statement)
+            if whole or not _INCIDENTAL.match(statement):
+                total.update(statement)
     return total.hexdigest()
 
 

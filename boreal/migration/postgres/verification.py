@@ -2,8 +2,8 @@
 
 A table is *exact* if the subscription stores each of its changes as the source did. Once equal, it
 stays so while the source's schema is unchanged, which the cut-over checks, and while the *baseline*
-is: one WAL sender holds the slot, nothing is renamed on the source, and no client commits a write
-to the new cluster.
+is: one WAL sender holds the slot, nothing is renamed or converted on the source, and no client
+commits a write to the new cluster.
 
 Any other table is compared while writes stall. The source's statistics cannot show that it was not
 written to, because sessions that stay connected report them late.
@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection
 
 from boreal.comparison import server as compared
 from boreal.comparison.table import Verdict
-from boreal.engines.postgres.relations import USER_SCHEMA
+from boreal.engines.postgres.relations import NAME_VERSIONS
 from boreal.errors import Failed, NotNow
 from boreal.migration.comparison import BASELINE, compare
 from boreal.migration.postgres.checks import EXTENSION_TABLES, matching, relations
@@ -40,14 +40,6 @@ _SUBSCRIBED = """select srrelid::regclass::text from pg_subscription_rel
   and not exists (select from pg_trigger join pg_class c on c.oid = tgrelid
     where relkind = 'r' and tgenabled in ('A', 'R'))"""
 """A table that was created again is not among them. A trigger that fires can write to any table."""
-NAME_VERSIONS = f"""select coalesce(sum(hashtextextended(version, 0)), 0) from (
-  select concat_ws(' ', t.oid, t.xmin, n.xmin, e.xmin, a.xmin) as version
-  from pg_type t join pg_namespace n on n.oid = typnamespace and {USER_SCHEMA}
-  left join pg_class c on c.oid = typrelid left join pg_enum e on enumtypid = t.oid
-  left join pg_attribute a on attrelid = c.oid and relkind = 'c'
-  where typtype = 'e' or relkind in ('r', 'c')) v"""  # noqa: S608
-"""Changes are applied by name, and exchanging two names can leave the schema's dump as it was.
-A table's row in pg_type changes with its name, but unlike that in pg_class not with TRUNCATE."""
 _VIEWS = (note("materialized views, which only --finish compares"), relations("relkind = 'm'"))
 _NOT_COMPARED = (
     (note("foreign tables"), relations("relkind = 'f'")),

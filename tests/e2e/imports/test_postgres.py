@@ -10,6 +10,7 @@ import signal
 import subprocess
 import threading
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import psycopg
@@ -18,7 +19,9 @@ import pytest
 from boreal.local.cluster import directory_of
 from boreal.migration import run
 from boreal.migration.destination import Destination
+from boreal.migration.postgres.live_checks import format_1_digest
 from boreal.migration.postgres.programs import client_for
+from boreal.migration.postgres.replication import Replication
 from boreal.migration.postgres.server import Server
 from boreal.migration.postgres.verification import Verification
 from boreal.operations.reporter import Silent
@@ -80,6 +83,14 @@ create table parts (n int primary key) partition by range (n);
 create table low partition of parts for values from (0) to (10);
 create table high partition of parts for values from (10) to (maxvalue);
 insert into parts values (1), (11);
+create table shops (id int primary key); insert into shops values (1);
+create table visits (shop int primary key references shops) partition by list (shop);
+create table all_visits partition of visits default;
+create unlogged table new_visits (shop int references shops);
+insert into visits values (1); insert into new_visits values (1);
+alter table visits owner to auditor;
+create table prices (id int primary key, cents int); insert into prices values (1, 1);
+alter table prices add currency text default 'EUR';
 create table private (n int primary key, who name);
 insert into private values (1, 'clerk'), (2, 'nobody');
 alter table private enable row level security, force row level security, owner to auditor;
@@ -117,6 +128,7 @@ update parts set n = 12 where n = 1; insert into private values (3, 'clerk');
 delete from edited where n = 1; insert into edited values (1, 'again');
 update tally set n = 3 where n = 2; insert into scratch values (1);
 update old_ledger set n = 2 where n = 1; update stock set id = 3 where id = 1;
+truncate shops restart identity cascade; insert into shops values (2);
 """
 REFRESHES = """
 insert into parts values (2); refresh materialized view stale; insert into parts values (3);
@@ -206,6 +218,8 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
     source.server.stop()
     source.server.start()
     source.server.run("insert into orders (note) values ('last')", REFRESHES, database="shop")
+    conversion = "alter table prices alter cents type int using 100 * cents"
+    source.server.run("vacuum full prices", conversion, database="shop")
     until(lambda: not import_json(fleet, name)["problems"], "the subscription to work")
     public = said + str(cluster.entry()) + cluster.boreal("logs", "db-1")
 
@@ -216,7 +230,7 @@ def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name)
     assert "public.viewed" not in finished
     assert "equal to the source's: public.a_by_function" in finished
     assert finished.count("is stale") == finished.count("reproducible: public.stale") == 1
-    for table in ("tally", "old_ledger", "stock", "scratch", "indexed"):
+    for table in ("tally", "old_ledger", "stock", "scratch", "indexed", "prices"):
         assert f"public.{table} is copied again" in finished
     assert source.leftovers("shop") == []
     assert schema_of(f"{cluster.dsn.rpartition('/')[0]}/shop") == schema_of(source.url("shop"))
@@ -301,6 +315,17 @@ def test_the_cutover_skips_only_tables_that_cannot_have_diverged(fleet, source, 
         assert contents(new) == contents(old)
 
 
+def store_as_first_release(destination, server):
+    """Give the import the schema's digest that release 1.0.0 stored, and not the present one."""
+    entry, record = destination.unfinished()
+    with server.session() as session:
+        digest = format_1_digest(server, session, Replication(record.token))
+    notes = {key: text for key, text in record.notes.items() if not key.startswith("schema")}
+    earlier = replace(record, notes={**notes, "schema": digest})
+    cluster = LocalCluster(directory_of(destination.place.fleet.directory, entry.spec.name))
+    cluster.catalog(lambda catalog: catalog.update(entry.spec.name, earlier.store))
+
+
 def test_after_a_schema_change_or_a_backtrack_only_abort_works(fleet, source, name, small):
     assert "say --yes" in fleet.boreal("import", name, "--from", small, check=False)
     result = import_json(fleet, name, "--from", small, "--yes")
@@ -311,6 +336,10 @@ def test_after_a_schema_change_or_a_backtrack_only_abort_works(fleet, source, na
         until(lambda: new.execute("select n from t where n = 2").fetchone(), "the row to arrive")
         new.execute("set default_transaction_read_only = off")
         new.execute("create table durable ()")  # unlike the subscription, it waits for storage
+    destination = Destination(place=fleet.config, name=name)
+    store_as_first_release(destination, Server.parse(small))
+    assert import_json(fleet, name)["problems"] == []
+    source.server.run("cluster t using t_pkey", database=name)
     assert import_json(fleet, name)["problems"] == []
     # The definition stays the same, and logical replication sends nothing.
     source.server.run("alter table t alter n type int using n + 100", database=name)

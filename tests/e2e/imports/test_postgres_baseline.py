@@ -1,13 +1,19 @@
-"""Goal: a comparison no longer holds after DDL that changes rows but not the schema's dump.
+"""Goal: DDL on an import's source is noticed, and other work is not taken for it.
 
-Method: on one stock server, names are exchanged between two readings of the baseline's query.
+Method: on one stock server, statements run between two readings of the schema's digest, or of the
+baseline, without which a comparison no longer holds.
 """
 
 from __future__ import annotations
 
-from boreal.migration.postgres.server import run, value
-from boreal.migration.postgres.verification import NAME_VERSIONS
+import pytest
+
+from boreal.engines.postgres.relations import NAME_VERSIONS
+from boreal.migration.postgres.live_checks import schema_digest
+from boreal.migration.postgres.replication import Replication
+from boreal.migration.postgres.server import Server, run, value
 from tests.e2e.imports.postgres_source import running_source
+from tests.support import postgres_work
 
 SCHEMA = """create schema a; create table a.t (n int primary key); create table a.u (like a.t);
     create schema b; create table b.t (n int primary key); create table b.u (like b.t);
@@ -31,11 +37,43 @@ CHANGES = (
     exchange("alter table {}.t set schema {}", "a", "b", "public"),
     exchange("alter type mood rename value '{}' to '{}'", "up", "down") * 2,
     "alter type pair drop attribute y, add attribute y int",
+    "alter table a.u alter n type int using n + 1",
+)
+REDEFINITIONS = (
+    "alter table t alter added type int using added + 1",
+    "alter table clustered alter n type int using n + 1",
+    "alter table t drop required, add required int",
+    "alter table t alter plain set not null",
 )
 
 
-def test_exchanged_names_change_the_baseline():
-    with running_source() as source, source.connect("postgres") as session:
+@pytest.fixture(scope="module")
+def source():
+    with running_source() as running:
+        yield running
+
+
+def test_only_ddl_changes_the_digest(source):
+    source.server.run("create database shop")
+    server = Server.parse(source.url("shop"))
+    with source.connect("shop") as session, server.session() as reader:
+
+        def digest():
+            return schema_digest(server, reader, Replication("0"))
+
+        run(session, postgres_work.SCHEMA)
+        digests = [digest()]
+        for statement in (*postgres_work.TEMPORARY, *postgres_work.MAINTENANCE):
+            run(session, statement)
+        assert digest() == digests[0]
+        for statement in REDEFINITIONS:
+            run(session, statement)
+            digests.append(digest())
+            assert digests[-1] != digests[-2], statement
+
+
+def test_exchanged_names_change_the_baseline(source):
+    with source.connect("postgres") as session:
         run(session, SCHEMA)
         for statement in (*HARMLESS, *CHANGES):
             before = value(session, NAME_VERSIONS)

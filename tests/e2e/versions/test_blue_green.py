@@ -23,6 +23,12 @@ _LEFTOVERS = """select (select count(*) from pg_replication_slots where slot_typ
   + (select count(*) from pg_publication) + (select count(*) from pg_subscription)
   + (select count(*) from pg_roles where rolname = 'boreal_blue_green')"""
 
+_STEMMED = """create table docs (body text primary key,
+  words tsvector generated always as (to_tsvector('english', body)) stored)"""
+_REFERENCED = """create table shops (id int primary key); insert into shops values (1);
+  create table visits (shop int primary key references shops) partition by list (shop);
+  create table all_visits partition of visits default"""
+
 pytestmark = pytest.mark.expects("restart", "failover")
 
 
@@ -45,6 +51,8 @@ def test_aws_switches_over_to_a_newer_version_with_other_parameters(fleet, rds, 
     shop.query("create table orders (id serial primary key); create table keyless (n varchar[])")
     shop.query("create table notes (n json[]); alter table notes replica identity full")
     shop.query("create unlogged table staging (id serial)")
+    shop.query(_STEMMED)
+    shop.query(_REFERENCED)
     before = calls.available(rds, name)
     request = {
         "BlueGreenDeploymentName": "to-18",
@@ -59,10 +67,17 @@ def test_aws_switches_over_to_a_newer_version_with_other_parameters(fleet, rds, 
     with writing(shop) as ledger:
         made = rds.create_blue_green_deployment(**request)["BlueGreenDeployment"]
         given = {"BlueGreenDeploymentIdentifier": made["BlueGreenDeploymentIdentifier"]}
-        green = until(lambda: reached("AVAILABLE"), "green")["Target"].rpartition(":")[2]
+        available = until(lambda: reached("AVAILABLE"), "green")
+        assert "public.docs.words" in available["StatusDetails"]
+        green = available["Target"].rpartition(":")[2]
         assert calls.available(rds, green)["EngineVersion"].startswith("18.")
         shop.query("insert into orders select from generate_series(1, 3)")
         shop.query("insert into staging default values; truncate staging")
+        shop.query("truncate shops cascade; insert into docs values ('added')")
+        refusal = shop.boreal("blue-green switchover", check=False)
+        assert "18 stems some words differently from 16, and generates words of" in refusal
+        assert "settings" not in refusal
+        write_on_green(cluster_of(fleet, deployment(shop)["green"]), "alter table docs drop words")
         rds.switchover_blue_green_deployment(**given)
         completed = until(lambda: reached("SWITCHOVER_COMPLETED"), "the switchover")
     print(f"writes stalled for {ledger.longest_stall_s():.2f} s")

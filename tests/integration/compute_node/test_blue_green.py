@@ -25,6 +25,7 @@ from tests.e2e.verifying import repeating
 from tests.support.admin_sessions import admin_sessions
 from tests.support.compute_node.blue_green_kit import Switchovers, ask, orders
 from tests.support.prepared_postgres import prepared_postgres
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -61,6 +62,12 @@ create function unprivileged() returns bool immutable language plpgsql as
 create table names (name text primary key check (inlined(name) <> ''));
 create index on names (inlined(name)) where unprivileged();
 create unlogged table staging (id serial primary key);
+create table shops (id int primary key) partition by list (id);
+create table all_shops partition of shops default;
+create table visits (id int primary key, shop int references shops) partition by list (id);
+create table all_visits partition of visits default;
+create table no_visits (shop int references shops) partition by list (shop);
+create unlogged table new_visits (visit int references visits);
 select lo_from_bytea(4242, 'abc')"""
 
 
@@ -162,6 +169,42 @@ async def test_a_change_that_replication_misses_is_refused(switchover, blue, cha
         await switchover.take_over()
     await switchover.give_up()
     run(blue, undo)
+
+
+async def test_maintenance_during_the_comparison_stops_at_most_that_switchover(switchover, blue):
+    await switchover.compare()
+    run(blue, "vacuum full altered")  # like ALTER ... TYPE ... USING, it updates the column `at`
+    with pytest.raises(Failed, match=r"rewritten or renamed .* Repeat the switchover"):
+        await switchover.take_over()
+    await switchover.compare()
+    for statement in ("vacuum full altered", "reindex table concurrently hot"):
+        run(blue, statement)
+    await switchover.take_over()
+
+
+async def test_a_table_that_was_renamed_for_a_while_fails_the_switchover(switchover, blue):
+    await switchover.compare()
+    run(blue, "alter table hot rename to cold; alter table cold rename to hot")
+    with pytest.raises(Failed, match="rewritten or renamed"):
+        await switchover.take_over()
+
+
+async def test_green_follows_a_truncate_of_a_referenced_table(switchover, blue, green):
+    fill = "insert into shops values (1); insert into visits values (1, 1)"
+    run(blue, f"{fill}; truncate shops cascade; {fill}")
+    run(blue, "truncate all_shops cascade; insert into shops values (2)")
+    await switchover.compare()
+    assert run(green, "select id, (select count(*) from visits) from shops") == [(2, 0)]
+    await switchover.give_up()
+
+    run(green, "create table own (shop int references shops); insert into own values (2)")
+    run(blue, "truncate shops cascade")
+    with pytest.raises(Failed, match="replication fails in postgres"):
+        await switchover.compare()
+    await switchover.give_up()
+    assert run(green, "table own") == [(2,)]
+    run(green, "drop table own")
+    until(lambda: run(green, "table shops") == [], "the TRUNCATE")
 
 
 async def test_blue_writes_on_after_several_tables_lose_their_keys_at_once(blue):

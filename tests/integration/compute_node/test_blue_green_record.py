@@ -1,23 +1,107 @@
-"""Goal: a migration of Boreal's own catalog objects hides no user's change from a deployment."""
+"""Goal: a deployment's fingerprints change with all DDL, and with no other work.
+
+Method: statements run on one server between two readings. A migration, of Boreal's own catalog
+objects or of the record that release 1.0.0 left, must hide no user's change either.
+"""
+
+import json
+
+import pytest
 
 from compute_node.config import ADMIN
-from compute_node.engines.postgres.blue_green import record
+from compute_node.engines.postgres.blue_green import fingerprints, record
+from compute_node.engines.postgres.server import catalog
 from compute_node.engines.postgres.server.catalog import CatalogVersion, stored_version
 from tests.support.admin_sessions import admin_sessions
+from tests.support.postgres_work import MAINTENANCE, SCHEMA, TEMPORARY
 from tests.support.prepared_postgres import prepared_postgres
 
+CHANGES = (
+    "alter table t alter plain type int using plain + 1",
+    "alter table t alter added type int using added + 1",
+    "alter table t alter required set not null",
+    "alter table t rename required to renamed",
+    "alter table t add later int",
+    "alter table t set (fillfactor = 50)",
+    "alter table t replica identity full",
+    "alter table t disable trigger noted",
+    "alter table t alter constraint t_parent_fkey deferrable",
+    "grant select on t to public",
+    "comment on column t.plain is 'other'",
+    "comment on index computed is 'other'",
+    "alter index computed rename to renamed",
+    "alter index renamed alter 1 set statistics 5",
+    "drop index renamed",
+    "create index on parts (n)",
+    "alter table parts detach partition part",
+    "alter sequence t_id_seq increment 2",
+    "alter type mood add value 'calm'",
+    "create or replace function one() returns int language sql as 'select 2'",
+    "create or replace view seen as select 2 as n",
+    "create or replace aggregate total(int) (sfunc = int4mi, stype = int)",
+    "revoke execute on function pg_sleep from public",
+    "create role clerk",
+    "alter role clerk password 'secret'",
+    "alter role clerk set work_mem = '1MB'",
+    "revoke temporary on database postgres from public",
+)
+WITHOUT_EFFECT = (
+    "create or replace function one() returns int language sql as 'select 1'",
+    "grant usage on schema public to public",
+    "alter sequence t_id_seq restart",
+    "alter database postgres connection limit -1",
+)
 
-async def test_only_the_users_change_shows_after_a_migration():
+
+async def changed(server):
+    stored = await record.load_record(server)
+    now = await record.read_fingerprints(server, stored, with_rows=True)
+    return [what for what in now if now[what] != stored.fingerprints[what]]
+
+
+async def begin(server):
+    taken = await record.with_fingerprints(server, record.Record(id="bgd-1"), with_rows=True)
+    await record.store_record(server, taken)
+
+
+async def test_only_ddl_changes_the_fingerprints():
     with prepared_postgres() as postgres, postgres.connect() as session:
+        session.execute(SCHEMA)
         async with admin_sessions(postgres) as server:
-            taken = await record.read_fingerprints(server, with_rows=True)
-            await record.store_record(server, record.Record(id="bgd-1", fingerprints=taken))
-            session.execute(f"comment on role {ADMIN} is '{CatalogVersion(number=1)}'")
-            session.execute("create table public.later ()")
+            await begin(server)
+            for statement in (*TEMPORARY, *MAINTENANCE, *WITHOUT_EFFECT):
+                session.execute(statement)
+            assert await changed(server) == []
+            missing_values = (await record.load_record(server)).missing_values["postgres"]
+        queries = (fingerprints.schema(missing_values), *fingerprints.SHARED.values())
+        values = f"select {', '.join(f'({query})' for query in queries)}".encode()
+        seen = [session.execute(values).fetchone()]
+        for statement in CHANGES:
+            session.execute(statement)
+            seen.append(session.execute(values).fetchone())
+            assert seen[-1] != seen[-2], statement
+
+
+@pytest.mark.parametrize(("stored_format", "catalogs"), [(1, None), (1, 1), (record.FORMAT, 1)])
+async def test_only_the_users_change_shows_after_a_migration(stored_format, catalogs):
+    with prepared_postgres() as postgres, postgres.connect() as session:
+        session.execute(SCHEMA)
+        async with admin_sessions(postgres) as server:
+            await begin(server)
+            if stored_format == 1:
+                old = record.Record(format=1)
+                taken = await record.read_fingerprints(server, old, with_rows=True)
+                text = json.dumps({"id": "bgd-1", "slots": {}, "fingerprints": taken})
+                await catalog.record(
+                    await server.session(), record.RECORD_SETTING, text.encode().hex()
+                )
+            if catalogs:
+                session.execute(f"comment on role {ADMIN} is '{CatalogVersion(number=catalogs)}'")
+            with postgres.connect("template1") as other:
+                other.execute("create table public.later ()")
 
             await record.migrate_catalog(server)
 
+            session.execute("vacuum full t")
             assert await stored_version(server) == CatalogVersion()
-            stored = (await record.load_record(server)).fingerprints
-            now = await record.read_fingerprints(server, with_rows=True)
-    assert [x for x in now if now[x] != stored[x]] == ["the schema in database postgres"]
+            assert await changed(server) == ["the schema in database template1"]

@@ -30,6 +30,7 @@ from compute_node.engines.postgres.blue_green.record import (
     load_record,
     read_fingerprints,
     store_record,
+    with_fingerprints,
 )
 from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server import catalog, master_password, unlogged
@@ -171,7 +172,8 @@ class PostgresDeployment(Deployment):
         if not slots:  # green keeps blue's login in a subscription
             async with self._server.connect(DATABASE) as connection:
                 slots[DATABASE] = await _publish(connection, even_if_empty=True)
-        fingerprints = await read_fingerprints(self._server, with_rows=True)
+        record = Record(id=deployment, slots=slots)
+        record = await with_fingerprints(self._server, record, with_rows=True)
         for database in await catalog.open_databases(session):
             async with self._server.connect(database) as connection:
                 if await _rows(connection, _UNPUBLISHED):
@@ -179,9 +181,7 @@ class PostgresDeployment(Deployment):
                 if database in slots:
                     create = "select pg_create_logical_replication_slot(%s, 'pgoutput')"
                     await connection.execute(create.encode(), (slots[database],))
-        await store_record(
-            self._server, Record(id=deployment, slots=slots, fingerprints=fingerprints)
-        )
+        await store_record(self._server, record)
 
     async def watch(self) -> BlueGreenResponse:
         """It scans no large objects or materialized views, which `read` does."""
@@ -190,7 +190,7 @@ class PostgresDeployment(Deployment):
 
     async def _watch(self, *, with_rows: bool) -> BlueGreenResponse:
         record = await load_record(self._server)
-        now = await read_fingerprints(self._server, with_rows=with_rows)
+        now = await read_fingerprints(self._server, record, with_rows=with_rows)
         if not record.fingerprints:
             raise BadUsage("blue has no record of the deployment")
         if changed := [what for what in now if now[what] != record.fingerprints.get(what)]:
@@ -212,6 +212,12 @@ class PostgresDeployment(Deployment):
         response = await self._watch(with_rows=True)
         response.contents.position = position
         async with aclosing(self.own_server()) as server:
+            if await self.schema_version(server) != compared.schema_version:
+                raise Failed(
+                    "a table on blue was rewritten or renamed during the comparison, or green's "
+                    "writer runs an earlier release of Boreal and needs a restart. Repeat the "
+                    "switchover"
+                )
             for database in await catalog.open_databases(session):
                 response.contents.sequences.extend(await sequences.read(server, database))
         return response
@@ -289,13 +295,17 @@ class PostgresDeployment(Deployment):
         """See `ComparedEngine`."""
         (self._pgdata / _BLOCK_FILE).unlink(missing_ok=True)
 
-    async def schema_version(self, blue: Server) -> str:  # noqa: ARG002
-        """None is needed: any DDL on blue ends the deployment."""
-        return ""
+    async def schema_version(self, blue: Server) -> str:
+        """See `exactness`."""
+        return await exactness.schema_version(blue)
 
     async def inexact_tables(self, pair: Pair, tables: Collection[Table]) -> dict[Table, str]:
         """See `exactness`."""
         return await exactness.inexact_tables(pair, tables)
+
+    async def known_causes(self, pair: Pair, tables: Collection[Table]) -> dict[Table, str]:
+        """See `exactness`."""
+        return await exactness.stemmed_tables(pair, tables)
 
     async def has_applied(self, position: str) -> bool:
         """A worker notes a keepalive's position after it has applied all that came before."""

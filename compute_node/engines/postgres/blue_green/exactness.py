@@ -9,7 +9,9 @@ from collections.abc import Collection
 from typing import Final, NamedTuple
 
 from boreal.comparison.server import Pair, Server, Table
+from boreal.engines.postgres import stemming
 from boreal.engines.postgres.compared_server import literal
+from boreal.engines.postgres.relations import NAME_VERSIONS
 from compute_node.engines.blue_green import NAME
 from compute_node.engines.postgres.blue_green.limits import ALL_RELATIONS
 from compute_node.engines.postgres.server.conversion_sql import FIRST_USER_OID
@@ -35,6 +37,10 @@ _SHAPES: Final = f"""select name, oid in ({{replicated}}),
     select from pg_depend where (classid, objid) = ('pg_attrdef'::regclass, d.oid)
     and refclassid <> 'pg_class'::regclass and refobjid >= {FIRST_USER_OID})))
   from {ALL_RELATIONS} where relkind = 'r'"""
+_DATABASES: Final = (
+    "select datname::text from pg_database where datallowconn and datconnlimit <> -2 order by oid"
+)
+_MAJOR: Final = "select current_setting('server_version_num')::int / 10000"
 _FIRING: Final = "select from pg_trigger where tgenabled in ('A', 'R') limit 1"
 _WRITES: Final = """select concat_ws(' ', pg_postmaster_start_time(), pg_relation_filenode(t),
   (select stats_reset from pg_stat_database where datname = current_database()),
@@ -56,6 +62,15 @@ class _Shape(NamedTuple):
     """A generated column uses something that is not built in, or a value's text."""
 
 
+async def schema_version(blue: Server) -> str:
+    """A value that changes with DDL that can make green differ and leave blue defined as before.
+
+    All other DDL ends the deployment.
+    """
+    databases = await blue.rows(_DATABASES)
+    return str([await blue.rows(NAME_VERSIONS, database) for (database,) in databases])
+
+
 async def inexact_tables(pair: Pair, tables: Collection[Table]) -> dict[Table, str]:
     """See `ComparedEngine.inexact_tables`.
 
@@ -71,6 +86,23 @@ async def inexact_tables(pair: Pair, tables: Collection[Table]) -> dict[Table, s
             if table in tables and (counts := _inexact_writes(blue, greens.get(table))):
                 found[table] = _WRITES.format(counts=counts, name=literal(table.name))
     return found
+
+
+async def stemmed_tables(pair: Pair, tables: Collection[Table]) -> dict[Table, str]:
+    """The tables in which green generates other stems of words than blue, each with a message."""
+    ((blues,),), ((greens,),) = await pair.source.rows(_MAJOR), await pair.replica.rows(_MAJOR)
+    if not stemming.has_changed(blues, greens):
+        return {}
+    query = f"select relation, string_agg(name, ', ') from ({stemming.GENERATED}) g group by 1"
+    return {
+        Table(database, name): (
+            f"PostgreSQL {greens} stems some words differently from {blues}, and generates "
+            f"{columns} of {name} from them. Drop that on green, and add it again after the "
+            "switchover"
+        )
+        for database in sorted({table.database for table in tables})
+        for name, columns in await pair.replica.rows(query, database)
+    }
 
 
 def _inexact_writes(blue: _Shape, green: _Shape | None) -> str:

@@ -5,9 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from boreal.engines.postgres.relations import HAS_KEY, RELATIONS, USER_SCHEMA
-from compute_node.config import ADMIN
 from compute_node.engines.blue_green import NAME
-from compute_node.engines.postgres.server.conversion_sql import FIRST_USER_OID
 
 # ruff: noqa: S608 - the queries are composed of constants
 
@@ -36,6 +34,9 @@ PUBLISHED: Final = (
 """An extension's table without an identity is not replicated. A switchover fails if it differs."""
 FILLED_UNLOGGED: Final = f"""select name from {ALL_RELATIONS}
   where case when relkind = 'r' and relpersistence = 'u' then pg_relation_size(oid) > 0 end"""
+MATERIALIZED_VIEWS: Final = (
+    f"select name from ({RELATIONS}) r where relkind = 'm' and relispopulated"
+)
 
 UNSUPPORTED: Final = {
     f"select name from {_TABLES} and not {HAS_IDENTITY}": (
@@ -66,74 +67,3 @@ BLOCKERS: Final = {
     ),
 }
 """Likewise for the whole cluster. These keep a switchover from beginning until they are gone."""
-
-_TEMPORARY: Final = "(select oid from pg_namespace where nspname ~ '^pg_(toast_)?temp_')"
-_OF_SCHEMAS: Final = {
-    "pg_namespace": "oid",
-    "pg_type": "typnamespace",
-    "pg_proc": "pronamespace",
-    "pg_constraint": "connamespace",
-    "pg_operator": "oprnamespace",
-    "pg_collation": "collnamespace",
-    "pg_statistic_ext": "stxnamespace",
-}
-_OF_RELATIONS: Final = {
-    "pg_attribute": "attrelid",
-    "pg_attrdef": "adrelid",
-    "pg_index": "indrelid",
-    "pg_trigger": "tgrelid",
-    "pg_rewrite": "ev_class",
-    "pg_policy": "polrelid",
-    "pg_sequence": "seqrelid",
-    "pg_inherits": "inhrelid",
-}
-_OTHERS: Final = (
-    *("pg_enum", "pg_cast", "pg_extension", "pg_default_acl", "pg_description", "pg_language"),
-    *("pg_event_trigger", "pg_publication", "pg_publication_rel", "pg_publication_namespace"),
-    *("pg_foreign_data_wrapper", "pg_foreign_server", "pg_foreign_table", "pg_user_mapping"),
-    *("pg_ts_config", "pg_ts_config_map", "pg_ts_dict", "pg_opclass", "pg_conversion"),
-)
-_LASTING: Final = f"from pg_class where oid >= {FIRST_USER_OID} and relpersistence <> 't'"
-_CLASSES: Final = f"""select hashtextextended(row(oid, relname, relnamespace, relowner, relacl,
-  reloptions, relrowsecurity, relforcerowsecurity, relreplident, relpersistence)::text, 0)
-  {_LASTING} and relkind <> 't' and relnamespace <> 'pg_toast'::regnamespace"""
-"""Not by xmin: TRUNCATE and VACUUM FULL change these rows too."""
-
-
-def versions_of(table: str, condition: str = "true") -> str:
-    """A query for a number for each row, which changes when the row does."""
-    return f"select hashtextextended(xmin::text, 0) from {table} where {condition}"
-
-
-def fingerprint(*queries: str) -> str:
-    """A query for one text, which changes with the rows of these queries."""
-    return (
-        f"select count(*) || ':' || coalesce(sum(n), 0) from ({' union all '.join(queries)}) r (n)"
-    )
-
-
-SCHEMA: Final = fingerprint(
-    _CLASSES,
-    *(versions_of(table, f"{by} not in {_TEMPORARY}") for table, by in _OF_SCHEMAS.items()),
-    *(
-        versions_of(table, f"{by} in (select oid {_LASTING})")
-        for table, by in _OF_RELATIONS.items()
-    ),
-    *map(versions_of, _OTHERS),
-)
-LARGE_OBJECTS: Final = fingerprint(*map(versions_of, ("pg_largeobject_metadata", "pg_largeobject")))
-MATERIALIZED_VIEWS: Final = (
-    f"select name from ({RELATIONS}) r where relkind = 'm' and relispopulated"
-)
-SHARED: Final = {
-    "a role or its password": fingerprint(
-        versions_of("pg_authid", f"rolname <> '{NAME}'"),
-        versions_of("pg_auth_members", f"member is distinct from to_regrole('{NAME}')"),
-        versions_of("pg_parameter_acl"),
-    ),
-    "a database, or the settings of a database or role": fingerprint(
-        versions_of("pg_database"),
-        versions_of("pg_db_role_setting", f"setrole <> '{ADMIN}'::regrole"),
-    ),
-}
-"""The fingerprints of the shared catalogs, by what a change of each means."""

@@ -7,11 +7,15 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Final
 
-from compute_node.engines.postgres.blue_green import limits
+from compute_node.engines.postgres.blue_green import fingerprints, fingerprints_format_1, limits
 from compute_node.engines.postgres.server import catalog
 from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
 
 RECORD_SETTING: Final = "boreal.blue_green"
+FORMAT: Final = 2
+_ADDED: Final = "since format 2"
+"""The later fields are stored under this key of `fingerprints`, because an agent of release 1.0.0
+would fail on a field that it does not know."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,32 +27,60 @@ class Record:
     """By database. One without tables has none."""
     fingerprints: Mapping[str, str] = field(default_factory=dict)
     """By what a change of each means. Empty until all is set up."""
+    format: int = FORMAT
+    """It says which queries gave the fingerprints."""
+    missing_values: Mapping[str, str] = field(default_factory=dict)
+    """Each database's `fingerprints.MISSING_VALUES`, from just before the fingerprints."""
 
 
 async def load_record(server: AdminSessions) -> Record:
     """The stored record, or an empty one."""
     text = await catalog.recorded(await server.session(), RECORD_SETTING)
-    return Record(**json.loads(bytes.fromhex(text))) if text else Record()
+    if not text:
+        return Record()
+    stored = json.loads(bytes.fromhex(text))
+    added = stored["fingerprints"].pop(_ADDED, {"format": 1})
+    return Record(**stored, **added)
 
 
 async def store_record(server: AdminSessions, record: Record) -> None:
     """Replace the stored record."""
-    text = json.dumps(asdict(record)).encode().hex()  # a database's name may have a `=`
+    stored = asdict(record)
+    added = {name: stored.pop(name) for name in ("format", "missing_values")}
+    if record.fingerprints and record.format > 1:
+        stored["fingerprints"][_ADDED] = added
+    text = json.dumps(stored).encode().hex()  # a database's name may have a `=`
     await catalog.record(await server.session(), RECORD_SETTING, text)
 
 
-async def read_fingerprints(server: AdminSessions, *, with_rows: bool) -> dict[str, str]:
-    """The present fingerprints; `with_rows` adds large objects and materialized views."""
+async def with_fingerprints(server: AdminSessions, record: Record, *, with_rows: bool) -> Record:
+    """The record with the present fingerprints, in the present format."""
+    missing_values = {}
+    for database in await catalog.open_databases(await server.session()):
+        async with server.connect(database) as connection:
+            missing_values[database] = await _value(connection, fingerprints.MISSING_VALUES)
+    record = replace(record, format=FORMAT, missing_values=missing_values)
+    taken = await read_fingerprints(server, record, with_rows=with_rows)
+    return replace(record, fingerprints=taken)
+
+
+async def read_fingerprints(
+    server: AdminSessions, record: Record, *, with_rows: bool
+) -> dict[str, str]:
+    """The values to compare with the record's; `with_rows` adds those of users' rows."""
     session = await server.session()
-    found = {what: await _value(session, query) for what, query in limits.SHARED.items()}
+    shared = fingerprints_format_1.SHARED if record.format == 1 else fingerprints.SHARED
+    found = {what: await _value(session, query) for what, query in shared.items()}
     for database in await catalog.open_databases(session):
         async with server.connect(database) as connection:
-            queries = {"the schema": limits.SCHEMA}
+            await connection.execute("set jit = off")  # compiling would take longer than running
+            schema = fingerprints.schema(record.missing_values.get(database, "{}"))
+            queries = {"the schema": fingerprints_format_1.SCHEMA if record.format == 1 else schema}
             if with_rows:
-                queries["large objects"] = limits.LARGE_OBJECTS
+                queries["large objects"] = fingerprints.LARGE_OBJECTS
                 views = await _texts(connection, limits.MATERIALIZED_VIEWS)
-                versions = (limits.versions_of(name) for name in views)
-                queries["a materialized view"] = limits.fingerprint("select 0", *versions)
+                versions = (fingerprints.versions_of(name) for name in views)
+                queries["a materialized view"] = fingerprints.fingerprint("select 0", *versions)
             for what, query in queries.items():
                 found[f"{what} in database {database}"] = await _value(connection, query)
     return found
@@ -58,18 +90,17 @@ async def migrate_catalog(server: AdminSessions) -> None:
     """Run `catalog.migrate`, before clients are admitted, without invalidating a deployment.
 
     Green's writer makes the same changes. A fingerprint that differed before still differs
-    afterwards, and so may any after a crash in between.
+    afterwards, and so may any after a crash in between. The record gets the present format.
     """
-    version = await catalog.stored_version(server)
-    if version == version.migrated():
+    version, record = await catalog.stored_version(server), await load_record(server)
+    if version == version.migrated() and record.format >= FORMAT:
         return
-    record = await load_record(server)
-    before = await read_fingerprints(server, with_rows=False) if record.fingerprints else {}
+    before = await read_fingerprints(server, record, with_rows=False) if record.fingerprints else {}
     await catalog.migrate(server)
     if intact := [what for what in before if before[what] == record.fingerprints.get(what)]:
-        after = await read_fingerprints(server, with_rows=False)
-        renewed = {**record.fingerprints, **{what: after.get(what, "") for what in intact}}
-        await store_record(server, replace(record, fingerprints=renewed))
+        after = await with_fingerprints(server, record, with_rows=False)
+        renewed = {what: after.fingerprints.get(what, "") for what in intact}
+        await store_record(server, replace(after, fingerprints={**record.fingerprints, **renewed}))
 
 
 async def _texts(connection: Connection, query: str) -> list[str]:
