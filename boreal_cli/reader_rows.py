@@ -144,7 +144,12 @@ class ReaderComparison:
         if logins[0].engine != MYSQL:
             from boreal.engines.postgres.compared_server import PostgresServer, connector
 
-            options = {"application_name": "boreal_verify", "client_encoding": "SQL_ASCII"}
+            options = {
+                "application_name": "boreal_verify",
+                "client_encoding": "SQL_ASCII",
+                # The planner calls the functions of other roles' indexes.
+                "options": "-c boreal.run_as_owner=on",
+            }
             primary, standby = (
                 PostgresServer(connector(each.dsn, **options), row_versions=True) for each in logins
             )

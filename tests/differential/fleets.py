@@ -50,7 +50,9 @@ def eventually(call, what):
 
 def _is_crash(incident):
     """Also a MySQL reader that could not apply a row: starting over would hide that it differed."""
-    return incident.kind in {"traceback", "panic"} or "Could not execute" in incident.text
+    return (
+        incident.kind in {"traceback", "panic", "privilege"} or "Could not execute" in incident.text
+    )
 
 
 class Fleet:

@@ -25,6 +25,7 @@ import pytest
 PATTERNS = {
     "traceback": r"Traceback \(most recent call last\)|Fatal Python error",
     "panic": r"PANIC:  |terminated by signal (4|6|7|8|11):|mysqld got signal|Assertion failure",
+    "privilege": r"ERROR:  code of the application ran as boreal_",
     "restart": r'"event": "(started again|page process died)"'
     r'|"event": "incarnation ended".*"level": "error"',
     "failover": r'"cause": "failover".*"event": "writer assigned"',

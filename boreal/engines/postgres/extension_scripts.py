@@ -14,6 +14,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from boreal.engines.postgres.database_settings import STORED_SEARCH_PATH
+
 _DEFINED: Final = re.compile(
     r'(?:function|aggregate|procedure|type|domain)\s+(?:[\w@"]+\.)?"?(\w+)', re.ASCII
 )
@@ -27,13 +29,16 @@ _SCHEMA_CHECK: Final = """
     WHERE lower(proname) = ANY ('{%s}'::text[])
       OR proname IN (SELECT proname FROM pg_proc JOIN pg_authid a ON a.oid = proowner AND rolsuper
            UNION ALL SELECT typname FROM pg_type JOIN pg_authid a ON a.oid = typowner AND rolsuper)
+    UNION ALL SELECT oid::regtype::text, typnamespace, typowner FROM pg_type
+    WHERE typname IN (SELECT typname FROM pg_type JOIN pg_authid a ON a.oid = typowner AND rolsuper
+      JOIN pg_namespace n ON n.oid = typnamespace AND nspname = ANY (schemas))
   ) AS there (name, place, owner)
   JOIN pg_namespace n ON n.oid = place JOIN pg_authid a ON a.oid = owner
   WHERE NOT rolsuper AND nspname = ANY (schemas);
   IF FOUND THEN
     RAISE insufficient_privilege USING
-      MESSAGE = 'this extension cannot be created in a schema that has functions of users '
-        'which its script could call',
+      MESSAGE = 'this extension cannot be created in a schema that has functions or types of '
+        'users which its script could use',
       DETAIL = format('One is %%s.', found_name),
       HINT = 'Rename it, or give the extension a schema of its own: CREATE EXTENSION ... SCHEMA';
   END IF;"""
@@ -54,9 +59,10 @@ END $boreal$;
 
 
 def schema_check(script: str) -> str:
-    """Refuse to run `script` beside a user's operator, or a function that it could call.
+    """Refuse to run `script` beside a user's operator, or a function or type that it could use.
 
-    A script can only mean a function or a cast that it defines, or that a superuser has defined.
+    A script can only mean a function or a cast that it defines, or that a superuser has defined. A
+    user's type or table could hide one of a required extension, in another schema of the path.
     """
     return _block(_SCHEMA_CHECK % ",".join(sorted({*_DEFINED.findall(script.lower())})))
 
@@ -84,6 +90,42 @@ MANAGERS_ONLY: Final = _block("""
       MESSAGE = 'permission denied to create this extension',
       HINT = 'Must be a member of rds_superuser.';
   END IF;""")
+
+_ADD_TO_SEARCH_PATH: Final = "SELECT topology.AddToSearchPath('topology');"
+_EXTEND_SEARCH_PATH: Final = f"""
+;SET LOCAL search_path = pg_catalog, pg_temp;
+DO $boreal$ DECLARE
+  path text := {STORED_SEARCH_PATH};
+  change text := format('ALTER DATABASE %I SET search_path FROM CURRENT', current_database());
+  is_there bool := path ~ '\\mtopology\\M';
+BEGIN
+  IF NOT is_there THEN path := path || ', topology'; END IF;
+  PERFORM set_config('search_path', path, false);
+  IF NOT is_there THEN EXECUTE change; END IF;
+END $boreal$;
+"""
+_NO_ADOPTION: Final = _block("""
+  RAISE insufficient_privilege USING
+    MESSAGE = 'this extension cannot take over objects that a user has created',
+    HINT = 'Drop it, and create it without the version "unpackaged".';""")
+
+
+def corrected_postgis(script: str) -> str:
+    """A script of PostGIS in which users' text stays text. Nothing may be added after it.
+
+    The originals execute the database's search path, and the names of the extension's functions,
+    to which its owner can add. An update from "unpackaged" gives users' types to functions in C.
+    """
+    if "_postgis_package_object" in script:
+        return _NO_ADOPTION
+    script = script.replace(
+        "COALESCE(proc.proname", "COALESCE(pg_catalog.quote_ident(proc.proname)"
+    )
+    if _ADD_TO_SEARCH_PATH in script:
+        # It comes last, because it gives the session the users' path.
+        return script.replace(_ADD_TO_SEARCH_PATH, "") + _EXTEND_SEARCH_PATH
+    return script
+
 
 # pg_cron changes its tables as the extension's owner, on behalf of all users.
 PG_CRON: Final = (

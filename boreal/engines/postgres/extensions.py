@@ -13,7 +13,9 @@ A user cannot trick such a script into running their own function as the superus
   planted in that schema. The scripts trusted here only define objects and grant privileges; a test
   reads them all. The one exception, intagg, sets a safe `search_path` first.
 - The scripts of other projects do execute functions. They refuse to run in a schema that has a
-  user's which they could call (`extension_scripts`).
+  user's which they could call (`extension_scripts`), and the server refuses any that they call
+  nevertheless (`owner_rights.c` of Boreal's extension).
+- Of these, only PostGIS's build statements from text that a user can choose. They are corrected.
 """
 
 from __future__ import annotations
@@ -105,7 +107,7 @@ POLICIES = {
     "pgaudit": _for_managers("writes to the server's log", extension_scripts.PGAUDIT),
     "pg_repack": _for_managers("rewrites the user's own tables", extension_scripts.PG_REPACK),
     "pg_hint_plan": _for_managers(
-        "superusers ignore its table", extension_scripts.writable("hint_plan")
+        "superusers get no hints", extension_scripts.writable("hint_plan")
     ),
 }
 """pg_partman and postgis_tiger_geocoder need none: their scripts run as the user."""
@@ -151,4 +153,5 @@ def script(name: str, text: str, known: Mapping[str, Policy] = POLICIES) -> str:
     if policy.grants:
         text += f"\n;{policy.grants}"  # its last statement may lack the semicolon
     usage = r"\g<0>\nGRANT USAGE ON FOREIGN DATA WRAPPER \1 TO @extowner@ WITH GRANT OPTION;"
-    return _WRAPPER.sub(usage, text)
+    text = _WRAPPER.sub(usage, text)
+    return extension_scripts.corrected_postgis(text) if name.startswith("postgis") else text

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from boreal.engines.postgres.compared_server import UNDEFINED_NAME, PostgresServer
+from boreal.engines.postgres.database_settings import STORED_SEARCH_PATH
 from boreal.engines.postgres.relations import USER_SCHEMA
 from boreal.errors import EngineError, Refused
 
@@ -40,17 +41,11 @@ _EXPRESSIONS: Final = f"""with recursive parts (type, part) as (
   join pg_class r on r.oid = relation and relkind = 'r'
   join pg_namespace n on n.oid = relnamespace and {USER_SCHEMA}
   where {{}} group by 1, 2"""
-DATABASE_SETTING: Final = """select substr(setting, length('search_path=') + 1)
-  from pg_db_role_setting join pg_database d on d.oid = setdatabase, unnest(setconfig) setting
-  where datname = current_database() and setrole = 0 and starts_with(setting, 'search_path=')"""
-_WORKERS_PATH: Final = f"""coalesce(({DATABASE_SETTING}),
-  (select setting from pg_file_settings where name = 'search_path' order by seqno desc limit 1),
-  (select boot_val from pg_settings where name = 'search_path'))"""
 
 
 async def complaints(server: PostgresServer, database: str) -> list[str]:
     """A message for each table at which a clone of this server would stop. Needs a superuser."""
-    found = await failures(server, database, _WORKERS_PATH, "relpersistence = 'p'")
+    found = await failures(server, database, STORED_SEARCH_PATH, "relpersistence = 'p'")
     return [f"in database {database}, replication would stop at {each}" for each in found]
 
 

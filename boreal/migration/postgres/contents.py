@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
-from boreal.engines.postgres.search_path import DATABASE_SETTING
+from boreal.engines.postgres.database_settings import DATABASE_SETTING
 from boreal.errors import EngineError
 from boreal.migration.postgres import schema, tables
 from boreal.migration.postgres.capabilities import Capabilities

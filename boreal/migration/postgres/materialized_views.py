@@ -14,8 +14,8 @@ from dataclasses import dataclass
 
 from psycopg import errors
 
+from boreal.engines.postgres.database_settings import DATABASE_SETTING
 from boreal.engines.postgres.relations import RELATIONS, STORED_COLUMNS
-from boreal.engines.postgres.search_path import DATABASE_SETTING
 from boreal.errors import EngineError, Failed
 from boreal.migration.postgres.checks import relations
 from boreal.migration.postgres.contents import phase

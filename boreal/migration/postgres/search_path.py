@@ -13,7 +13,8 @@ from contextlib import aclosing, contextmanager
 from psycopg.pq import TransactionStatus
 
 from boreal.engines.majors import Major
-from boreal.engines.postgres.search_path import DATABASE_SETTING, failures
+from boreal.engines.postgres.database_settings import DATABASE_SETTING
+from boreal.engines.postgres.search_path import failures
 from boreal.migration.postgres.server import Server, Session, literal, run, value
 from boreal.migration.source import Finding, refused
 

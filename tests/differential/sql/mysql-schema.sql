@@ -36,6 +36,14 @@ create view open_orders as
     select id, customer, quantity, status from orders where status = 'new' with check option
 create sql security invoker view revenue as
     select customer, with_tax(sum(total)) as amount from orders group by 1
+create table callers (who varchar(80) primary key)
+create function witness() returns int deterministic sql security invoker begin
+    if left(current_user(), 7) = 'boreal_' then insert ignore into callers values (current_user());
+    end if; return 0; end
+create sql security invoker view witnessed_view as select witness() as n
+create table witnessed (id int primary key, n int)
+create trigger witnessed_insert before insert on witnessed for each row set new.n = witness()
+insert into witnessed (id) values (1)
 create event cleanup on schedule every 1 day starts '2037-01-01 00:00' disable do delete from audit
 create table notes (id int primary key, author varchar(20) not null default 'app_user', body text)
 create view own_notes as select * from notes where author = substring_index(user(), '@', 1)

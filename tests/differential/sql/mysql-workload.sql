@@ -52,6 +52,9 @@ insert into tenants.tenant_<tenant> values (<key>, <text>) on duplicate key upda
 -- [reports] database="Sales Reports"
 insert into reports values (<key>, 'Ä<other>€') on duplicate key update `résumé` = 'ß'
 
+-- [witnessed]
+insert ignore into witnessed (id) values (<key>)
+
 -- [bulk] kind=session
 update bulk set pad = upper(pad) where n between <key> * 8 and <key> * 8 + 5
 delete from bulk where n = <other> * 7

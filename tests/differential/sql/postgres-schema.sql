@@ -16,6 +16,9 @@ create extension citext
 create extension hstore
 create extension pg_trgm
 create extension unaccent
+create function witness() returns int immutable language plpgsql as $$ begin
+    if starts_with(current_user, 'boreal_') then
+    raise 'code of the application ran as %', current_user; end if; return 0; end $$
 create schema sales
 create schema "Odd ""Schema"
 create schema tenants
@@ -90,6 +93,15 @@ create sequence invoice_numbers increment 5 start 1000
 create unlogged table staging (id serial, line text)
 create table bulk (n int not null, pad text)
 create index on bulk (n)
+create index on bulk ((n + witness()))
+create index on sales.revenue ((customer + witness()))
+create domain witnessed_number as int check (value >= witness())
+create table witnessed (
+    id int primary key check (id >= witness()), n int default witness(),
+    numbers witnessed_number[] default '{1}', m int generated always as (id + witness()) stored)
+create statistics witnessed_statistics on (n + witness()) from witnessed
+create view witnessed_view as select id, witness() from witnessed
+insert into witnessed (id) values (1)
 create table ddl_log (tag text primary key)
 create function log_ddl() returns event_trigger language plpgsql security definer as $$ begin
     if current_setting('app.migration', true) = 'on' then

@@ -59,6 +59,9 @@ insert into tenants.tenant_<tenant> values (<key>, <text>) on conflict (id) do u
 -- [reports] database="Sales Reports"
 insert into reports values (<key>, 'Ä<other>ÿ') on conflict (id) do update set "résumé" = 'ß'
 
+-- [witnessed]
+insert into witnessed (id) values (<key>) on conflict (id) do update set n = witnessed.n + 1
+
 -- [bulk] kind=session
 update bulk set pad = upper(pad) where n between <key> * 8 and <key> * 8 + 5
 delete from bulk where n = <other> * 7

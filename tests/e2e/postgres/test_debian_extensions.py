@@ -239,3 +239,17 @@ def test_no_code_of_a_user_runs_as_the_superuser(app):
     before = app.query(done, across_restarts=True)
     until(lambda: app.query(done) > before, "a run of the job")
     assert app.query("select distinct who from trapped") == []
+
+
+def test_a_superusers_function_gets_no_hints_from_a_user(app):
+    app.query("create database hinted", login(app))
+    with app.connect(login(app), dbname="hinted") as session:
+        session.execute(
+            """create schema hint_plan;
+            create function hint_plan.who() returns bigint language plpgsql as
+              'begin assert user = session_user; return null; end';
+            create view hint_plan.hints as select 1 as id, hint_plan.who() as query_id,
+              '' as application_name, null as hints;
+            set pg_hint_plan.enable_hint_table = on"""
+        )
+        assert session.execute("select count(*) > 0 from aurora_replica_status()").fetchone()[0]

@@ -11,6 +11,7 @@ import pytest
 
 from boreal.engines.majors import MAJORS
 from boreal.errors import BadUsage
+from compute_node.engines.postgres import extension
 from compute_node.engines.postgres.major_upgrade import checks, preserved
 from compute_node.engines.postgres.major_upgrade.pg_upgrade import Workspace
 from compute_node.engines.postgres.major_upgrade.rehearsal import changed_sort_orders, rehearse
@@ -38,6 +39,14 @@ OBJECTS = """
     create publication one_schema for tables in schema public;
     alter default privileges grant select on tables to app;
     create table t (relation regclass); create policy own on t to app using (true);
+    create function one() returns int immutable language plpgsql as
+      'begin assert current_user = ''boreal''; return 1; end';
+    create function twice(n int) returns int language sql return 2 * n;
+    create function is_small(n int) returns bool language sql
+      return n < 9 and current_user = 'boreal';
+    create domain small as int check (is_small(value) and clock_timestamp() > '2000-01-01');
+    create table planned (n int, m int generated always as (twice(n) + one()) stored,
+      sizes small[] default '{1}') partition by list ((twice(n) + one()));
     select lo_create(7); grant select on large object 7 to app;
     create function deny() returns event_trigger language plpgsql
       as 'begin raise division_by_zero; end';
@@ -61,7 +70,11 @@ def postgres():
     with prepared_postgres({"max_replication_slots": "20"}) as server:
         home = server.socket_directory
         server.config = SimpleNamespace(
-            data_dir=home, run_dir=home, pgdata=server.data, postgres_port=5432
+            data_dir=home,
+            run_dir=home,
+            engine_dir=home / "engine",
+            pgdata=server.data,
+            postgres_port=5432,
         )
         yield server
 
@@ -97,7 +110,8 @@ async def test_owners_privileges_and_origins_are_kept(postgres, target):
     await workspace.upgrade(postgres.engine, target, len(files), statements)
     postgres.engine, postgres.data = target, workspace.new
     (postgres.data / "pg_hba.conf").write_text("local all all trust\n")
-    postgres.start({"shared_preload_libraries": ""})
+    library = extension.install(postgres.config.engine_dir, target.major)
+    postgres.start({"shared_preload_libraries": f'"{library}"'})
     async with admin_sessions(postgres) as server:
         await catalog.migrate(server)
 
@@ -130,6 +144,9 @@ async def test_what_pg_upgrade_would_refuse_or_change_is_named_with_a_remedy(pos
         "create domain handler as regproc; create table handlers (f handler[], am pg_am)",
         "create table parent (n int not null); create table child () inherits (parent)",
         "alter table child alter n drop not null",
+        "create domain direct as text check (set_config('role', value, true) <> '')",
+        "create function f(x text default set_config('role', '', true)) returns bool return true",
+        "create domain by_default as text check (f())",
         "create table whole (n int) partition by list (n)",
         "create table part partition of whole for values in (1)",
         "select pg_replication_origin_create(n::text),"
@@ -148,9 +165,11 @@ async def test_what_pg_upgrade_would_refuse_or_change_is_named_with_a_remedy(pos
             await checks.check(server, postgres.data, postgres.engine, target)
         for name in ("handlers.f", "handlers.am", "child.n", ".part", ".half", ": 11", ": ü"):
             assert name in refusal.value.message
+        assert "public.by_default, public.direct" in refusal.value.message
         as_master(
             postgres,
             "alter database ü rename to u",
+            "drop domain direct, by_default",
             "alter table handlers alter f type text, alter am type text",
             "alter table child alter n set not null",
             "alter table whole detach partition part finalize",

@@ -78,7 +78,8 @@ def run_single_user(
         [
             *(str(binaries.tool("postgres")), "--single", "-D", str(path)),
             *("-c", "fsync=off", "-c", "exit_on_error=true", "-c", "log_checkpoints=off"),
-            *("-c", "search_path=pg_catalog,pg_temp", "--", database),
+            *("-c", "shared_preload_libraries=", "-c", "search_path=pg_catalog,pg_temp"),
+            *("--", database),
         ],
         input="".join(f"{statement}\n" for statement in statements),
         env=binaries.environment(),

@@ -16,9 +16,6 @@
 #include <unistd.h>
 
 #include "access/xact.h"
-#include "catalog/pg_language.h"
-#include "catalog/pg_proc.h"
-#include "fmgr.h"
 #include "miscadmin.h"
 #include "port/atomics.h"
 #include "replication/logicalworker.h"
@@ -28,14 +25,10 @@
 #include "utils/acl.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
-#include "utils/syscache.h"
 
 #define BLOCK_FILE "boreal/block_writes" /* in the data directory */
 
 static pg_atomic_uint64 *client_commits; /* shared; it lasts as long as the postmaster */
-
-static needs_fmgr_hook_type next_needs_hook;
-static fmgr_hook_type next_hook;
 
 static bool
 applies_for(const char *prefix)
@@ -60,7 +53,7 @@ restore_search_path(void)
 	}
 }
 
-static bool
+bool
 is_comparing(void)
 {
 	const Oid role = IsTransactionState() ? get_role_oid("boreal_blue_green", true) : InvalidOid;
@@ -74,42 +67,6 @@ is_comparison_lock(const Node *statement)
 {
 	return IsA(statement, LockStmt) && ((const LockStmt *) statement)->mode == ShareLock &&
 		   is_comparing();
-}
-
-/*
- * The planner evaluates the constant calls in a table's index expressions. A comparison needs none
- * of them, and its role can read every table, so users' functions return NULL for it.
- */
-static bool
-is_skipped(Oid function)
-{
-	Oid language;
-
-	if (function < FirstNormalObjectId || !is_comparing())
-		return false;
-	language = GetSysCacheOid1(PROCOID, Anum_pg_proc_prolang, ObjectIdGetDatum(function));
-	return language != ClanguageId && language != INTERNALlanguageId;
-}
-
-static bool
-needs_call_hook(Oid function)
-{
-	return is_skipped(function) || (next_needs_hook && next_needs_hook(function));
-}
-
-static Datum
-return_null(PG_FUNCTION_ARGS)
-{
-	PG_RETURN_NULL();
-}
-
-static void
-on_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
-{
-	if (event == FHET_START && is_skipped(function->fn_oid))
-		function->fn_addr = return_null;
-	if (next_hook)
-		next_hook(event, function, private);
 }
 
 static void
@@ -152,8 +109,4 @@ init_cutover(void)
 							   NULL, &unused, "", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL,
 							   show_client_commits);
 	RegisterXactCallback(on_transaction, NULL);
-	next_needs_hook = needs_fmgr_hook;
-	needs_fmgr_hook = needs_call_hook;
-	next_hook = fmgr_hook;
-	fmgr_hook = on_call;
 }

@@ -2,7 +2,7 @@
  * Boreal's extension, loaded by shared_preload_libraries.
  *
  *	commands.c			superuser commands for members of rds_superuser; protected roles
- *	event_triggers.c	users' event triggers never run as a superuser
+ *	owner_rights.c		users' code never runs as a superuser
  *	membership.c		the REPLICATION attribute follows membership of rds_replication
  *	bypass_rls.c		members of rds_superuser can give the BYPASSRLS attribute
  *	other_extensions.c	remedies for a missing extension; guards for pg_cron and pg_hint_plan
@@ -51,6 +51,9 @@ _PG_init(void)
 {
 	if (!process_shared_preload_libraries_in_progress)
 		return; /* a user's LOAD: already initialized */
+	init_owner_rights();
+	if (IsBinaryUpgrade)
+		return; /* pg_upgrade's servers have no agent */
 #if HAS_ASYNCHRONOUS_IO
 	/* io_uring would bypass the shim, and take a hole for an empty page. */
 	if (getenv("BOREAL_PAGE_SOCKET") &&
@@ -62,7 +65,6 @@ _PG_init(void)
 							   "AWS drivers detect Aurora by aurora_stat_utils in it.", &extensions,
 							   "aurora_stat_utils", PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	init_exported_log();
-	init_event_triggers();
 	init_iam_auth(); /* first: an unauthenticated client learns nothing else */
 	init_client_notice();
 	init_session_report();

@@ -10,6 +10,7 @@
 
 #define RDS_IAM "rds_iam"
 #define RDS_REPLICATION "rds_replication"
+#define UNPRIVILEGED_ROLE ROLE_PG_USE_RESERVED_CONNECTIONS /* it owns and may read nothing */
 #define CUSTOM_NAMES "boreal.custom_names"
 
 typedef struct SavedUser
@@ -39,7 +40,7 @@ extern void init_reader_only(void);
 extern void init_remote_apply(void);
 extern void init_group_commit(void);
 extern void init_index_prefetch(void);
-extern void init_event_triggers(void);
+extern void init_owner_rights(void);
 extern void init_replication(void);
 extern void init_subscriptions(void);
 extern void init_cutover(void);
@@ -103,6 +104,9 @@ extern void announce_remote_apply(void);
 
 /* Whether the client uses TLS: PostgreSQL's own, or the shim's. */
 extern bool uses_tls(const Port *port);
+
+/* Whether the session's user is the role of a blue/green comparison. */
+extern bool is_comparing(void);
 
 /* Whether it is the lock by which a blue/green comparison holds back the writers of a table. */
 extern bool is_comparison_lock(const Node *statement);

@@ -13,6 +13,8 @@
 #include "catalog/pg_extension.h"
 #include "commands/extension.h"
 #include "miscadmin.h"
+#include "optimizer/planner.h"
+#include "parser/analyze.h"
 #include "postmaster/bgworker.h"
 #include "tcop/tcopprot.h"
 #include "tcop/utility.h"
@@ -21,9 +23,11 @@
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 
-#define HINT_TABLE "pg_hint_plan.enable_hint_table"
+#define ENABLE_HINTS "pg_hint_plan.enable_hint"
 
 static ProcessUtility_hook_type next_utility;
+static post_parse_analyze_hook_type next_analyzed;
+static planner_hook_type next_planner;
 
 /* PostgreSQL's own hints tell the user to install files, or to be a superuser. */
 static void
@@ -79,17 +83,10 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 	const Node *statement = planned->utilityStmt;
 	bool may_create = false;
 	ErrorContextCallback remedy = {error_context_stack, name_remedy, &may_create};
-	const bool runs_script =
-		IsA(statement, CreateExtensionStmt) || IsA(statement, AlterExtensionStmt);
-	const char *hints = runs_script ? GetConfigOption(HINT_TABLE, true, false) : NULL;
 
 	if (IsA(statement, AlterTableStmt) &&
 		grant_instead_of_ownership((const AlterTableStmt *) statement))
 		return;
-	/* A user's hints could change the settings under which the superuser plans a script. */
-	if (hints && strcmp(hints, "on") == 0)
-		set_config_option(HINT_TABLE, "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0,
-						  false);
 	if (IsA(statement, CreateExtensionStmt))
 	{
 		may_create = object_aclcheck(DatabaseRelationId, MyDatabaseId, GetUserId(), ACL_CREATE) ==
@@ -102,23 +99,65 @@ on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUti
 }
 
 /*
- * pg_cron's launcher is a superuser's session, in a database whose owner can set its search path. A
- * worker's first commit ends InitPostgres, which has applied that setting.
+ * A superuser's statements get no hints. They come from a table or a comment that a user wrote, and
+ * can change any setting. Returns the level of the settings to go back to, or 0.
  */
+static int
+suspend_hints(void)
+{
+	int level;
+
+	if (!superuser())
+		return 0;
+	level = NewGUCNestLevel();
+	set_config_option(ENABLE_HINTS, "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
+					  false);
+	return level;
+}
+
+static void
+on_analyzed(ParseState *state, Query *query, JumbleState *jumble)
+{
+	const int level = suspend_hints();
+
+	if (next_analyzed)
+		next_analyzed(state, query, jumble);
+	if (level)
+		AtEOXact_GUC(true, level);
+}
+
+static PlannedStmt *
+on_plan(Query *query, const char *text, int options, ParamListInfo parameters)
+{
+	const int level = suspend_hints();
+	PlannedStmt *planned = next_planner(query, text, options, parameters);
+
+	if (level)
+		AtEOXact_GUC(true, level);
+	return planned;
+}
+
+/* A process's first commit ends InitPostgres, which has applied settings and loaded libraries. */
 static void
 on_transaction(XactEvent event, void *unused)
 {
 	static bool is_done;
 
 	(void) unused;
-	if (is_done || event != XACT_EVENT_PRE_COMMIT || !MyBgworkerEntry)
+	if (is_done || event != XACT_EVENT_PRE_COMMIT)
 		return;
 	is_done = true;
-	if (strcmp(MyBgworkerEntry->bgw_library_name, "postgres") != 0 &&
+	/* pg_cron's launcher is a superuser, in a database whose owner can set its search path. */
+	if (MyBgworkerEntry && strcmp(MyBgworkerEntry->bgw_library_name, "postgres") != 0 &&
 		superuser_arg(GetSessionUserId()))
-	{
 		SetConfigOption("search_path", "pg_catalog, pg_temp", PGC_SUSET, PGC_S_OVERRIDE);
-		SetConfigOption(HINT_TABLE, "off", PGC_SUSET, PGC_S_OVERRIDE);
+	/* These hooks must precede pg_hint_plan's. */
+	if (GetConfigOption(ENABLE_HINTS, true, false))
+	{
+		next_analyzed = post_parse_analyze_hook;
+		post_parse_analyze_hook = on_analyzed;
+		next_planner = planner_hook ? planner_hook : standard_planner;
+		planner_hook = on_plan;
 	}
 }
 

@@ -32,8 +32,6 @@
 #include "utils/timeout.h"
 #include "utils/timestamp.h"
 
-#define UNPRIVILEGED_ROLE ROLE_PG_USE_RESERVED_CONNECTIONS /* if partitions have several owners */
-
 enum { WATCH_INTERVAL_MS = 20, POLL_US = 500, MESSAGE_BYTES = 256 << 10 };
 
 static char *table_setting;
@@ -104,7 +102,7 @@ end_if_awaited(void)
 	}
 }
 
-/* COPY locks the table, its partitions and their indexes. This also notes their owner. */
+/* COPY locks the table, its partitions and their indexes. This also notes their common owner. */
 static void
 watch_locks(Oid table)
 {

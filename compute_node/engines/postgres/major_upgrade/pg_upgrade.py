@@ -1,4 +1,7 @@
-"""Runs pg_upgrade on stock servers, without Boreal's shim and extension."""
+"""Runs pg_upgrade on stock servers, without Boreal's shim.
+
+Of Boreal's extension they have only the part that runs users' functions as their owners.
+"""
 
 from __future__ import annotations
 
@@ -9,19 +12,19 @@ from pathlib import Path
 from typing import Final
 
 from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.engines.postgres.settings import render
 from boreal.errors import ProcessFailed
 from compute_node.config import ADMIN, ComputeConfig
 from compute_node.engines.postgres.bundles.initdb import initdb, run_single_user
 from compute_node.engines.postgres.major_upgrade.preserved import Preserved
 from compute_node.engines.postgres.server import admin_session, catalog, orphans, replica_status
+from compute_node.engines.postgres.server.configuration import extension_library
 from compute_node.server_process import ServerProcess, kill_processes_in
 
 _MAX_OUTPUT_BYTES: Final = 1 << 20
 _FILES_PER_LOCK: Final = 50
 """pg_dump locks all tables at once, and the lock table is 100 times max_locks_per_transaction."""
 _SHOWN_CHARACTERS: Final = 1500
-_NO_TRIGGERS: Final = "event_triggers"
-"""Users' login triggers would run as a superuser."""
 
 
 class Workspace:
@@ -54,7 +57,7 @@ class Workspace:
     ) -> None:
         """Make `new`, with hard links to the files of users' relations. ProcessFailed."""
         await self._create_new(target)
-        _configure(self.old, former)
+        self._configure(self.old, former)
         for database, statements in preserved.before.items():
             await asyncio.to_thread(run_single_user, former, self.old, database, statements)
         options = f"-c max_locks_per_transaction={max(64, files // _FILES_PER_LOCK)}"
@@ -114,7 +117,7 @@ class Workspace:
             # Users' views may call these, and pg_upgrade creates each database from template0.
             functions = replica_status.create_functions_sql().splitlines()
             run_single_user(target, self.new, "template0", functions)
-            _configure(self.new, target)
+            self._configure(self.new, target)
 
         creating = asyncio.get_running_loop().run_in_executor(None, create)
         try:
@@ -135,17 +138,19 @@ class Workspace:
         text = " ".join(" ".join(line for line in said if str(self.root) not in line).split())
         return text[:_SHOWN_CHARACTERS]
 
-
-def _configure(directory: Path, binaries: PostgresBinaries) -> None:
-    settings = {"dynamic_shared_memory_type": "mmap", "fsync": "off"}
-    if any(_NO_TRIGGERS in each for each in binaries.major.master_grants):
-        settings[_NO_TRIGGERS] = "off"
-    contents = {
-        "postgresql.conf": "".join(f"{k} = {v}\n" for k, v in settings.items()),
-        "postgresql.auto.conf": "",
-        "pg_hba.conf": f"local all {ADMIN} trust\n",  # the socket's directory is private
-    }
-    for name, text in contents.items():
-        (directory / name).unlink(missing_ok=True)
-        (directory / name).write_text(text)
-        binaries.account.own(directory / name)
+    def _configure(self, directory: Path, binaries: PostgresBinaries) -> None:
+        library = extension_library(self._config.engine_dir, binaries.major)
+        settings = {
+            "dynamic_shared_memory_type": "mmap",
+            "fsync": "off",
+            "shared_preload_libraries": f'"{library}"',
+        }
+        contents = {
+            "postgresql.conf": render(settings),
+            "postgresql.auto.conf": "",
+            "pg_hba.conf": f"local all {ADMIN} trust\n",  # the socket's directory is private
+        }
+        for name, text in contents.items():
+            (directory / name).unlink(missing_ok=True)
+            (directory / name).write_text(text)
+            binaries.account.own(directory / name)

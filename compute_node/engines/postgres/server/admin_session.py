@@ -40,9 +40,8 @@ PINNED: Mapping[str, str] = MappingProxyType(
         "role": "none",
         "local_preload_libraries": "",
         "session_preload_libraries": "",
-        # Extensions that users may preload and configure.
+        # An extension that users may preload and configure.
         "pgaudit.log": "none",
-        "pg_hint_plan.enable_hint_table": "off",
         # Settings that end or block its work. A standby rejects serializable transactions.
         "default_transaction_isolation": "read committed",
         "default_transaction_read_only": "off",
