@@ -259,8 +259,7 @@ check_relation(Oid relation, bool is_written)
 						errmsg("permission denied to %s \"%s\" with Boreal's rights",
 							   is_written ? "write to" : "read", NameStr(row->relname)),
 						errdetail("It could run code of its owner, \"%s\".",
-								  GetUserNameFromId(row->relowner, false)),
-						errhint("Rename it, if its name is one that an extension uses.")));
+								  GetUserNameFromId(row->relowner, false))));
 	ReleaseSysCache(tuple);
 }
 

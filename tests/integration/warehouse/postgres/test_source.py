@@ -207,7 +207,8 @@ async def test_a_copy_waits_for_a_commit_that_is_logged_but_not_visible(postgres
         try:
             commits = asyncio.create_task(asyncio.to_thread(commit_beside_an_absent_standby))
             await until_async(lambda: waits("wait_event = 'SyncRep'"))
-            admin.execute("set synchronous_commit = off; insert into t values (0)")
+            with database.connect() as session:
+                session.execute("set synchronous_commit = off; insert into t values (0)")
             copy = asyncio.create_task(model.copy(model.named("t").id))
             await until_async(lambda: waits("query like 'begin%copy_start%' and state = 'active'"))
         finally:
