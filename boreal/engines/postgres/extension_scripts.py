@@ -29,9 +29,11 @@ _SCHEMA_CHECK: Final = """
     WHERE lower(proname) = ANY ('{%s}'::text[])
       OR proname IN (SELECT proname FROM pg_proc JOIN pg_authid a ON a.oid = proowner AND rolsuper
            UNION ALL SELECT typname FROM pg_type JOIN pg_authid a ON a.oid = typowner AND rolsuper)
-    UNION ALL SELECT oid::regtype::text, typnamespace, typowner FROM pg_type
-    WHERE typname IN (SELECT typname FROM pg_type JOIN pg_authid a ON a.oid = typowner AND rolsuper
-      JOIN pg_namespace n ON n.oid = typnamespace AND nspname = ANY (schemas))
+    UNION ALL SELECT t.oid::regtype::text, t.typnamespace, t.typowner
+    FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace
+      JOIN pg_type hidden USING (typname) JOIN pg_namespace later ON later.oid = hidden.typnamespace
+      JOIN pg_authid a ON a.oid = hidden.typowner AND rolsuper
+    WHERE array_position(schemas, n.nspname) < array_position(schemas, later.nspname)
   ) AS there (name, place, owner)
   JOIN pg_namespace n ON n.oid = place JOIN pg_authid a ON a.oid = owner
   WHERE NOT rolsuper AND nspname = ANY (schemas);
@@ -62,7 +64,7 @@ def schema_check(script: str) -> str:
     """Refuse to run `script` beside a user's operator, or a function or type that it could use.
 
     A script can only mean a function or a cast that it defines, or that a superuser has defined. A
-    user's type or table could hide one of a required extension, in another schema of the path.
+    user's type or table could hide one of a required extension, later in the path.
     """
     return _block(_SCHEMA_CHECK % ",".join(sorted({*_DEFINED.findall(script.lower())})))
 

@@ -41,7 +41,8 @@ OBJECTS = """
     create table t (relation regclass); create policy own on t to app using (true);
     create function one() returns int immutable language plpgsql as
       'begin assert current_user = ''boreal''; return 1; end';
-    create function twice(n int) returns int language sql return 2 * n;
+    create function plus(n int, m int) returns int language sql return n + m;
+    create function twice(n int) returns int language sql return plus(n, n);
     create function is_small(n int) returns bool language sql
       return n < 9 and current_user = 'boreal';
     create domain small as int check (is_small(value) and clock_timestamp() > '2000-01-01');
@@ -147,6 +148,9 @@ async def test_what_pg_upgrade_would_refuse_or_change_is_named_with_a_remedy(pos
         "create domain direct as text check (set_config('role', value, true) <> '')",
         "create function f(x text default set_config('role', '', true)) returns bool return true",
         "create domain by_default as text check (f())",
+        "create function g(text, text) returns bool return true",
+        "create operator === (leftarg = text, rightarg = text, function = g)",
+        "create domain by_operator as text check (value === '')",
         "create table whole (n int) partition by list (n)",
         "create table part partition of whole for values in (1)",
         "select pg_replication_origin_create(n::text),"
@@ -165,11 +169,11 @@ async def test_what_pg_upgrade_would_refuse_or_change_is_named_with_a_remedy(pos
             await checks.check(server, postgres.data, postgres.engine, target)
         for name in ("handlers.f", "handlers.am", "child.n", ".part", ".half", ": 11", ": ü"):
             assert name in refusal.value.message
-        assert "public.by_default, public.direct" in refusal.value.message
+        assert "public.by_default, public.by_operator, public.direct" in refusal.value.message
         as_master(
             postgres,
             "alter database ü rename to u",
-            "drop domain direct, by_default",
+            "drop domain direct, by_default, by_operator",
             "alter table handlers alter f type text, alter am type text",
             "alter table child alter n set not null",
             "alter table whole detach partition part finalize",

@@ -21,7 +21,9 @@ create function cached() returns text language plpgsql as 'begin return (table s
 create function cached_as_definer() returns text security definer language plpgsql as
   'begin return cached(); end';
 create role stranger login; create function strangers() returns text language sql return user;
-alter function strangers owner to stranger"""
+alter function strangers owner to stranger;
+create role administrator; grant stranger to administrator with admin true, set false;
+grant administrator to boreal with inherit false, set false"""
 AS_MASTER = """
 create role clerk login; grant create on schema public to clerk;
 grant create on database postgres to clerk;
@@ -168,8 +170,26 @@ def test_a_script_is_refused_where_a_users_type_hides_an_extensions(postgres):
         clerk.execute("create table mine.path ()")  # a built-in name hides nothing
         run_script(postgres, "postgis_raster", "select", "mine, gis")
         clerk.execute("create domain mine.citext as bytea")
+        run_script(postgres, "postgis_raster", "select", "gis, mine")
         with pytest.raises(InsufficientPrivilege, match=r"mine\.citext"):
             run_script(postgres, "postgis_raster", "select", "mine, gis")
+
+
+@pytest.mark.parametrize("function", ["who", "sets_path"])
+def test_a_script_cannot_call_a_users_function(postgres, function):
+    directory = next(postgres.engine.home.glob("share/**/plpgsql.control")).parent
+    control, script = directory / "calling.control", directory / "calling--1.sql"
+    try:
+        control.write_text("default_version = '1'\ntrusted = true")
+        script.write_text(f"select public.{function}()")
+        with (
+            postgres.connect(user="clerk") as clerk,
+            pytest.raises(InsufficientPrivilege, match=f"run function {function}"),
+        ):
+            clerk.execute("create extension calling")
+    finally:
+        control.unlink()
+        script.unlink()
 
 
 def test_postgis_takes_over_no_objects_of_a_user(postgres):

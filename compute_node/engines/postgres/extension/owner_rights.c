@@ -9,8 +9,9 @@
  * - A function of a lesser owner runs as that owner, in a security-restricted operation, as in
  *   VACUUM. It cannot change roles, and its changes of settings are undone. In an extension's
  * script it is refused, because the script might execute its result.
- * - An extension's immutable function runs likewise, as a role without privileges. Users choose its
- *   arguments in their indexes, and some execute them as SQL, as PostGIS's map algebra does.
+ * - An extension's immutable function that takes a string runs likewise, as a role without
+ *   privileges. Users choose its arguments in their indexes, and some execute them as SQL, as
+ *   PostGIS's map algebra does.
  * - A view or a foreign table of a lesser owner is refused, and so is a write to such an owner's
  *   table. Their expressions can call built-in functions directly, and those have no hook.
  * - An event trigger of a lesser owner is skipped. Even as its owner it could change objects
@@ -25,12 +26,12 @@
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
+#include "catalog/objectaccess.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_language.h"
-#include "catalog/pg_operator.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
@@ -40,6 +41,8 @@
 #include "nodes/nodeFuncs.h"
 #include "optimizer/plancat.h"
 #include "optimizer/planner.h"
+#include "parser/parse_coerce.h"
+#include "tcop/pquery.h"
 #include "utils/acl.h"
 #include "utils/fmgroids.h"
 #include "utils/guc.h"
@@ -62,6 +65,7 @@ static Oid pending_owner;
 
 static needs_fmgr_hook_type next_needs_hook;
 static fmgr_hook_type next_call_hook;
+static object_access_hook_type next_access;
 static planner_hook_type next_planner;
 static get_relation_info_hook_type next_relation_info;
 static ExecutorCheckPerms_hook_type next_check_permissions;
@@ -82,8 +86,8 @@ has_boreals_rights(void)
 
 /*
  * A generated column may call a volatile SQL function whose inlined body is immutable, so
- * pg_upgrade must be able to inline it. Only a domain's check could execute it there: directly, by
- * an operator, or as the default of an argument.
+ * pg_upgrade's CREATE TABLE must be able to inline it. Only a domain's check could execute it
+ * there. major_upgrade/obstacles.py refuses a check that calls one without depending on it.
  */
 static bool
 is_only_inlined(Form_pg_proc function)
@@ -94,8 +98,8 @@ is_only_inlined(Form_pg_proc function)
 	HeapTuple tuple;
 	bool may_execute = false;
 
-	if (!IsBinaryUpgrade || function->prolang != SQLlanguageId ||
-		function->provolatile == PROVOLATILE_IMMUTABLE)
+	if (!IsBinaryUpgrade || !ActivePortal || ActivePortal->commandTag != CMDTAG_CREATE_TABLE ||
+		function->prolang != SQLlanguageId || function->provolatile == PROVOLATILE_IMMUTABLE)
 		return false;
 	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
 				ObjectIdGetDatum(ProcedureRelationId));
@@ -107,23 +111,48 @@ is_only_inlined(Form_pg_proc function)
 	{
 		const Form_pg_depend user = (Form_pg_depend) GETSTRUCT(tuple);
 
-		may_execute = user->classid == OperatorRelationId || user->classid == ProcedureRelationId ||
-					  (user->classid == ConstraintRelationId &&
-					   OidIsValid(GetSysCacheOid1(CONSTROID, Anum_pg_constraint_contypid,
-												  ObjectIdGetDatum(user->objid))));
+		may_execute = user->classid == ConstraintRelationId &&
+					  OidIsValid(GetSysCacheOid1(CONSTROID, Anum_pg_constraint_contypid,
+												 ObjectIdGetDatum(user->objid)));
 	}
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
 	return !may_execute;
 }
 
+/* Only a superuser can have written such a function, whoever owns it now. */
+static bool
+is_compiled(Form_pg_proc function)
+{
+	return function->prolang == ClanguageId || function->prolang == INTERNALlanguageId;
+}
+
+static bool
+is_users_code(Form_pg_proc function)
+{
+	return !is_compiled(function) && !superuser_arg(function->proowner);
+}
+
+/* A function in SQL executes no text itself, and the functions that it calls come here too. */
+static bool
+may_execute_argument(Form_pg_proc function)
+{
+	if (function->provolatile != PROVOLATILE_IMMUTABLE || function->prosecdef ||
+		function->prolang == SQLlanguageId)
+		return false;
+	for (int i = 0; i < function->pronargs; i++)
+	{
+		const Oid type = function->proargtypes.values[i], element = get_element_type(type);
+
+		if (TypeCategory(OidIsValid(element) ? element : type) == TYPCATEGORY_STRING)
+			return true;
+	}
+	return false;
+}
+
 static CallMode
 choose_mode(Form_pg_proc function)
 {
-	/* Only a superuser can have written such a function, whoever owns it now. */
-	const bool is_compiled =
-		function->prolang == ClanguageId || function->prolang == INTERNALlanguageId;
-
 	if (function->prorettype == EVENT_TRIGGEROID)
 		return (superuser() || superuser_arg(command_user) ||
 				superuser_arg(GetAuthenticatedUserId())) &&
@@ -132,14 +161,12 @@ choose_mode(Form_pg_proc function)
 				   : CALL_AS_USUAL;
 	if (!has_boreals_rights())
 		return CALL_AS_USUAL;
-	if (!is_compiled && is_comparing())
+	if (!is_compiled(function) && is_comparing())
 		return CALL_RETURNS_NULL;
-	if (!is_compiled && !superuser_arg(function->proowner))
+	if (is_users_code(function))
 		return is_only_inlined(function) ? CALL_AS_USUAL : CALL_AS_OWNER;
-	return function->provolatile == PROVOLATILE_IMMUTABLE && !function->prosecdef &&
-				   !creating_extension
-			   ? CALL_UNPRIVILEGED
-			   : CALL_AS_USUAL;
+	return !creating_extension && may_execute_argument(function) ? CALL_UNPRIVILEGED
+																 : CALL_AS_USUAL;
 }
 
 static CallMode
@@ -185,21 +212,24 @@ call_as(Oid role, FunctionCallInfo call)
 	return result;
 }
 
+static void
+refuse_call(Oid function, Oid owner)
+{
+	ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+					errmsg("permission denied to run function %s of role \"%s\"",
+						   get_func_name(function), GetUserNameFromId(owner, false))));
+}
+
+/* A role that administers another can grant itself the right to become it. */
 static Datum
 call_as_owner(FunctionCallInfo call)
 {
 	const Oid login = GetAuthenticatedUserId(), owner = pending_owner;
 
-	if (creating_extension ||
-		!(superuser() || GetUserId() == owner || member_can_set_role(login, owner) ||
-		  is_admin_of_role(login, owner)))
-	{
-		call->flinfo->fn_addr = pending_function;
-		ereport(ERROR,
-				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("permission denied to run function %s of role \"%s\"",
-						get_func_name(call->flinfo->fn_oid), GetUserNameFromId(owner, false))));
-	}
+	call->flinfo->fn_addr = pending_function;
+	if (!superuser() && GetUserId() != owner && !member_can_set_role(login, owner) &&
+		!OidIsValid(select_best_admin(login, owner)))
+		refuse_call(call->flinfo->fn_oid, owner);
 	return call_as(owner, call);
 }
 
@@ -239,6 +269,21 @@ on_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
 		return;
 	pending_function = function->fn_addr;
 	function->fn_addr = replacements[mode];
+}
+
+/* This precedes the call. In the call's hook, a SECURITY DEFINER function has changed the user. */
+static void
+on_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *argument)
+{
+	if (access == OAT_FUNCTION_EXECUTE && creating_extension && superuser())
+	{
+		HeapTuple tuple = SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(object));
+
+		if (tuple && is_users_code((Form_pg_proc) GETSTRUCT(tuple)))
+			refuse_call(object, ((Form_pg_proc) GETSTRUCT(tuple))->proowner);
+	}
+	if (next_access)
+		next_access(access, catalog, object, column, argument);
 }
 
 /* --- relations ------------------------------------------------------------------------------- */
@@ -329,6 +374,8 @@ init_owner_rights(void)
 	needs_fmgr_hook = needs_call_hook;
 	next_call_hook = fmgr_hook;
 	fmgr_hook = on_call;
+	next_access = object_access_hook;
+	object_access_hook = on_access;
 	next_planner = planner_hook ? planner_hook : standard_planner;
 	planner_hook = on_plan;
 	next_relation_info = get_relation_info_hook;
