@@ -61,8 +61,6 @@ _COLUMNS: Final = """select attname, format_type(atttypid, atttypmod), atttypid 
   from pg_attribute where attrelid = {} and attnum > 0 and not attisdropped order by attnum"""
 _ALL_SCHEMAS: Final = """select set_config('search_path', string_agg(quote_ident(nspname), ','
   order by oid), true) from pg_namespace where nspname !~ '^pg_'"""
-_NO_INDEXES: Final = "set local enable_indexscan = off; set local enable_bitmapscan = off"
-"""With `scan_as`, the planner may misjudge the predicate of a partial index."""
 _RUN_AS: Final = """create function pg_temp.boreal_scan(query text)
     returns table (bucket bigint, total numeric) language plpgsql security definer
     as 'begin return query execute query; end';
@@ -175,11 +173,7 @@ class PostgresServer:
 
     async def checksums(self, table: Table, query: str) -> Checksums:
         """The planner inlines the SQL functions of indexes, which may need a search path."""
-        first = (
-            f"{_NO_INDEXES}; set local session authorization {self._scan_as}"
-            if self._scan_as
-            else ""
-        )
+        first = scanning_as(self._scan_as) if self._scan_as else ""
         try:
             return await self.scan(table.database, query, first=first)
         except EngineError as error:
@@ -271,6 +265,15 @@ class PostgresServer:
                 self._opened = opened.pop_all()
             self._connection, self._database = connection, database
         return self._connection
+
+
+def scanning_as(role: str) -> str:
+    """The statements that give a session the role for which the planner calls no user's function.
+
+    The planner may then misjudge the predicate of a partial index, so no index is used.
+    """
+    no_indexes = "set enable_indexscan = off; set enable_bitmapscan = off"
+    return f"{no_indexes}; set session authorization {role}"
 
 
 def literal(text: str) -> str:

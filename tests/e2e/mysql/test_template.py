@@ -86,6 +86,20 @@ def test_a_copy_has_everything_and_is_independent(cluster, template):
     assert cluster.query("show databases like 'mine'") == []
 
 
+def test_a_drop_ends_only_the_session_that_has_read_the_copy(cluster, template):
+    prepare(cluster, template, ["create table t (n int)"])
+    template.copy("mine")
+    server = with_database(cluster.dsn, "")
+    with connect(server) as unrelated, connect(server) as blocking:
+        for session, database in ((unrelated, TEMPLATE), (blocking, "mine")):
+            rows(session, "begin")
+            rows(session, f"table {database}.t")
+        assert template.drop("mine")
+        rows(unrelated, "commit")
+        with pytest.raises(pymysql.OperationalError):
+            rows(blocking, "commit")
+
+
 def test_a_drop_does_not_wait_for_a_prepared_transaction(cluster, template, monkeypatch):
     monkeypatch.setattr("boreal.testing.mysql.DROP_WAIT_S", 1)
     prepare(cluster, template, ["create table t (n int)"])

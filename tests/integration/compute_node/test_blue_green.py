@@ -61,6 +61,8 @@ create function unprivileged() returns bool immutable language plpgsql as
   'begin assert not (select rolbypassrls from pg_roles where rolname = user); return true; end';
 create table names (name text primary key check (inlined(name) <> ''));
 create index on names (inlined(name)) where unprivileged();
+create materialized view totals as select 1 as n;
+create index on totals ((n + length(plain('unqualified')))) where unprivileged();
 create unlogged table staging (id serial primary key);
 create table shops (id int primary key) partition by list (id);
 create table all_shops partition of shops default;

@@ -9,6 +9,7 @@ import json
 import pytest
 
 from compute_node.config import ADMIN
+from compute_node.engines.blue_green import NAME
 from compute_node.engines.postgres.blue_green import fingerprints, record
 from compute_node.engines.postgres.server import catalog
 from compute_node.engines.postgres.server.catalog import CatalogVersion, stored_version
@@ -16,6 +17,7 @@ from tests.support.admin_sessions import admin_sessions
 from tests.support.postgres_work import MAINTENANCE, SCHEMA, TEMPORARY
 from tests.support.prepared_postgres import prepared_postgres
 
+ROLE = f"create role {NAME} bypassrls in role pg_read_all_data"
 CHANGES = (
     "alter table t alter plain type int using plain + 1",
     "alter table t alter added type int using added + 1",
@@ -66,7 +68,7 @@ async def begin(server):
 
 async def test_only_ddl_changes_the_fingerprints():
     with prepared_postgres() as postgres, postgres.connect() as session:
-        session.execute(SCHEMA)
+        session.execute(f"{SCHEMA}; {ROLE}")
         async with admin_sessions(postgres) as server:
             await begin(server)
             for statement in (*TEMPORARY, *MAINTENANCE, *WITHOUT_EFFECT):
@@ -85,7 +87,7 @@ async def test_only_ddl_changes_the_fingerprints():
 @pytest.mark.parametrize(("stored_format", "catalogs"), [(1, None), (1, 1), (record.FORMAT, 1)])
 async def test_only_the_users_change_shows_after_a_migration(stored_format, catalogs):
     with prepared_postgres() as postgres, postgres.connect() as session:
-        session.execute(SCHEMA)
+        session.execute(f"{SCHEMA}; {ROLE}")
         async with admin_sessions(postgres) as server:
             await begin(server)
             if stored_format == 1:

@@ -20,7 +20,7 @@ _UNUSED: Final = (
     *(f"max_{each}_classes" for each in ("mutex", "rwlock", "cond", "socket", "file", "memory")),
     *(f"max_{each}_instances" for each in ("mutex", "rwlock", "cond", "socket", "file", "program")),
     *("max_meter_classes", "max_metric_classes", "max_prepared_statements_instances"),
-    *("max_file_handles", "max_metadata_locks", "max_index_stat", "max_table_lock_stat"),
+    *("max_file_handles", "max_index_stat", "max_table_lock_stat"),
     *(
         f"events_{kind}_{history}_size"
         for kind in ("waits", "stages", "statements", "transactions")

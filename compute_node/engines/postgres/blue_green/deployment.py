@@ -218,8 +218,10 @@ class PostgresDeployment(Deployment):
                     "writer runs an earlier release of Boreal and needs a restart. Repeat the "
                     "switchover"
                 )
-            for database in await catalog.open_databases(session):
-                response.contents.sequences.extend(await sequences.read(server, database))
+        for database in await catalog.open_databases(session):
+            async with self._server.connect(database) as connection:
+                await connection.execute(_LOCK_TIMEOUT)
+                response.contents.sequences.extend(await sequences.read(connection, database))
         return response
 
     async def _blockers(self) -> list[str]:

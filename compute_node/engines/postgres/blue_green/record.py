@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Final
 
+from boreal.engines.postgres.compared_server import scanning_as
+from compute_node.engines.blue_green import NAME
 from compute_node.engines.postgres.blue_green import fingerprints, fingerprints_format_1, limits
 from compute_node.engines.postgres.server import catalog
 from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
@@ -78,12 +80,19 @@ async def read_fingerprints(
             queries = {"the schema": fingerprints_format_1.SCHEMA if record.format == 1 else schema}
             if with_rows:
                 queries["large objects"] = fingerprints.LARGE_OBJECTS
-                views = await _texts(connection, limits.MATERIALIZED_VIEWS)
-                versions = (fingerprints.versions_of(name) for name in views)
-                queries["a materialized view"] = fingerprints.fingerprint("select 0", *versions)
             for what, query in queries.items():
                 found[f"{what} in database {database}"] = await _value(connection, query)
+            if with_rows:
+                found[f"a materialized view in database {database}"] = await _of_views(connection)
     return found
+
+
+async def _of_views(connection: Connection) -> str:
+    """The fingerprint of the materialized views. It leaves the session with a lesser role."""
+    if views := await _texts(connection, limits.MATERIALIZED_VIEWS):
+        await connection.execute(scanning_as(NAME).encode())
+    versions = (fingerprints.versions_of(name) for name in views)
+    return await _value(connection, fingerprints.fingerprint("select 0", *versions))
 
 
 async def migrate_catalog(server: AdminSessions) -> None:

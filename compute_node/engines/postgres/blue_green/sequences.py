@@ -7,13 +7,13 @@ from typing import Final
 
 import psycopg
 
-from boreal.comparison.server import Server
-from boreal.engines.postgres.compared_server import literal
+from boreal.engines.postgres.compared_server import literal, scanning_as
 from boreal.engines.postgres.relations import SET_SEQUENCES, sequence_queries
 from boreal.errors import Failed
 from boreal.rpc.generated.compute_pb2 import BlueContents
+from compute_node.engines.blue_green import NAME
 from compute_node.engines.postgres.blue_green.limits import ALL_RELATIONS
-from compute_node.engines.postgres.server.admin_session import Connection
+from compute_node.engines.postgres.server.admin_session import Connection, rows
 
 # ruff: noqa: S608 - the queries are composed of constants
 
@@ -30,13 +30,14 @@ _RESTARTS: Final = f"""select format('alter sequence %s restart %s', name, nextv
 """An unlogged sequence starts from its init fork after the switchover. RESTART rewrites that."""
 
 
-async def read(blue: Server, database: str) -> list[BlueContents.Sequence]:
-    """The states of all sequences in the database."""
-    names = [name for (name,) in await blue.rows(_NAMES, database)]
+async def read(blue: Connection, database: str) -> list[BlueContents.Sequence]:
+    """The states of all sequences in the database. It leaves the session with a lesser role."""
+    await blue.execute(scanning_as(NAME).encode())
+    names = [name for (name,) in await rows(blue, _NAMES)]
     return [
         BlueContents.Sequence(database=database, name=name, last_value=value, is_called=is_called)
         for query in sequence_queries(names, literal)
-        for name, value, is_called in await blue.rows(query, database)
+        for name, value, is_called in await rows(blue, query)
     ]
 
 

@@ -37,6 +37,12 @@ applies_for(const char *prefix)
 		   strncmp(MySubscription->name, prefix, strlen(prefix)) == 0;
 }
 
+bool
+applies_for_cutover(void)
+{
+	return applies_for("boreal_blue_green_") || applies_for("boreal_import_");
+}
+
 /* A worker's first commit ends InitPostgres, which has applied the database's settings. */
 static void
 restore_search_path(void)
@@ -46,7 +52,7 @@ restore_search_path(void)
 
 	if (!path)
 		path = MemoryContextStrdup(TopMemoryContext, GetConfigOption("search_path", false, false));
-	if (!is_restored && (applies_for("boreal_blue_green_") || applies_for("boreal_import_")))
+	if (!is_restored && applies_for_cutover())
 	{
 		SetConfigOption("search_path", path, PGC_SUSET, PGC_S_OVERRIDE);
 		is_restored = true;

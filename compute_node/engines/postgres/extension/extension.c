@@ -11,6 +11,7 @@
  *	replication.c		users get logical replication only
  *	subscriptions.c		holds subscriptions back after a promotion
  *	cutover.c			the apply workers of imports and blue/green; green's write block
+ *	apply_truncate.c	those workers also truncate the tables that are not published
  *	integration.c		the role of zero-ETL integrations; they do not block DROP DATABASE
  *	output_plugin.c		logical decoding for zero-ETL
  *	table_copy.c		zero-ETL's first copy of a table
@@ -71,6 +72,7 @@ _PG_init(void)
 	init_replication();
 	init_subscriptions();
 	init_cutover();
+	init_apply_truncate();
 	init_integration();
 	init_table_copy();
 	init_rds_settings(); /* last: rejects a login before a token is requested */

@@ -44,6 +44,7 @@ extern void init_owner_rights(void);
 extern void init_replication(void);
 extern void init_subscriptions(void);
 extern void init_cutover(void);
+extern void init_apply_truncate(void);
 extern void init_hot_pages(void);
 extern void init_buffer_release(void);
 extern void init_redo_skip(void);
@@ -104,6 +105,9 @@ extern void announce_remote_apply(void);
 
 /* Whether the client uses TLS: PostgreSQL's own, or the shim's. */
 extern bool uses_tls(const Port *port);
+
+/* Whether this is an apply worker of an import or of a blue/green deployment. */
+extern bool applies_for_cutover(void);
 
 /* Whether the session's user is the role of a blue/green comparison. */
 extern bool is_comparing(void);
