@@ -36,6 +36,7 @@ from boreal_cli.verbs import (
     upgrades,
     zero_etl,
 )
+from boreal_cli.verbs.exec import exec_
 from boreal_cli.verbs.top import top
 
 
@@ -79,7 +80,7 @@ def main(context: click.Context, control: str | None, tls_dir: Path | None, inse
 
 _SECTIONS = {
     "Start and stop": (fleet.up, serve.serve, fleet.down, fleet.delete, instances.wait),
-    "Connect": (*sql.CLIENTS, sql.dsn, aws.aws_env, console.console),
+    "Connect": (*sql.CLIENTS, sql.dsn, exec_, aws.aws_env, console.console),
     "Observe": (inspect.status, top, inspect.events, processes.logs, cost.cost, inspect.verify),
     "Instances": (
         *(instances.add_reader, instances.remove_reader, instances.failover, capacity.capacity),

@@ -56,7 +56,7 @@ def aws_env(data_dir: Path, strict: bool | None, others: str | None) -> None:
     config = cluster.load(data_dir)
     if not control_plane_runs(config):
         raise BadUsage(f"the cluster in {data_dir} is down; `boreal up` starts it")
-    service = serve(config)
+    serve(config)
     linked = (each.fleet.directory for each in aws.linked(config.fleet.directory).values())
     for fleet in filter(aws.port_of, (config.fleet.directory, *linked)):
         if strict is not None:
@@ -71,12 +71,18 @@ def aws_env(data_dir: Path, strict: bool | None, others: str | None) -> None:
         click.echo(_FIXED_ENDPOINT, err=True)
     if not locales.encoding_of(locales.AURORA):  # as a comment, which is harmless in an `eval`
         click.echo(f"# warning: in clusters of the AWS API, {locales.FALLBACK}", err=True)
-    variables = service.environment(config.fleet.region)
+    click.echo(aws.exports(aws_variables(config)), nl=False)
+
+
+def aws_variables(config: cluster.ClusterConfig) -> dict[str, str]:
+    """The variables that point AWS's tools at the fleet's AWS API. It is started if necessary."""
+    from boreal.operations.aws import serve
+
+    variables = serve(config).environment(config.fleet.region)
     # An earlier `eval` may have set these, and they would outrank AWS_ENDPOINT_URL.
     variables |= {x: variables["AWS_ENDPOINT_URL"] for x in SERVICE_ENDPOINTS if x in os.environ}
-    if emulator := aws.others(config.fleet.directory):
-        variables = aws.beside(variables, emulator)
-    click.echo(aws.exports(variables), nl=False)
+    emulator = aws.others(config.fleet.directory)
+    return aws.beside(variables, emulator) if emulator else variables
 
 
 @click.command("aws-keys")

@@ -15,6 +15,7 @@ exists, as during a failover, new connections wait for a bounded time.
     clone_endpoints   follows the catalog: the other clusters, and custom endpoints (`listeners`)
     init_gate         lets clients wait for the init scripts of a new local fleet
     auto_pause        pauses an idle cluster and resumes it on the next connection
+    rehearsal/        a second process, whose endpoints behave as Aurora's do in a failover
 
 Start reading at `router.py`.
 """

@@ -26,7 +26,7 @@ from boreal.tasks import TaskGroup
 from control_plane.endpoints.auto_pause import AutoPause
 from control_plane.endpoints.init_gate import InitGate
 from control_plane.endpoints.listeners import Addresses, Listener, open_listeners
-from control_plane.endpoints.load_balancing import Selection
+from control_plane.endpoints.load_balancing import Routing, Selection
 from control_plane.endpoints.metrics import endpoint_metrics
 from control_plane.endpoints.protocols.by_engine import EngineProtocol
 from control_plane.endpoints.router import Limits, Router
@@ -52,14 +52,15 @@ class ClusterEndpoints:
         self._channel = channel
         self._protocol = EngineProtocol(tls)
         self.router = Router(limits, self._protocol, gate)
-        self._entry = CatalogEntry()
+        self.entry = CatalogEntry()
+        """Read only."""
         self._custom_hosts: dict[int, str] = {}
         self._auto_pause = AutoPause(CatalogClient(channel), self.router)
 
     def update(self, entry: CatalogEntry) -> None:
         """Apply the cluster's current catalog entry."""
-        if entry != self._entry:
-            self._entry = entry
+        if entry != self.entry:
+            self.entry = entry
             # A control plane that has just started may not know them.
             self._custom_hosts |= enumerate(entry.state.placement.custom_hosts)
             self._protocol.set_engine(entry.spec.engine)
@@ -70,7 +71,7 @@ class ClusterEndpoints:
     @property
     def is_in_use(self) -> bool:
         """Whether the cluster runs, or a connection waits for it to resume."""
-        return self._entry.spec.power == ClusterSpec.RUNNING or any(self.router.waiting.values())
+        return self.entry.spec.power == ClusterSpec.RUNNING or any(self.router.waiting.values())
 
     def instance_endpoint(self, index: int) -> Selection:
         """The instance behind an instance endpoint. On Kubernetes its name has a prefix."""
@@ -79,7 +80,7 @@ class ClusterEndpoints:
 
     def custom_endpoint(self, index: int) -> Selection:
         """The members of a custom endpoint; none if there is no such endpoint."""
-        spec, host = self._entry.spec, self._custom_hosts.get(index)
+        spec, host = self.entry.spec, self._custom_hosts.get(index)
         for endpoint in spec.endpoints.values():
             if endpoint.host == host:
                 names = endpoint.members or [instance.name for instance in spec.instances]
@@ -90,10 +91,13 @@ class ClusterEndpoints:
                 )
         return Selection()
 
-    async def run(self, listeners: Sequence[Listener]) -> None:
-        """Serve until the router is stopped."""
+    async def run(
+        self, listeners: Sequence[Listener], on_routing: Callable[[Routing], None] | None = None
+    ) -> None:
+        """Serve until the router is stopped. `on_routing` must pass each routing to the router."""
         router = self.router
-        routing = watch_routing(self._channel, self.name, router.set_routing, router.routing_stale)
+        on_routing = on_routing or router.set_routing
+        routing = watch_routing(self._channel, self.name, on_routing, router.routing_stale)
         async with TaskGroup() as tasks:
             helpers = [tasks.create_task(routing), tasks.create_task(self._auto_pause.run())]
             await router.run(listeners)

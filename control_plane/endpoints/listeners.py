@@ -7,6 +7,7 @@ container each gets a port instead, to which a published address or a Service le
 
 from __future__ import annotations
 
+import asyncio
 import socket
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -20,7 +21,7 @@ from boreal.names import HOST
 from boreal.observability import logs
 from control_plane.endpoints.load_balancing import Endpoint, Selection
 
-_BACKLOG = 1024
+BACKLOG = 1024
 
 _log = logs.Log()
 
@@ -33,6 +34,8 @@ class Listener:
     endpoint: Endpoint
     among: Callable[[], Selection] | None = None
     """The current members of an instance endpoint or a custom endpoint."""
+    listening: asyncio.Event | None = None
+    """For a socket that listens only at times."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,7 +72,7 @@ def listen(host: str, port: int) -> socket.socket:
     try:
         family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
         dual = family == socket.AF_INET6
-        sock = socket.create_server(address, family=family, backlog=_BACKLOG, dualstack_ipv6=dual)
+        sock = socket.create_server(address, family=family, backlog=BACKLOG, dualstack_ipv6=dual)
     except OSError as error:
         raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror or error}") from error
     sock.setblocking(False)

@@ -46,6 +46,8 @@ class Relay:
         self._ending = False
         self.on_answer: Callable[[], None] = _nothing
         """Called when `greeted` or `refused` may have changed."""
+        self.on_server_eof: Callable[[], None] = _nothing
+        """Called before the server's EOF is passed on. It may `end` the relay instead."""
 
     @property
     def greeted(self) -> bool:
@@ -72,6 +74,13 @@ class Relay:
             self._hangups.watch(own, self._start_linger, allow_half_close=True)
             self._watched = own
 
+    def copy_client(self) -> socket.socket | None:
+        """A duplicate of the client's socket; None if it is gone, or data is still on its way."""
+        transport = self._client.alive
+        if self._watched is None or transport is None or transport.get_write_buffer_size():
+            return None
+        return self._watched.dup()
+
     def end(self) -> None:
         """Abort both connections."""
         self._ending = True
@@ -83,6 +92,8 @@ class Relay:
     def on_eof(self, side: _Side) -> None:
         """Handle EOF from one side."""
         self.on_answer()
+        if side is self._server and not self._ending:
+            self.on_server_eof()
         side.other.write_eof()
         if self._client.at_eof and self._server.at_eof:
             self._client.close()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import socket
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -111,7 +112,8 @@ class Router:
         self._table = RouteTable(asyncio.get_running_loop().time)
         self._limits = limits
         self._hangups = Hangups()
-        self._sessions = Sessions(self._hangups, limits.sessions)
+        self.tracked = Sessions(self._hangups, limits.sessions)
+        """The sessions that instances have taken."""
         self._global = GlobalWriter()
         self._waiting = {endpoint: _Waiting() for endpoint in Endpoint}
         self.counts = {endpoint: EndpointCounts() for endpoint in Endpoint}
@@ -137,7 +139,7 @@ class Router:
     @property
     def sessions(self) -> int:
         """The number of tracked sessions."""
-        return len(self._sessions) + len(self._global)
+        return len(self.tracked) + len(self._global)
 
     @property
     def served(self) -> int:
@@ -155,8 +157,8 @@ class Router:
         self._table.replace_routes(routing.routes)
         for route in routing.routes:
             if route.writer:
-                self._sessions.set_writer(route.instance)
-        self._sessions.set_lost(routing.lost)
+                self.tracked.set_writer(route.instance)
+        self.tracked.set_lost(routing.lost)
 
     def set_membership(self, membership: Membership) -> None:
         """Apply the cluster's role in a global cluster; an empty message if it has none."""
@@ -164,7 +166,7 @@ class Router:
             was_remote = self._global.is_remote
             self._global.update(membership)
             if self._global.is_remote and not was_remote:
-                self._sessions.end_writers(f"the primary is in {membership.primary_region} now")
+                self.tracked.end_writers(f"the primary is in {membership.primary_region} now")
             self._table.notify()
 
     def set_draining(self, instances: frozenset[str]) -> None:
@@ -175,7 +177,7 @@ class Router:
 
     def routing_stale(self) -> None:
         """Keep the last routes, but cut no lost reader's sessions: its return would go unseen."""
-        self._sessions.set_lost(frozenset())
+        self.tracked.set_lost(frozenset())
 
     @contextmanager
     def holding(self) -> Iterator[None]:
@@ -199,7 +201,7 @@ class Router:
         self._hangups.open()
         try:
             async with TaskGroup() as tasks:
-                self._sessions.on_cancel = partial(self._spread_cancel, tasks)
+                self.tracked.on_cancel = partial(self._spread_cancel, tasks)
                 accepting = [
                     tasks.create_task(self._accept(listener, tasks)) for listener in listeners
                 ]
@@ -207,7 +209,7 @@ class Router:
                 for task in accepting:
                     task.cancel()
         finally:
-            self._sessions.close()
+            self.tracked.close()
             self._hangups.close()
             await self._global.close()
 
@@ -224,9 +226,13 @@ class Router:
 
     async def _accept(self, listener: Listener, tasks: TaskGroup) -> None:
         while True:
+            if listener.listening:
+                await listener.listening.wait()
             try:
                 client, _ = await asyncio.get_running_loop().sock_accept(listener.sock)
             except OSError as error:
+                if listener.listening and error.errno == errno.EINVAL:  # it has stopped listening
+                    continue
                 _log.error("cannot accept a connection", why=str(error))
                 await asyncio.sleep(_ACCEPT_RETRY_S)
                 continue
@@ -307,7 +313,7 @@ class Router:
                     continue
                 route = self._table.choose(connection.endpoint, connection.among)
                 if route is not None and not self._held:
-                    if not route.handover and self._sessions.full:
+                    if not route.handover and self.tracked.full:
                         return _TOO_MANY_RELAYED
                     if await self._offer(connection, route, deadline):
                         return Disposition.SERVED
@@ -343,12 +349,13 @@ class Router:
         return None
 
     @property
-    def _will_resume(self) -> bool:
+    def will_resume(self) -> bool:
+        """Whether instances are down only until a connection waits for them."""
         return self.resumes or self._pausing
 
     @property
     def _wait_s(self) -> float:
-        return self._limits.wait_s * (_RESUME_WAIT_FACTOR if self._will_resume else 1)
+        return self._limits.wait_s * (_RESUME_WAIT_FACTOR if self.will_resume else 1)
 
     def _longest_wait_s(self, connection: PendingConnection) -> float:
         secondary = connection.endpoint is Endpoint.WRITER and self._global.is_remote
@@ -379,7 +386,7 @@ class Router:
         """
         if connection.among is None:
             return False
-        if connection.endpoint is Endpoint.INSTANCE and self._will_resume:
+        if connection.endpoint is Endpoint.INSTANCE and self.will_resume:
             return False
         if connection.endpoint is Endpoint.CUSTOM:  # its instances may be paused, or change roles
             return not connection.among.instances
@@ -411,12 +418,12 @@ class Router:
         with Offer(connection.client, route.handover) as offer:
             outcome = offer.make() or await self._await_answer(connection, route, offer)
             if outcome is Outcome.TAKEN:
-                self._sessions.track(connection.client, offer.carrier, route)
+                self.tracked.track(connection.client, offer.carrier, route)
             return outcome
 
     async def _relay(self, connection: PendingConnection, route: Route, deadline: float) -> Outcome:
         """Connect to the instance and relay."""
-        relay = self._sessions.relayed(route)
+        relay = self.tracked.relayed(route)
         with ExitStack() as undoing:
             undoing.callback(relay.end)
             try:

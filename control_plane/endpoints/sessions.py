@@ -15,6 +15,7 @@ import socket
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import Protocol
 
 from boreal.observability import logs
 from boreal.types import InstanceName
@@ -31,6 +32,13 @@ _GRACE_S = 0.5
 _log = logs.Log()
 
 
+class Silencer(Protocol):
+    """Keeps a lost writer's clients waiting, where they would otherwise be hung up on."""
+
+    def silence(self, client: socket.socket, unless_serving: Route | None) -> None:
+        """Take over a client's socket. Hang up after all if that instance takes connections."""
+
+
 @dataclass(slots=True, eq=False)
 class _Session:
     """A tracked session."""
@@ -42,6 +50,10 @@ class _Session:
     """Hangs up on the client."""
     release: Callable[[], None]
     """Closes this process's descriptors for it."""
+    copy_client: Callable[[], socket.socket | None]
+    """A duplicate of the client's socket; None if a relay has none, or has data left for it."""
+    is_stale: bool
+    """The instance was a reader, and the writer endpoint led to it."""
 
 
 class Sessions:
@@ -56,6 +68,11 @@ class Sessions:
         self._sessions: set[_Session] = set()
         self.on_cancel: Callable[[socket.socket, Route], None] = lambda _carrier, _route: None
         """Called with a carrier that holds a cancel request, which its instance has decrypted."""
+        self.ends_at_promotion = False
+        """Whether a reader's sessions end when it becomes the writer, as on Aurora."""
+        self.silencer: Silencer | None = None
+        self.writer_endpoint: str | None = None
+        """The instance that the writer endpoint leads to, where that can be a reader."""
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -64,6 +81,11 @@ class Sessions:
     def full(self) -> bool:
         """At the limit, handed-over sessions go untracked and relays must be refused."""
         return len(self._sessions) >= self._limit
+
+    @property
+    def stale(self) -> int:
+        """The number of sessions that were opened at a reader as `writer_endpoint`."""
+        return sum(session.is_stale for session in self._sessions)
 
     def track(self, client: socket.socket, carrier: socket.socket, route: Route) -> None:
         """Track a connection that an instance took. Duplicates both sockets."""
@@ -84,28 +106,37 @@ class Sessions:
             with suppress(OSError):  # the backend was killed
                 if carrier_copy.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT):
                     self.on_cancel(carrier_copy, route)
+            self._silence(session, unless_serving=route)
             self._drop(session)
 
-        session = _Session(route.instance, route.writer, end, release)
-        self._sessions.add(session)
+        session = self._add(route, end, release, copy.dup)
         self._hangups.watch(carrier_copy, hung_up)
 
     def relayed(self, route: Route) -> Relay:
         """A new relay to the instance of `route`, kept until it ends."""
         relay = Relay(self._hangups, lambda: self._sessions.discard(session))
-        session = _Session(route.instance, route.writer, relay.end, relay.end)
-        self._sessions.add(session)
+        session = self._add(route, relay.end, relay.end, relay.copy_client)
+
+        def server_closed() -> None:
+            if self._silence(session, unless_serving=route):
+                self._drop(session)
+
+        relay.on_server_eof = server_closed
         return relay
 
     def set_writer(self, writer: InstanceName) -> None:
         """End the sessions of every former writer."""
-        deposed = []
+        deposed, promoted = [], []
         for session in self._sessions:
-            if session.instance == writer:
-                session.of_writer = True
-            elif session.of_writer:
+            if session.instance != writer and session.of_writer:
                 deposed.append(session)
+            elif session.instance == writer and not session.of_writer:
+                if self.ends_at_promotion:
+                    promoted.append(session)
+                else:
+                    session.of_writer = True
         self._end(deposed, f"{writer} is the writer now")
+        self._end(promoted, f"{writer} was promoted")
 
     def end_writers(self, why: str) -> None:
         """End the sessions of every writer."""
@@ -126,6 +157,30 @@ class Sessions:
         for session in tuple(self._sessions):
             self._drop(session)
 
+    def _add(
+        self,
+        route: Route,
+        end: Callable[[], None],
+        release: Callable[[], None],
+        copy_client: Callable[[], socket.socket | None],
+    ) -> _Session:
+        is_stale = not route.writer and route.instance == self.writer_endpoint
+        session = _Session(route.instance, route.writer, end, release, copy_client, is_stale)
+        self._sessions.add(session)
+        return session
+
+    def _silence(self, session: _Session, unless_serving: Route | None) -> bool:
+        """Give a writer's session to the silencer; whether there is one that took it."""
+        if self.silencer is None or not session.of_writer:
+            return False
+        try:
+            client = session.copy_client()
+        except OSError:  # no descriptor is left
+            return False
+        if client is not None:
+            self.silencer.silence(client, unless_serving)
+        return client is not None
+
     def _start_grace(self, lost: InstanceName) -> None:
         """This process may have been frozen while the timer ran: let a new routing arrive first."""
         self._lost[lost] = asyncio.get_running_loop().call_later(_GRACE_S, self._give_up, lost)
@@ -141,7 +196,8 @@ class Sessions:
 
     def _end(self, sessions: list[_Session], why: str) -> None:
         for session in sessions:
-            session.end()
+            if not self._silence(session, unless_serving=None):
+                session.end()
             self._drop(session)
         if sessions:
             _log.info("sessions were ended", why=why, count=len(sessions))

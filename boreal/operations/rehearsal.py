@@ -1,0 +1,165 @@
+"""Starts private endpoints that behave as Aurora's do, for `boreal exec` and `boreal.testing`."""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import Final
+from urllib.parse import quote
+
+from boreal import libraries
+from boreal.engines import POSTGRES
+from boreal.errors import BadUsage, NotNow, ProcessFailed
+from boreal.local import environment, init_progress
+from boreal.local.cluster import ClusterConfig, where_option
+from boreal.local.command_lines import control_plane_runs
+from boreal.local.ports import free_ports, is_free
+from boreal.local.processes import LocalProcesses
+from boreal.names import DATABASES, ENDPOINTS, FIRST, MASTER_USER, connection_string
+from boreal.syscalls import pidfd_open
+
+NAME: Final = "rehearsal"
+"""Of the log that all these processes of a fleet share."""
+_START_S: Final = 120.0
+_STOP_S: Final = 10.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rehearsal:
+    """How the endpoints behave."""
+
+    stale_dns_s: float = 5.0
+    """How long the writer endpoint leads to a former writer that has become a reader."""
+    silent: bool = False
+    """Whether the sessions of a lost writer get no further packet."""
+    addresses: bool = False
+    """Whether clients get loopback addresses instead of AWS's host names."""
+    handover: bool = True
+    """False: connections are relayed, as on Kubernetes."""
+    metrics_port: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PrivateEndpoints:
+    """Running endpoints. Their host names are known only to a process with `environment`."""
+
+    url: str = field(repr=False)
+    reader_url: str = field(repr=False)
+    environment: Mapping[str, str] = field(repr=False)
+    pid: int
+
+
+def command_line(config: ClusterConfig, rehearsal: Rehearsal, *options: str) -> tuple[str, ...]:
+    """How to run such endpoints. `options` say where."""
+    fleet = config.fleet
+    return (
+        *(sys.executable, "-P", "-m", "control_plane.endpoints.rehearsal"),
+        "--insecure" if fleet.insecure else f"--tls-dir={fleet.tls_dir / ENDPOINTS}",
+        *(f"--control={config.control_address}", f"--cluster={config.name or FIRST}"),
+        f"--stale-dns={rehearsal.stale_dns_s}",
+        *(("--silent",) if rehearsal.silent else ()),
+        *(() if rehearsal.handover else ("--no-handover",)),
+        *((f"--metrics-port={rehearsal.metrics_port}",) if rehearsal.metrics_port else ()),
+        *options,
+    )
+
+
+def start(config: ClusterConfig, rehearsal: Rehearsal) -> PrivateEndpoints:
+    """Start endpoints that last as long as this process, also across an exec. BorealError."""
+    where = where_option(config.fleet.directory)
+    if not control_plane_runs(config):
+        raise BadUsage(f"the cluster is down; `boreal up{where}` starts it")
+    if init_progress.is_pending(config.fleet.directory):
+        raise NotNow(f"the init scripts have not finished; `boreal up{where}` runs them")
+    hosts = config.hosts
+    (port,) = free_ports(
+        1,
+        avoid=(rehearsal.metrics_port,),
+        free=lambda port: all(is_free(port, host) for host in hosts.every),
+    )
+    report = _spawn(config, command_line(config, rehearsal, f"--port={port}"))
+    writer, reader = report["writer"], report["reader"]
+    variables = {}
+    if rehearsal.addresses:
+        writer, reader = hosts.writer, hosts.reader
+    else:
+        variables = _resolver_variables(config, int(report["dns_port"]))
+    url, reader_url = (
+        connection_string(config.engine, host, port, quote(config.password, safe=""))
+        for host in (writer, reader)
+    )
+    variables |= {"DATABASE_URL": url, "DATABASE_READER_URL": reader_url}
+    variables |= _client_variables(config, writer, port)
+    return PrivateEndpoints(
+        url=url, reader_url=reader_url, environment=variables, pid=int(report["pid"])
+    )
+
+
+@contextmanager
+def private_endpoints(config: ClusterConfig, rehearsal: Rehearsal) -> Iterator[PrivateEndpoints]:
+    """`start`, and stop them at the end."""
+    endpoints = start(config, rehearsal)
+    process = pidfd_open(endpoints.pid)
+    try:
+        yield endpoints
+    finally:
+        for number in (signal.SIGTERM, signal.SIGKILL):
+            if not select.select([process], [], [], 0)[0]:
+                with suppress(ProcessLookupError):  # it has just ended
+                    os.kill(endpoints.pid, number)
+                select.select([process], [], [], _STOP_S)
+        os.close(process)
+
+
+def _spawn(config: ClusterConfig, command: tuple[str, ...]) -> dict[str, str]:
+    """Returns the line that the process prints once it serves."""
+    log_path = LocalProcesses(config.fleet.directory).log_path(NAME)
+    with (
+        log_path.open("ab") as log,
+        subprocess.Popen(
+            (*command, f"--owner={os.getpid()}"),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=log,
+            env=environment.for_process(NAME),
+            cwd="/",
+            start_new_session=True,  # after Ctrl-C, the application may still need its database
+        ) as process,
+    ):
+        output = process.stdout
+        line = output.readline() if output and select.select([output], [], [], _START_S)[0] else b""
+    report: dict[str, str] = json.loads(line or b"{}")
+    if "pid" not in report:
+        reason = report.get("error", f"{log_path} says why")
+        raise ProcessFailed(f"the private endpoints did not start: {reason}")
+    return report
+
+
+def _resolver_variables(config: ClusterConfig, dns_port: int) -> dict[str, str]:
+    """The library is copied, because LD_PRELOAD cannot name a path with a space in it."""
+    library = libraries.install("boreal_resolver", config.fleet.engine_dir)
+    return {
+        "LD_PRELOAD": f"{library} {os.environ.get('LD_PRELOAD', '')}".strip(),
+        "BOREAL_DNS_PORT": str(dns_port),
+        # A dynamically linked Go program would otherwise ask the machine's resolver itself.
+        "GODEBUG": f"{os.environ.get('GODEBUG', '')},netdns=cgo".lstrip(","),
+    }
+
+
+def _client_variables(config: ClusterConfig, host: str, port: int) -> dict[str, str]:
+    if config.engine != POSTGRES:
+        return {"MYSQL_HOST": host, "MYSQL_TCP_PORT": str(port), "MYSQL_PWD": config.password}
+    return {
+        "PGHOST": host,
+        "PGPORT": str(port),
+        "PGUSER": MASTER_USER,
+        "PGDATABASE": DATABASES[POSTGRES],
+        "PGPASSWORD": config.password,
+    }

@@ -1,0 +1,97 @@
+"""The verb that runs a program against endpoints that behave as Aurora's do."""
+
+from __future__ import annotations
+
+import mmap
+import os
+import shutil
+import signal
+from pathlib import Path
+from typing import Final
+
+import click
+
+from boreal.errors import BadUsage
+from boreal.operations import current
+from boreal_cli.common import cluster_option
+from boreal_cli.rehearsal_options import silent_option, stale_dns_option
+from boreal_cli.verbs.aws import aws_variables
+
+_OUTRANKING: Final = ("PGHOSTADDR", "PGSERVICE")
+"""libpq would prefer these to PGHOST, and bypass the endpoints."""
+_ELF_HEADERS_BYTES: Final = 4096
+
+
+@click.command("exec", context_settings={"allow_interspersed_args": False})
+@cluster_option
+@stale_dns_option
+@silent_option
+@click.option(
+    "--addresses",
+    is_flag=True,
+    help="Give loopback addresses instead of AWS's host names. Use it if COMMAND starts a program "
+    "that does not resolve names with glibc, as most in Go.",
+)
+@click.option("--no-handover", is_flag=True, help="Relay the connections, as Kubernetes does.")
+@click.option(
+    "--metrics-port", type=click.IntRange(1, 65534), help="Serve the endpoints' /metrics here."
+)
+@click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
+def exec_(
+    data_dir: Path,
+    stale_dns: float,
+    silent: bool,
+    addresses: bool,
+    no_handover: bool,
+    metrics_port: int | None,
+    command: tuple[str, ...],
+) -> None:
+    """Run a program against endpoints that fail over as Aurora's do.
+
+    The usual endpoints hold a connection until the next writer serves. These refuse it, and then
+    lead to the former writer for a while, although that has become a reader.
+
+    COMMAND finds them in $DATABASE_URL and $DATABASE_READER_URL, and in the variables of the
+    engine's own clients. It also gets the variables of `boreal aws-env`. The exit code is its own.
+
+    \b
+    Example:
+      boreal exec --silent -- ./my-server
+    """
+    from boreal.operations.rehearsal import Rehearsal, start
+
+    if (program := shutil.which(command[0])) is None:
+        raise BadUsage(f"{command[0][:200]!r} is not a program on PATH, or is not executable")
+    if not addresses and _has_own_resolver(Path(program)):
+        notice = f"{command[0]} does not resolve names with glibc, so it gets addresses instead"
+        click.echo(f"note: {notice}", err=True)
+        addresses = True
+    config = current.load(data_dir)
+    rehearsal = Rehearsal(
+        stale_dns_s=stale_dns,
+        silent=silent,
+        addresses=addresses,
+        handover=not no_handover,
+        metrics_port=metrics_port or 0,
+    )
+    variables = {name: value for name, value in os.environ.items() if name not in _OUTRANKING}
+    variables |= start(config, rehearsal).environment
+    variables |= aws_variables(current.load(config.fleet.directory))
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and exec keeps that
+        signal.signal(number, signal.SIG_DFL)
+    os.execve(program, command, variables)  # noqa: S606 - it takes over
+
+
+def _has_own_resolver(program: Path) -> bool:
+    """Whether it is written in Go, linked statically, or linked with another C library."""
+    try:
+        with (
+            program.open("rb") as file,
+            mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content,
+        ):
+            return content[:4] == b"\x7fELF" and (
+                b"/ld-linux" not in content[:_ELF_HEADERS_BYTES]
+                or content.find(b"\xff Go buildinf:") >= 0
+            )
+    except (OSError, ValueError):  # it may only be executed, or it is empty
+        return False

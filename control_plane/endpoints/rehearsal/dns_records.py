@@ -1,0 +1,60 @@
+"""The instance that each of Aurora's endpoints stands for at a time. Pure.
+
+Times are monotonic seconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from control_plane.endpoints.load_balancing import Route
+
+ABSENCE_S: Final = 30.0
+"""How long the writer endpoint stays with a former writer that does not come back."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WriterRecord:
+    """The DNS record of the writer endpoint.
+
+    It is stale until the former writer has served as a reader for some time. That instance comes
+    back many seconds after a failover, so a timer from the failover would hide the hazard: a pool
+    that fills with connections to a reader.
+    """
+
+    instance: str | None = None
+    """None until there has been a writer."""
+    replaced_at: float | None = None
+    """When another instance became the writer."""
+    reader_since: float | None = None
+    """When `instance` was first seen as a reader after that."""
+
+    def advanced(
+        self, routes: Sequence[Route], members: Collection[str], now: float, stale_s: float
+    ) -> WriterRecord:
+        """The record at `now`. `members` are the instances that the cluster still has."""
+        writer = next((route.instance for route in routes if route.writer), None)
+        if writer is None:
+            return self
+        if self.instance == writer or self.instance not in members or stale_s == 0:
+            return WriterRecord(instance=writer)
+        replaced_at = now if self.replaced_at is None else self.replaced_at
+        reader_since = self.reader_since
+        if reader_since is None and any(route.instance == self.instance for route in routes):
+            reader_since = now
+        if now >= (replaced_at + ABSENCE_S if reader_since is None else reader_since + stale_s):
+            return WriterRecord(instance=writer)
+        return WriterRecord(
+            instance=self.instance, replaced_at=replaced_at, reader_since=reader_since
+        )
+
+
+def member_at(routes: Sequence[Route], now: float) -> str | None:
+    """The instance of a reader endpoint or a custom endpoint, which moves on each second.
+
+    A pool that opens its connections together therefore has them all at one instance.
+    """
+    names = sorted(route.instance for route in routes)
+    return names[int(now) % len(names)] if names else None

@@ -1,0 +1,51 @@
+"""A listening socket that refuses connections while its instance is down."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+
+from boreal.errors import BadUsage
+from control_plane.endpoints.listeners import BACKLOG, Listener
+from control_plane.endpoints.load_balancing import Endpoint, Selection
+
+
+class Gate:
+    """It keeps its address while it does not listen, so that nothing else can take that.
+
+    SO_REUSEADDR is off meanwhile: with it, a socket that does not listen excludes nobody.
+    """
+
+    def __init__(self, host: str, port: int, members: Callable[[], Selection]) -> None:
+        """It does not listen yet. BadUsage if the address is not available."""
+        self.members = members
+        self._listening = asyncio.Event()
+        self._socket = socket.socket()
+        self._socket.setblocking(False)
+        try:
+            self._allow_reuse(allowed=True)
+            self._socket.bind((host, port))
+            self._allow_reuse(allowed=False)
+        except OSError as error:
+            self.close()
+            raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror}") from error
+        self.listener = Listener(self._socket, Endpoint.INSTANCE, members, self._listening)
+
+    def set_listening(self, *, listening: bool) -> None:
+        """Start or stop accepting connections."""
+        if listening and not self._listening.is_set():
+            self._allow_reuse(allowed=True)  # earlier connections still have the address
+            self._socket.listen(BACKLOG)
+            self._listening.set()
+        elif self._listening.is_set() and not listening:
+            self._listening.clear()
+            self._socket.shutdown(socket.SHUT_RD)  # Linux leaves it bound
+            self._allow_reuse(allowed=False)
+
+    def close(self) -> None:
+        """Give up the address."""
+        self._socket.close()
+
+    def _allow_reuse(self, *, allowed: bool) -> None:
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, allowed)

@@ -1,0 +1,187 @@
+"""Serves one cluster's endpoints from the DNS records that Aurora would have."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final, NoReturn
+
+from prometheus_client import Metric
+
+from boreal.host_names import HostNames
+from boreal.loopback import Hosts
+from boreal.observability import logs
+from boreal.observability.metrics import gauge
+from boreal.tasks import TaskGroup
+from control_plane.endpoints.clone_endpoints import ClusterEndpoints
+from control_plane.endpoints.load_balancing import Routing, Selection
+from control_plane.endpoints.metrics import endpoint_metrics
+from control_plane.endpoints.rehearsal.dns_records import WriterRecord, member_at
+from control_plane.endpoints.rehearsal.gate import Gate
+from control_plane.endpoints.rehearsal.silence import Silencer
+from control_plane.endpoints.rehearsal.zone import Zone
+from control_plane.endpoints.router import Limits
+
+_TICK_S: Final = 0.1
+
+_log = logs.Log()
+
+Members = Callable[[], Selection]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Behaviour:
+    """How closely the endpoints follow Aurora's."""
+
+    stale_dns_s: float
+    silent: bool
+    handover: bool
+    """False: connections are relayed, even where they could be handed over."""
+
+
+class RehearsalEndpoints:
+    """Each connection is routed as one to the instance that its endpoint stands for."""
+
+    def __init__(self, cluster: ClusterEndpoints, region: str, behaviour: Behaviour) -> None:
+        """`cluster` has its catalog entry."""
+        self._cluster, self._router = cluster, cluster.router
+        self._names = HostNames(region)
+        self._behaviour = behaviour
+        self._clock = asyncio.get_running_loop().time
+        self._record = WriterRecord()
+        self._gates: list[Gate] = []
+        self._silencer: Silencer | None = None
+        self._hosts = Hosts(cluster.entry.state.placement.loopback_network)
+        self.routed = asyncio.Event()
+        """Set once it listens wherever an instance serves."""
+
+    @property
+    def zone(self) -> Zone:
+        """The cluster's names as of now."""
+        return Zone(
+            names=self._names,
+            hosts=self._hosts,
+            spec=self._cluster.entry.spec,
+            instance_at=self._instance_at,
+        )
+
+    def by_address(self, port: int) -> dict[tuple[str, int], Members]:
+        """All endpoints, at their loopback addresses."""
+        return {(host, port): members for host, members in self._by_host().items()}
+
+    def by_port(self, host: str, port: int) -> dict[tuple[str, int], Members]:
+        """The writer endpoint, and the reader endpoint at the next port."""
+        return {(host, port): self._writer, (host, port + 1): self._reader}
+
+    @contextmanager
+    def bound(self, endpoints: Mapping[tuple[str, int], Members]) -> Iterator[None]:
+        """Take the addresses. BadUsage if one is not available."""
+        with ExitStack() as opened:
+            self._gates = [
+                opened.enter_context(closing(Gate(host, port, members)))
+                for (host, port), members in endpoints.items()
+            ]
+            yield
+
+    async def run(self) -> None:
+        """Serve within `bound` until the router is stopped."""
+        sessions = self._router.tracked
+        sessions.ends_at_promotion = True
+        async with TaskGroup() as tasks:
+            if self._behaviour.silent:
+                sessions.silencer = self._silencer = Silencer(tasks, Limits().sessions)
+            ticking = tasks.create_task(self._tick())
+            await self._cluster.run([gate.listener for gate in self._gates], self._set_routing)
+            ticking.cancel()
+            if self._silencer is not None:
+                self._silencer.close()
+
+    def metrics(self) -> Iterator[Metric]:
+        """The usual endpoints' metrics, and the two causes of an application's lasting errors."""
+        yield from endpoint_metrics(self._router)
+        yield gauge(
+            "boreal_endpoint_stale_sessions",
+            "Open sessions that were opened at a reader while the writer endpoint led to it.",
+            self._router.tracked.stale,
+        )
+        yield gauge(
+            "boreal_endpoint_silent_sessions",
+            "Sessions of a lost writer that get no further packet.",
+            len(self._silencer or ()),
+        )
+
+    def _set_routing(self, routing: Routing) -> None:
+        if not self._behaviour.handover:
+            relayed = tuple(replace(route, handover="") for route in routing.routes)
+            routing = replace(routing, routes=relayed)
+        self._router.set_routing(routing)
+        self._advance()
+        self.routed.set()
+
+    async def _tick(self) -> NoReturn:
+        while True:
+            await asyncio.sleep(_TICK_S)
+            self._advance()
+
+    def _advance(self) -> None:
+        """Bring the writer's record and the gates up to date."""
+        router, before = self._router, self._record.instance
+        if router.will_resume:  # a resume is no failover, whichever instance is the writer then
+            self._record = WriterRecord()
+        self._record = self._record.advanced(
+            router.routes, self._instances(), self._clock(), self._behaviour.stale_dns_s
+        )
+        router.tracked.writer_endpoint = self._record.instance
+        if self._record.instance != before:
+            _log.info("the writer endpoint has moved", to=self._record.instance)
+        for gate in self._gates:
+            members = gate.members()
+            resumes = router.will_resume and bool(members.instances)
+            gate.set_listening(listening=resumes or any(map(members.has, router.routes)))
+
+    def _by_host(self) -> dict[str, Members]:
+        hosts = self._hosts
+        return {
+            hosts.writer: self._writer,
+            hosts.reader: self._reader,
+            **{
+                host: partial(self._cluster.instance_endpoint, index)
+                for index, host in enumerate(hosts.instances.values())
+            },
+            **{host: partial(self._custom, index) for index, host in enumerate(hosts.custom)},
+        }
+
+    def _instance_at(self, host: str) -> str | None:
+        members = self._by_host().get(host, Selection)()
+        return members.instances[0] if len(members.instances) == 1 else None
+
+    def _instances(self) -> tuple[str, ...]:
+        """A routing may name an instance before the catalog's listing does."""
+        listed = (instance.name for instance in self._cluster.entry.spec.instances)
+        return tuple({*listed, *(route.instance for route in self._router.routes)})
+
+    def _writer(self) -> Selection:
+        if self._record.instance is None:
+            return Selection(instances=self._instances(), as_reader=False)
+        return Selection(instances=(self._record.instance,))
+
+    def _reader(self) -> Selection:
+        readers = Selection(instances=self._instances(), as_writer=False)
+        return self._one_of(readers) or self._writer()
+
+    def _custom(self, index: int) -> Selection:
+        members = self._cluster.custom_endpoint(index)
+        return self._one_of(members) or members
+
+    def _one_of(self, members: Selection) -> Selection | None:
+        draining = {each.name for each in self._cluster.entry.spec.instances if each.draining}
+        routes = [
+            route
+            for route in self._router.routes
+            if members.has(route) and (route.writer or route.instance not in draining)
+        ]
+        chosen = member_at(routes, self._clock())
+        return Selection(instances=(chosen,)) if chosen else None

@@ -1,0 +1,91 @@
+"""Keeps the sessions of a lost writer silent, as if its machine were gone.
+
+It is not enough to keep a socket open, because the kernel would still acknowledge what the client
+sends. With IP_MINTTL at its maximum, the kernel drops the client's packets instead, and that needs
+no privilege. The client then notices nothing until its own timeouts end the connection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import select
+import socket
+from contextlib import suppress
+from typing import Final
+
+from boreal.rpc.via import host_for
+from boreal.tasks import TaskGroup
+from control_plane.endpoints.load_balancing import Route
+
+SILENT_S: Final = 15 * 60.0
+"""About as long as Linux retransmits by default. A client's close cannot be seen meanwhile."""
+_EXIT_S: Final = 0.25
+"""A server that was killed has closed its listening sockets by then."""
+_CONNECT_S: Final = 1.0
+_IP_MINTTL: Final = 21
+_MAX_TTL: Final = 255
+
+
+class Silencer:
+    """See `sessions.Silencer`. Its sockets are closed when `tasks` is cancelled."""
+
+    def __init__(self, tasks: TaskGroup, limit: int) -> None:
+        self._tasks = tasks
+        self._limit = limit
+        self._silent: set[asyncio.Task[None]] = set()
+
+    def __len__(self) -> int:
+        return len(self._silent)
+
+    def silence(self, client: socket.socket, unless_serving: Route | None) -> None:
+        """Take over a client's socket. Beyond the limit it is closed."""
+        if len(self) >= self._limit or _has_hung_up(client):
+            _hang_up(client)
+            return
+        # Its own keepalives would go unanswered, and then reset the connection.
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0)
+        client.setsockopt(socket.IPPROTO_IP, _IP_MINTTL, _MAX_TTL)
+        task = self._tasks.create_task(_keep_silent(unless_serving))
+        self._silent.add(task)
+        task.add_done_callback(self._silent.discard)
+        task.add_done_callback(lambda _: _hang_up(client))
+
+    def close(self) -> None:
+        """Hang up on all clients."""
+        for task in self._silent:
+            task.cancel()
+
+
+async def _keep_silent(unless_serving: Route | None) -> None:
+    if unless_serving is not None:
+        await asyncio.sleep(_EXIT_S)
+        if await _accepts(unless_serving):
+            return  # only this session has ended, as by pg_terminate_backend
+    await asyncio.sleep(SILENT_S)
+
+
+async def _accepts(route: Route) -> bool:
+    try:
+        async with asyncio.timeout(_CONNECT_S):
+            if route.handover:
+                _, writer = await asyncio.open_unix_connection(route.handover)
+            else:
+                _, writer = await asyncio.open_connection(host_for(route.host), route.port)
+    except OSError:
+        return False
+    writer.close()
+    return True
+
+
+def _has_hung_up(client: socket.socket) -> bool:
+    poll = select.poll()
+    poll.register(client, select.POLLRDHUP)
+    return bool(poll.poll(0))
+
+
+def _hang_up(client: socket.socket) -> None:
+    """A frozen server may still have the descriptor, so closing it would not do."""
+    with client, suppress(OSError):  # the client was first
+        client.setsockopt(socket.IPPROTO_IP, _IP_MINTTL, 0)
+        client.shutdown(socket.SHUT_RDWR)

@@ -1,0 +1,79 @@
+"""The host names of one cluster, and the addresses that they lead to. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from boreal.host_names import HostNames
+from boreal.identifiers import find_instance, identifier_of
+from boreal.loopback import Hosts
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Answer:
+    """An address, which the name has itself or by way of an instance's name."""
+
+    address: str
+    canonical_name: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Zone:
+    """A cluster's names, as of one version of its spec."""
+
+    names: HostNames
+    hosts: Hosts
+    spec: ClusterSpec
+    instance_at: Callable[[str], str | None]
+    """The instance that the endpoint with this address stands for now."""
+
+    @property
+    def writer(self) -> str:
+        """The name of the cluster endpoint."""
+        return self.names.writer(self._cluster)
+
+    @property
+    def reader(self) -> str:
+        """The name of the reader endpoint."""
+        return self.names.reader(self._cluster)
+
+    def covers(self, name: str) -> bool:
+        """Whether a name in lower case is in one of the zones, even if it does not exist."""
+        return any(f".{name}".endswith(f".{zone}") for zone in self.names.zones)
+
+    def look_up(self, name: str) -> Answer | None:
+        """The answer for a name in lower case; None if it does not exist."""
+        endpoints = {
+            self.writer: self.hosts.writer,
+            self.reader: self.hosts.reader,
+            **{self.names.custom(key): each.host for key, each in self.spec.endpoints.items()},
+        }
+        if address := endpoints.get(name):
+            instance = self._instance(self.instance_at(address) or "")
+            if instance is None:  # as while it is paused; the endpoint's own address resumes it
+                return Answer(address=address)
+            canonical_name = self.names.instance(self._identifier(instance))
+            return Answer(
+                address=self.hosts.instances[instance.name], canonical_name=canonical_name
+            )
+        label = name.removesuffix(self.names.instance(""))
+        if label != name and (instance := self._instance(label)):
+            return Answer(address=self.hosts.instances[instance.name])
+        return None
+
+    def _instance(self, label: str) -> InstanceSpec | None:
+        """AWS's drivers name an instance by its `server_id`, which is its address for them."""
+        by_address = {address: name for name, address in self.hosts.instances.items()}
+        found = find_instance(self.spec, by_address.get(label, label)) if label else None
+        return found if found and found.name in self.hosts.instances else None
+
+    def _identifier(self, instance: InstanceSpec) -> str:
+        chosen = identifier_of(instance)
+        return f"{self._cluster}-{chosen}" if chosen == instance.name else chosen
+
+    @property
+    def _cluster(self) -> str:
+        """The AWS API gives an RDS instance's cluster a prefix, which no host name can have."""
+        return identifier_of(self.spec).rpartition(":")[2]
