@@ -238,6 +238,8 @@ class Agent:
             self._heartbeats.report_now()  # a membership change waits for it
         # An order for an incarnation that has ended is void.
         if request.status.incarnation == self._incarnation.identity:
+            if request.status.crashing:
+                self._incarnation.crash_acknowledged.set()
             identity = response.identity
             cluster = ClusterIdentity(
                 id=identity.id,
@@ -272,6 +274,8 @@ class Agent:
             # Report the new incarnation before backing off: a failover may be waiting for it.
             await self._kill_orphans()
             self._incarnation, self._orders = Incarnation(self._heartbeats.report_now), Orders()
+            if self._stopping.is_set():  # or it could be given the epoch that awaits the next agent
+                self._incarnation.become(IncarnationState.STOPPING, "the agent is stopping")
             self._heartbeats.report_now()
             if not failed or time.monotonic() - began > _BACKOFF_RESET_S:
                 backoff.reset()

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 import uuid
 from collections.abc import Callable
+from contextlib import suppress
 from enum import Enum
 
 from boreal.errors import Internal
+from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
+
+_ANNOUNCE_TIMEOUT_S = 3.0
+"""A heartbeat is answered within 1.2 s."""
 
 _log = logs.Log()
 
@@ -56,6 +62,10 @@ class Incarnation:
         self.identity = uuid.uuid4().hex
         self.password_fleet = ""
         """See ComputeStatus of compute.proto."""
+        self.crashing = False
+        """See ComputeStatus of compute.proto. Read only."""
+        self.crash_acknowledged = asyncio.Event()
+        """Set it once the control plane has answered a heartbeat that said `crashing`."""
         self._state = IncarnationState.WAITING
         self._since = time.monotonic()
 
@@ -63,6 +73,17 @@ class Incarnation:
     def state(self) -> IncarnationState:
         """The current state."""
         return self._state
+
+    async def announce_crash(self) -> None:
+        """Tell the control plane that a client asked for a crash, so that it does not fail over.
+
+        It returns after a timeout too: the crash does not depend on the control plane.
+        """
+        self.crashing = True
+        if self._on_change is not None:
+            self._on_change()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self.crash_acknowledged.wait(), stretched_s(_ANNOUNCE_TIMEOUT_S))
 
     def become(self, state: IncarnationState, why: str) -> None:
         """Make a transition. Raises Internal if it is not allowed."""

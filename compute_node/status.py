@@ -18,6 +18,7 @@ def base_status(config: ComputeConfig, incarnation: Incarnation) -> compute_pb2.
         state=compute_pb2.ComputeState.Value(incarnation.state.name),
         tier=config.tier,
         password_fleet=incarnation.password_fleet,
+        crashing=incarnation.crashing,
         handover=str(config.handover_socket or ""),
     )
 

@@ -95,6 +95,7 @@ def instance(
         takes_clients=status.takes_clients,
         handover=status.handover,
         pausing=status.pausing,
+        crashing=status.crashing,
         cut_off=status.cut_off,
         pid=request.pid,
         volume=status.volume.volume_id,

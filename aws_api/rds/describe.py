@@ -60,7 +60,8 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
     pending = await pending_restart(context, record)
     status = context.status(record)
     established = any(not each.transition and each.status != DELETING for each in record.instances)
-    if status == AVAILABLE and established and not (record.writer or record.is_secondary):
+    keeps_roles = record.writer or record.is_secondary or record.state.restarts_in_place
+    if status == AVAILABLE and established and not keeps_roles:
         importing = record.spec.origin.physical_import and not record.state.writer
         status = "migrating" if importing else "failing-over"
     shown = {
@@ -166,7 +167,7 @@ def security_groups(record: Cluster) -> list[dict[str, str]]:
 def _member(instance: Instance, pending: Collection[str]) -> dict[str, Any]:
     return {
         "DBInstanceIdentifier": instance.name,
-        "IsClusterWriter": instance.spec.name == instance.cluster.writer,
+        "IsClusterWriter": instance.spec.name == instance.cluster.writer_member,
         "DBClusterParameterGroupStatus": _apply_status(instance, pending),
         "PromotionTier": instance.spec.tier,
     }

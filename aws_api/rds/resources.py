@@ -174,6 +174,18 @@ class Cluster(Database):
         return self.state.writer if serves and not self.is_secondary else ""
 
     @property
+    def writer_member(self) -> str:
+        """The catalog's name of the member that is described as the writer, serving or not.
+
+        Clients look it up in every answer, so only a secondary or an empty cluster has none. It
+        changes once the next writer serves. Until one has, it is the instance that starts first.
+        """
+        members = sorted((each.spec for each in self.instances), key=lambda i: (i.deleting, i.tier))
+        present = [] if self.is_secondary else [each.name for each in members]
+        preferred = (self.writer, self.state.last_served_writer, self.state.writer, *present)
+        return next((name for name in preferred if name in present), "")
+
+    @property
     def takes_clients(self) -> bool:
         """Whether a connection would find, or resume, an instance."""
         running = self.spec.power != ClusterSpec.STOPPED and bool(self.state.volume_id)

@@ -8,6 +8,7 @@ import signal
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from compute_node.incarnation import Incarnation
 from compute_node.shipping.disk_fault import DiskFault
 
 _EXIT_AS_IF_KILLED: Final = 137
@@ -19,8 +20,9 @@ class Crash:
 
     agent: bool
 
-    def happen(self, server_pid: int) -> None:
-        """With `agent` it does not return."""
+    async def happen(self, incarnation: Incarnation, server_pid: int) -> None:
+        """Announce the crash and cause it. With `agent` it does not return."""
+        await incarnation.announce_crash()
         os.kill(server_pid, signal.SIGKILL)
         if self.agent:
             os._exit(_EXIT_AS_IF_KILLED)

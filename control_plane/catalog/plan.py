@@ -12,6 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal.types import InstanceName
 from control_plane.cluster.view import ReplicaStage
 
 
@@ -37,6 +38,18 @@ class Plan:
     run: frozenset[str]
     switch_to: str = ""
     """Make this reader the writer, because the present one is to be removed."""
+
+
+def rebooted(spec: ClusterSpec, before: ClusterSpec) -> list[InstanceName]:
+    """The instances that a change restarts as they are. A resized writer fails over, as on AWS."""
+    former = {each.name: each for each in before.instances}
+    return [
+        InstanceName(instance.name)
+        for instance in spec.instances
+        if (old := former.get(instance.name))
+        and instance.restarts != old.restarts
+        and (instance.size, instance.serverless) == (old.size, old.serverless)
+    ]
 
 
 def plan(spec: ClusterSpec, seen: Observed, *, starts_at_once: int, stalled: bool) -> Plan:

@@ -20,6 +20,7 @@ from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, Clust
 from control_plane.catalog import integrations, new_entry, validation
 from control_plane.catalog.blue_green.service import Deployments
 from control_plane.catalog.exclusions import Operation
+from control_plane.catalog.plan import rebooted
 from control_plane.catalog.reconciler import Reconciler
 from control_plane.catalog.status import describe, observed
 from control_plane.catalog.store import Catalog, Entry, now_ms
@@ -159,6 +160,8 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             entry.service.changed.notify()  # clients use this to ask for a pass now
         else:
             entry.save(spec)
+            for name in rebooted(spec, before):
+                entry.service.coordinator.announce_restart(name)
         return self._describe(entry)
 
     def _check_pause(self, entry: Entry) -> None:

@@ -89,6 +89,8 @@ def describe(entry: Entry, builds: Sequence[EngineBuild]) -> CatalogEntry:
         volume_id=durable.volume or "",
         origin_lsn=entry.service.summary(entry.spec.name, {}).lsn,
         writer=seen.writer,
+        last_served_writer=durable.last_served or "",
+        restarts_in_place=entry.service.coordinator.output.restarts_in_place,
         instances=instances,
         placement=entry.placement,
         held=entry.holds > 0,

@@ -13,6 +13,7 @@ from control_plane.cluster.decide import decide, order_for
 from control_plane.cluster.durable_state import DurableState, InstanceMember
 from control_plane.cluster.event_recorder import EventRecorder, WallClock, still_lost, unix_ms
 from control_plane.cluster.events import Event
+from control_plane.cluster.in_place_restart import InPlaceRestart
 from control_plane.cluster.instance_reports import InstanceReport, InstanceReports
 from control_plane.cluster.liveness import FIRST_HEARTBEAT_TIMEOUT_MS, Clock, ProcessProbe, Silence
 from control_plane.cluster.membership import FILLING
@@ -80,6 +81,8 @@ class CoordinatorOutput:
     lost: frozenset[InstanceName]
     making: tuple[VolumeSwitch, bool] | None
     """The branch that the storage nodes must resolve or create."""
+    restarts_in_place: bool
+    """The writer is restarting, and no other instance takes over."""
     last_event: int
 
 
@@ -137,6 +140,7 @@ class Coordinator:
         self._yielding: tuple[Switchover, float] | None = None
         self._switching = SwitchProgress(clock)
         self._writer_monitor = WriterMonitor(clock)
+        self._restart = InPlaceRestart(clock)
         self._recorded_lost = still_lost(state.events_after(0))
         self._steady_until = 0.0
         """No timeout can expire before this."""
@@ -190,8 +194,17 @@ class Coordinator:
         is_news = self._state.current.instances.get(member.name) != member
         is_news = is_news or self._instances.is_news(member.name, report)
         self._register(member)
+        was_crashing = self._instances.crashing(member.name)
         call, started_over = self._instances.note(member.name, report)
-        if member.name in self._recorded_lost:
+        writer = self._state.current.writer
+        if writer and writer.incarnation == report.incarnation:
+            # The time that a clean stop takes does not count against the return.
+            stops = report.state is InstanceState.STOPPING and self._restart.concerns(writer)
+            if report.crashing or stops:
+                self._restart.announce(writer)
+        # A writer's restart has its event once it serves.
+        reader_crashed = was_crashing and started_over and not self._is_writer(member.name)
+        if member.name in self._recorded_lost or reader_crashed:
             self._state.record(self._events.back(member.name, started_over=started_over))
             self._recorded_lost.discard(member.name)
         # A tick looks at every instance, so one for each heartbeat would cost their square.
@@ -224,6 +237,12 @@ class Coordinator:
         (event,) = self._state.events_after(self._state.current.last_event - 1)
         self.tick()
         return event
+
+    def announce_restart(self, name: InstanceName) -> None:
+        """The instance is about to be restarted on request. If it is the writer, it stays so."""
+        writer = self._state.current.writer
+        if writer and writer.instance == name:
+            self._restart.announce(writer)
 
     def begin_volume_switch(self, wanted: RecoveryTarget) -> VolumeSwitch:
         """Begin a backtrack. BadUsage, NotNow.
@@ -294,7 +313,7 @@ class Coordinator:
         if name not in durable.instances:
             there = ", ".join(durable.instances) or "none"
             raise BadUsage(f"there is no instance {name}; there are: {there}")
-        if durable.writer and durable.writer.instance == name:
+        if self._is_writer(name):
             raise BadUsage(f"{name} is the writer; let `boreal failover` make it another one first")
         if not self.instance_silence(name).lost:
             raise BadUsage(f"{name} is alive; stop it first")
@@ -375,10 +394,15 @@ class Coordinator:
             switchover=durable.switchover,
             switchover_overdue=self._overdue(durable.switchover),
             drained=durable.drained,
+            restart_announced=self._restart.concerns(durable.writer),
         )
         return replace(view, stuck=self._writer_monitor.stuck(view))
 
     # --- internals -------------------------------------------------------------------------------
+
+    def _is_writer(self, name: InstanceName) -> bool:
+        writer = self._state.current.writer
+        return writer is not None and writer.instance == name
 
     def _register(self, member: InstanceMember) -> None:
         members = self._state.current.instances
@@ -456,6 +480,7 @@ class Coordinator:
             and all(silence.heard or silence.lost for silence in silences.values()),
             lost=frozenset(name for name, silence in silences.items() if silence.lost),
             making=(making.switch, making.parent_idle) if making else None,
+            restarts_in_place=self._restart.is_under_way(view),
             last_event=self._state.current.last_event,
         )
 

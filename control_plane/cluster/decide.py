@@ -23,6 +23,8 @@ takes the same next step.
 - Candidates, best first: readers that have caught up, other readers, the writer's next incarnation,
   any other instance, instances cut off from storage. Ties go to the fewest failed assignments since
   a writer last served, then the lowest tier, the highest replay LSN, and the name.
+- After an announced restart (in_place_restart.py) the only candidate is the writer's next
+  incarnation, until its time is up. It gets a new epoch and recovers, as any other writer does.
 - A switchover (planned failover) orders the writer to step down, and assigns the target once the
   writer is gone, lost or overdue. No acknowledged commit is lost even then, because the target
   fences it. If the target becomes unfit first, the switchover is aborted, and the best candidate
@@ -221,6 +223,10 @@ def _replace(view: ClusterView, volume: VolumeId) -> AssignWriter | None:
         return None
     if view.writer is None and view.maker and holder_status(view, view.maker) is HolderStatus.ALIVE:
         return None  # its next incarnation is about to report
+    has_ended = status is not HolderStatus.ALIVE
+    reserved_for = (
+        view.writer.instance if view.writer and view.restart_announced and has_ended else None
+    )
     chosen = best(
         (
             each
@@ -229,6 +235,7 @@ def _replace(view: ClusterView, volume: VolumeId) -> AssignWriter | None:
             and each.assigned is None
             and not (view.maker and is_holder(each, view.maker))
             and _may_follow(each, status)
+            and reserved_for in {None, each.name}
         ),
         view.writer,
         view.former_writers,

@@ -80,6 +80,8 @@ class DurableState:
     """The latest assignment, unless `membership.floor` has deposed it."""
     former_writers: tuple[WriterAssignment, ...]
     """Earlier writers of `volume`, back to the last one that served."""
+    last_served: InstanceName | None
+    """The last instance that served as the writer, of this volume or of an earlier one."""
     switchover: Switchover | None
     drained: bool
     """The writer must take no clients. Assigning another one ends that, and the volume switch."""
@@ -150,6 +152,7 @@ def read_state(db: sqlite3.Connection) -> DurableState:
         },
         writer=writer,
         former_writers=_from_last_served(writers),
+        last_served=_read_last_served(db),
         switchover=_read_switchover(db),
         drained=db.execute("SELECT 1 FROM drain").fetchone() is not None,
         last_event=events.last_id(db),
@@ -178,6 +181,12 @@ def _from_last_served(writers: list[WriterAssignment]) -> tuple[WriterAssignment
     """The last writer that served, which waited for all before it, and those after it."""
     served = [n for n, each in enumerate(writers) if each.outcome is Outcome.SERVED]
     return tuple(writers[served[-1] :] if served else writers)
+
+
+def _read_last_served(db: sqlite3.Connection) -> InstanceName | None:
+    query = "SELECT instance FROM epoch WHERE outcome = 'served' ORDER BY rowid DESC LIMIT 1"
+    row = db.execute(query).fetchone()
+    return InstanceName(row[0]) if row else None
 
 
 def _read_switchover(db: sqlite3.Connection) -> Switchover | None:

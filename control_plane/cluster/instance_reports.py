@@ -37,6 +37,8 @@ class InstanceReport:
     takes_clients: bool = False
     handover: str = ""
     pausing: bool = False
+    crashing: bool = False
+    """A client has asked it to crash."""
     cut_off: bool = False
     pid: int = 0
     """Of the agent."""
@@ -116,6 +118,11 @@ class InstanceReports:
         """Whether it reported that it was stopping, so that its silence is expected."""
         report = self._reports.get(name)
         return report is not None and report.state is InstanceState.STOPPING
+
+    def crashing(self, name: InstanceName) -> bool:
+        """Whether its last report announced a crash."""
+        report = self._reports.get(name)
+        return report is not None and report.crashing
 
     def view(
         self,

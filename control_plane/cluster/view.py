@@ -300,6 +300,8 @@ class ClusterView:
     """It was a primary when the control plane started, and the other members are being asked."""
     stuck: str = ""
     """Why the live writer should be replaced; empty if it is healthy."""
+    restart_announced: bool = False
+    """The writer ends on request, and its instance still has time to come back."""
     unplaceable: str = ""
     """Why no six nodes can be chosen for the cluster's first volume; empty if they can."""
     rule: QuorumRule = SIX_WAY

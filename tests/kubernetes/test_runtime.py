@@ -30,9 +30,15 @@ def instance(spec, name):
 
 @pytest.mark.expects("failover")
 def test_the_catalog_and_the_statefulset_db_follow_each_other(k8s):
-    first = k8s.pods("db-")
     k8s.kubectl("scale", "statefulset/db", "--replicas=2")
     k8s.wait_serving("main", "db-1", "db-2")
+    former = k8s.pods("db-1")
+    k8s.update("main", lambda spec: setattr(instance(spec, "db-1"), "restarts", 1))
+    k8s.wait_serving("main", "db-1", "db-2")
+    first = k8s.pods("db-1")
+    assert first != former
+    assert k8s.entries()["main"].state.writer == "db-1"  # a rebooted writer stays the writer
+
     with pytest.raises(BadUsage, match="only the last one"):
         k8s.update("main", lambda spec: spec.instances.pop(0))
     k8s.update("main", lambda spec: spec.instances.pop())

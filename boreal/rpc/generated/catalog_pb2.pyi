@@ -1470,7 +1470,7 @@ class InstanceSpec(_message.Message):
     tier: _builtins.int
     """failover priority, 0 to 15"""
     restarts: _builtins.int
-    """increase it to restart the instance"""
+    """Increase it to restart the instance. A writer stays the writer, unless its size changes too."""
     deleting: _builtins.bool
     """Set it, or leave the instance out of an Update, to remove it. A writer is switched over first."""
     external: _builtins.bool
@@ -1717,6 +1717,8 @@ class ClusterState(_message.Message):
     RESTORE_FIELD_NUMBER: _builtins.int
     MEMBERSHIP_FIELD_NUMBER: _builtins.int
     ENCRYPTED_FIELD_NUMBER: _builtins.int
+    LAST_SERVED_WRITER_FIELD_NUMBER: _builtins.int
+    RESTARTS_IN_PLACE_FIELD_NUMBER: _builtins.int
     ENGINE_VERSION_FIELD_NUMBER: _builtins.int
     PENDING_UPGRADE_FIELD_NUMBER: _builtins.int
     BLUE_GREEN_FIELD_NUMBER: _builtins.int
@@ -1735,6 +1737,10 @@ class ClusterState(_message.Message):
     """see Catalog.Hold"""
     encrypted: _builtins.bool
     """as the storage nodes report; ClusterSpec.encrypted is false in a clone"""
+    last_served_writer: _builtins.str
+    """during a failover the former writer, until `writer` serves"""
+    restarts_in_place: _builtins.bool
+    """the writer is restarting, and no other instance takes over"""
     engine_version: _builtins.str
     """What the writer, or else a reader, runs, such as 16.14; else that of ClusterSpec.build."""
     @_builtins.property
@@ -1779,13 +1785,15 @@ class ClusterState(_message.Message):
         restore: Global___RestoreState | None = ...,
         membership: Global___Membership | None = ...,
         encrypted: _builtins.bool = ...,
+        last_served_writer: _builtins.str = ...,
+        restarts_in_place: _builtins.bool = ...,
         engine_version: _builtins.str = ...,
         pending_upgrade: Global___PendingUpgrade | None = ...,
         blue_green: Global___BlueGreenState | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "membership", b"membership", "pending_upgrade", b"pending_upgrade", "placement", b"placement", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "restore", b"restore", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "blue_green", b"blue_green", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "last_served_writer", b"last_served_writer", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "restarts_in_place", b"restarts_in_place", "restore", b"restore", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -80,7 +80,7 @@ class InstanceContext:
     report_now: Callable[[], None]
     check_token: Check
     trim_wal_buffer: Callable[[], None]
-    inject: Callable[[Fault], None]
+    inject: Callable[[Fault], Awaitable[None]]
     """Raises BorealError for a fault that makes no sense here."""
     view: ClusterView
     """The latest. The instance updates it."""

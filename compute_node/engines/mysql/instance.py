@@ -288,10 +288,10 @@ class MysqlInstance(Instance):
         """By binlog replication."""
         return await self._deployment.control(request)
 
-    def _inject(self, fault: Fault) -> None:
+    async def _inject(self, fault: Fault) -> None:
         _log.warning("a client injects a fault", fault=str(fault))
         if isinstance(fault, Crash):
-            fault.happen(self._require_server().mysqld.pid)
+            await fault.happen(self.context.incarnation, self._require_server().mysqld.pid)
         elif self._writer is None:
             raise NotWriter("replicas and disks get the log from the writer: ask there")
         elif isinstance(fault, ReplicaFailure):

@@ -56,17 +56,17 @@ class SqlFunctions:
                 except OSError as error:
                     _log.debug("replica status not written", reason=str(error))
                 if fault := injected(config.pgdata):
-                    self._inject(fault, context.postgres.pid)
+                    await self._inject(fault, context)
             with suppress(TimeoutError):
                 async with asyncio.timeout(until_beat_s(_REPLICA_STATUS_S)):
                     await self.due.wait()
             self.due.clear()
 
-    def _inject(self, fault: Fault, server_pid: int) -> None:
+    async def _inject(self, fault: Fault, context: InstanceContext) -> None:
         _log.warning("a client injects a fault", fault=str(fault))
         writer = self._roles.writer
         if isinstance(fault, Crash):
-            fault.happen(server_pid)
+            await fault.happen(context.incarnation, context.postgres.pid)
         elif writer and isinstance(fault, ReplicaFailure):
             replica = self._view().instance(fault.replica)
             name = replica.status.instance if replica else fault.replica

@@ -25,6 +25,7 @@ from tests.deploy.composed import ComposedCluster
 from tests.deploy.docker_engine import docker
 from tests.deploy.reported_endpoints import CREATE_USER, ReportedEndpoints
 from tests.e2e.mysql.cluster import query as mysql_query
+from tests.e2e.rds import available
 from tests.support.waiting import TIMEOUT_S, until
 
 
@@ -100,10 +101,12 @@ def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedClu
     rds.modify_db_instance(**reader, DBInstanceClass="db.t3.medium", ApplyImmediately=True)
     await_status("available")
     until(lambda: size()["memory_mib"] == 4096, "the new size")
-    before = cluster.inspect("prod-app-db-2")["Id"]
-    rds.reboot_db_instance(**reader)
-    await_status("available")
-    assert cluster.inspect("prod-app-db-2")["Id"] != before
+    before = cluster.inspect("prod-app-db-1")["Id"]
+    rds.reboot_db_instance(DBInstanceIdentifier="prod-app-writer")
+    members = available(rds, "prod-app")["DBClusterMembers"]
+    assert cluster.inspect("prod-app-db-1")["Id"] != before
+    writers = [each["DBInstanceIdentifier"] for each in members if each["IsClusterWriter"]]
+    assert writers == ["prod-app-writer"]
     rds.stop_db_cluster(DBClusterIdentifier="prod-app")
     await_status("stopped")
     await_containers(cluster, "prod-app-endpoints")

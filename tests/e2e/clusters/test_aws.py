@@ -256,9 +256,19 @@ def test_a_parameter_group_changes_the_real_settings(rds, ask):
 
 
 @pytest.mark.expects("restart", "failover")
-def test_failover(rds, app):
+def test_a_failover_moves_the_writer_and_a_reboot_does_not(rds, app):
+    def only_writer():
+        members = described(rds, "prod-app")["DBClusterMembers"]
+        (found,) = [each for each in members if each["IsClusterWriter"]]
+        return found["DBInstanceIdentifier"]
+
     reader = member(rds, writer=False)
     rds.failover_db_cluster(**APP)
+    until(lambda: only_writer() == reader, "the new writer")
+    assert member(rds, writer=True) == reader
+
+    rds.reboot_db_instance(DBInstanceIdentifier=reader)
+    assert only_writer() == reader
     assert member(rds, writer=True) == reader
 
 

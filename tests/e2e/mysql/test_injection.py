@@ -85,10 +85,10 @@ def test_what_makes_no_sense_or_is_not_allowed_is_refused(cluster):
     cluster.run("drop user stranger", "do 'other', 1")
 
 
-@pytest.mark.expects("restart", "failover")
+@pytest.mark.expects("restart")
 @pytest.mark.parametrize("kind", ["", pytest.param("NODE", marks=pytest.mark.long)])
-def test_an_instance_crashes(cluster, kind):
-    (name,) = cluster.reader_names()
+def test_a_crashed_writer_restarts_in_place(cluster, kind):
+    name = cluster.writer_name()
     former = cluster.instance_status(name).incarnation
     with (
         cluster.connect(cluster.dsn_of(name)) as session,
@@ -96,4 +96,4 @@ def test_an_instance_crashes(cluster, kind):
     ):
         rows(session, f"ALTER SYSTEM CRASH {kind}")
     await_new_life(cluster, name, former)
-    settled(cluster)
+    assert settled(cluster).writer == name

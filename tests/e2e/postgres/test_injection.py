@@ -17,7 +17,7 @@ from tests.support.waiting import until
 READERS = 1
 
 
-@pytest.mark.expects("restart", "failover")
+@pytest.mark.expects("restart")
 @pytest.mark.parametrize(
     "kind",
     [
@@ -26,7 +26,7 @@ READERS = 1
         pytest.param("node", marks=pytest.mark.long),
     ],
 )
-def test_an_instance_crashes(cluster: LocalCluster, kind: str) -> None:
+def test_a_crashed_writer_restarts_in_place(cluster: LocalCluster, kind: str) -> None:
     name = cluster.writer_name()
     former = next(row for row in cluster.status()["compute"] if row["name"] == name)
     with psycopg.connect(cluster.dsn_of(name), autocommit=True) as session:
@@ -34,7 +34,7 @@ def test_an_instance_crashes(cluster: LocalCluster, kind: str) -> None:
             session.execute(f"select aurora_inject_crash('{kind}')".encode())
         assert session.closed
     await_new_life(cluster, name, former["incarnation"])
-    settled(cluster)
+    assert settled(cluster).writer == name
 
 
 def test_a_replica_gets_nothing_for_a_while(cluster: LocalCluster) -> None:

@@ -126,6 +126,8 @@ class Agent:
     """It would never be promoted."""
     behind: bool = False
     """It has not caught up, and takes no clients."""
+    crashing: bool = False
+    """A client has asked this incarnation to crash."""
     call: int = 0
     order: Order | None = None
     volume: VolumeId | None = None
@@ -296,6 +298,7 @@ class SimulatedCluster:
         self.leases.pop(agent.incarnation, None)
         agent.incarnation = next(self.lives)
         agent.state, agent.order, agent.volume = InstanceState.WAITING, None, None
+        agent.crashing = False
 
     def postgres_dies(self, agent: Agent) -> None:
         if agent.running and not agent.frozen:
@@ -305,6 +308,12 @@ class SimulatedCluster:
         """The agent is killed; its PostgreSQL goes on by itself for now."""
         agent.running = agent.frozen = False
         self.coordinator.instance_cut(agent.name, agent.call)
+
+    def crash_query(self, agent: Agent) -> None:
+        if agent.running and not agent.frozen:
+            agent.crashing = True
+            self.report(agent)
+            self.postgres_dies(agent)
 
     def agent_starts(self, agent: Agent) -> None:
         if not agent.running:
@@ -352,6 +361,7 @@ class SimulatedCluster:
             tier=agent.tier,
             takes_clients=agent.state in serving and not agent.behind,
             cut_off=agent.cut_off and agent.state in serving,
+            crashing=agent.crashing,
             volume=agent.volume or "",
         )
         return member, report

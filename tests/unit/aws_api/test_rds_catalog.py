@@ -169,3 +169,26 @@ def test_a_small_page_is_served_by_default(rds):
     rest = rds("DescribeDBClusters", Marker=page["Marker"])
     found = [each["DBClusterIdentifier"] for each in page["DBClusters"] + rest["DBClusters"]]
     assert found == ["app", "main"]
+
+
+@pytest.mark.parametrize(
+    ("state", "writer", "status"),
+    [
+        ({"phase": "AVAILABLE", "writer": "db-3", "last_served_writer": "db-3"}, 3, "available"),
+        ({"phase": "STARTING", "writer": "db-1", "last_served_writer": "db-3"}, 3, "failing-over"),
+        ({"phase": "STARTING", "last_served_writer": "db-3"}, 3, "failing-over"),  # a new volume
+        ({"phase": "STARTING", "writer": "db-1", "last_served_writer": "db-9"}, 1, "failing-over"),
+        ({"phase": "STARTING", "writer": "db-3", "restarts_in_place": True}, 3, "available"),
+        ({"phase": "STOPPED", "writer": "db-3", "last_served_writer": "db-3"}, 3, "stopped"),
+        ({"phase": "CREATING"}, 2, "creating"),
+    ],
+)
+def test_exactly_one_member_is_the_writer(rds, state, writer, status):
+    entry = rds.catalog.entries["main"]
+    for name, tier in (("db-1", 1), ("db-2", 0), ("db-3", 1)):
+        entry.spec.instances.add(name=name, tier=tier)
+    entry.spec.power = ClusterSpec.STOPPED if status == "stopped" else ClusterSpec.RUNNING
+    entry.state.CopyFrom(ClusterState(**state))
+    found = rds.cluster("main")
+    writers = [x["DBInstanceIdentifier"] for x in found["DBClusterMembers"] if x["IsClusterWriter"]]
+    assert (writers, found["Status"]) == ([f"main-db-{writer}"], status)

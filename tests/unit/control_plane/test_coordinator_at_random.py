@@ -72,6 +72,10 @@ class ControlPlaneLife(RuleBasedStateMachine):
         self.cluster.postgres_dies(self.agent(name))
 
     @rule(name=INSTANCES)
+    def crash_query(self, name: InstanceName) -> None:
+        self.cluster.crash_query(self.agent(name))
+
+    @rule(name=INSTANCES)
     def agent_dies(self, name: InstanceName) -> None:
         self.cluster.agent_dies(self.agent(name))
 

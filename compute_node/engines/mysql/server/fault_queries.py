@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 from typing import Final, NoReturn
 
@@ -57,7 +57,7 @@ def parse(text: str) -> Fault:
     return DiskFault(index=index, share=share, seconds=seconds, delays_s=delays_s)
 
 
-async def serve(listener: socket.socket, inject: Callable[[Fault], None]) -> NoReturn:
+async def serve(listener: socket.socket, inject: Callable[[Fault], Awaitable[None]]) -> NoReturn:
     """Answer the plugin on a listening socket. `inject` refuses a fault by raising BorealError."""
     listener.setblocking(False)
     while True:
@@ -67,7 +67,7 @@ async def serve(listener: socket.socket, inject: Callable[[Fault], None]) -> NoR
             try:
                 async with asyncio.timeout(_REQUEST_S):
                     quoted = (await request.readline()).decode()
-                inject(parse(bytes.fromhex(quoted.strip().strip("'")).decode().strip()))
+                await inject(parse(bytes.fromhex(quoted.strip().strip("'")).decode().strip()))
             except ValueError:
                 answer.write(_SYNTAX.encode())
             except BorealError as error:
