@@ -112,6 +112,11 @@ class Agent:
         return self.instance
 
     @property
+    def view(self) -> ClusterView:
+        """The cluster as of the last heartbeat response."""
+        return self._view
+
+    @property
     def takes_clients(self) -> bool:
         """Whether clients may connect, in either role."""
         return self.instance is not None and self.instance.takes_clients

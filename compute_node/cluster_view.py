@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 from boreal.capacity import DEFAULT_SCALE_DOWN_S, CapacityRange
 from boreal.rpc.generated import compute_pb2, control_pb2
-from boreal.types import InstanceName
+from boreal.types import InstanceName, Lsn, VolumeId
 
 _WRITING = {compute_pb2.PROMOTING, compute_pb2.WRITER}
 
@@ -114,6 +114,24 @@ class ClusterView:
             and member.reachable
             and any(each.serving and not each.writer for each in member.instances)
         )
+
+    def replayable_lsn(self, volume: VolumeId) -> Lsn:
+        """The replay LSN of a reader of `volume` that has all that its writers have reported."""
+        own = (each.status for each in self.instances if each.status.volume.volume_id == volume)
+        return Lsn(max((status.replayable_lsn for status in own), default=0))
+
+    def reader_lags_s(self, followers: Iterable[compute_pb2.FollowerStatus]) -> dict[str, float]:
+        """Each reader's lag, by name, for a writer that has these followers.
+
+        A follower's last report is the newer one, unless that reader has fallen silent.
+        """
+        lags_us = {each.instance: each.lag_us for each in followers}
+        for instance in self.instances:
+            status = instance.status
+            is_known = instance.alive and status.instance in lags_us
+            if status.state == compute_pb2.READER and status.takes_clients and not is_known:
+                lags_us[status.instance] = status.replay_lag_us
+        return {name: lag_us / 1e6 for name, lag_us in sorted(lags_us.items())}
 
     def instance(self, name: str) -> control_pb2.InstanceStatus | None:
         """The instance with that name, or else that identifier."""

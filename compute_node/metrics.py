@@ -15,6 +15,7 @@ from prometheus_client import Metric
 from boreal.observability.metrics import counter, counters, gauge, gauges, histogram, histograms
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Lsn
+from compute_node.cluster_view import ClusterView
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
 from compute_node.shipping.commit_gate import CommitGate
@@ -275,13 +276,15 @@ def reader_metrics(replayed: Lsn, vdl: Lsn, lag_us: int, *, follows: bool) -> It
     )
     yield gauge(
         "boreal_reader_lag_seconds",
-        "Age of the oldest WAL that is available to the server but not replayed.",
+        "Age of the oldest WAL that is known to be durable but not replayed.",
         lag_us / 1e6,
     )
     yield gauge("boreal_reader_follows", "1 while it receives live WAL from the writer.", follows)
 
 
-def follower_metrics(followers: Sequence[compute_pb2.FollowerStatus], vdl: Lsn) -> Iterator[Metric]:
+def follower_metrics(
+    followers: Sequence[compute_pb2.FollowerStatus], vdl: Lsn, view: ClusterView
+) -> Iterator[Metric]:
     """Replica lag as the writer sees it."""
     yield gauges(
         "boreal_follower_lag_bytes",
@@ -291,9 +294,9 @@ def follower_metrics(followers: Sequence[compute_pb2.FollowerStatus], vdl: Lsn) 
     )
     yield gauges(
         "boreal_follower_lag_seconds",
-        "Age of the oldest WAL that a connected reader has received but not replayed.",
+        "Age of the oldest WAL that a reader has not replayed, also while it is frozen or cut off.",
         ("reader",),
-        (((each.instance,), each.lag_us / 1e6) for each in followers),
+        (((name,), lag_s) for name, lag_s in view.reader_lags_s(followers).items()),
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+import time
 from collections.abc import AsyncIterator, Callable, Collection, Container, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import NoReturn
@@ -37,6 +38,7 @@ from control_plane.cluster.durable_state import InstanceMember
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.membership import HANDING_OVER
 from control_plane.cluster.replica_control import ReplicaControl
+from control_plane.cluster.silent_readers import SilentReaders
 from control_plane.cluster.state import ControlState
 from control_plane.cluster.view import RecoveryTarget, ReplicaStage, SwitchView
 from control_plane.cluster.volume_switch import NOTHING_LATER_S
@@ -80,6 +82,7 @@ class ClusterService:
         self.storage = ClusterStorage(coordinator)
         self.withheld = WithheldRoutes()
         self._compute: dict[str, control_pb2.ComputeHeartbeatRequest] = {}
+        self._silent_readers = SilentReaders()
         self._told_epoch: dict[str, int] = {}
         """The membership epoch in each instance's last answer."""
         self._polls: dict[str, asyncio.Timeout] = {}
@@ -125,6 +128,7 @@ class ClusterService:
         """Take an instance's heartbeat, and long-poll for a new order."""
         member, report = wire.instance(request)
         call = self._coordinator.instance_reported(member, report)
+        self._silent_readers.heard(request.status, time.monotonic())
         self.storage.note_disks()
         self.storage.note_history()
         self.storage.note_evictions(self._compute.get(member.name), request)
@@ -466,8 +470,7 @@ class ClusterService:
         if name in self.maybe_alive():
             return False
         if name in durable.instances and not (durable.writer and durable.writer.instance == name):
-            self._coordinator.remove_instance(name)
-            self._compute.pop(name, None)
+            self._remove_instance(name)
         return True
 
     async def _check_within_wal(self, lsn: Lsn) -> None:
@@ -541,9 +544,13 @@ class ClusterService:
             async with asyncio.timeout(_STOP_TIMEOUT_S):
                 while self._falls_silent(name):
                     await self.changed.wait()
+        self._remove_instance(name)
+        return control_pb2.RemoveInstanceResponse()
+
+    def _remove_instance(self, name: InstanceName) -> None:
         self._coordinator.remove_instance(name)
         self._compute.pop(name, None)
-        return control_pb2.RemoveInstanceResponse()
+        self._silent_readers.forget(name)
 
     def _falls_silent(self, name: InstanceName) -> bool:
         silence = self._coordinator.instance_silence(name)
@@ -571,11 +578,14 @@ class ClusterService:
     def _instance_status(self, member: InstanceMember) -> control_pb2.InstanceStatus:
         silence = self._coordinator.instance_silence(member.name)
         last = self._compute.get(member.name)
+        status = last.status if last else compute_pb2.ComputeStatus(instance=member.name)
         return control_pb2.InstanceStatus(
             address=member.address,
             postgres_port=member.postgres_port,
             alive=silence.alive,
             silent_ms=silence.ms,
             pid=last.pid if last else 0,
-            status=last.status if last else compute_pb2.ComputeStatus(instance=member.name),
+            status=status
+            if silence.alive
+            else self._silent_readers.corrected(status, time.monotonic()),
         )

@@ -79,7 +79,7 @@ class MetricsService(metrics_pb2_grpc.MetricsServicer):
         reading.role = MetricsReading.READER
         if status.state == compute_pb2.WRITER:
             reading.role = MetricsReading.WRITER
-            reading.follower_lag_s.extend(each.lag_us / 1e6 for each in status.followers)
+            reading.follower_lag_s.extend(agent.view.reader_lags_s(status.followers).values())
             reading.volume_bytes = await self._volume_size.read(
                 agent.storage, Lsn(status.vdl), within_s=_VOLUME_SIZE_S
             )

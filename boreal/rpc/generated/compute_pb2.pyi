@@ -709,6 +709,7 @@ class ComputeStatus(_message.Message):
     MEMBERSHIP_EPOCH_FIELD_NUMBER: _builtins.int
     UPGRADE_STEP_FIELD_NUMBER: _builtins.int
     CRASHING_FIELD_NUMBER: _builtins.int
+    REPLAYABLE_LSN_FIELD_NUMBER: _builtins.int
     PAUSING_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
     PASSWORD_FLEET_FIELD_NUMBER: _builtins.int
@@ -728,7 +729,9 @@ class ComputeStatus(_message.Message):
     tier: _builtins.int
     """failover priority, 0 (first) to 15"""
     replay_lag_us: _builtins.int
-    """readers: age of the oldest WAL received but not replayed"""
+    """Readers: age of the oldest WAL known to be durable but not replayed. The control plane fills it
+    in for a reader that has fallen silent.
+    """
     received_lsn: _builtins.int
     """readers: the durable LSN announced by the writer"""
     takes_clients: _builtins.bool
@@ -749,6 +752,8 @@ class ComputeStatus(_message.Message):
     """for people; set once the writer has stopped for a major upgrade"""
     crashing: _builtins.bool
     """a client has asked for a crash, which follows the heartbeat's answer"""
+    replayable_lsn: _builtins.int
+    """writers: the replay LSN of a reader that has caught up"""
     pausing: _builtins.bool
     """in PreparePause, and not to be routed to; only with --no-handover"""
     password_fleet: _builtins.str
@@ -790,13 +795,14 @@ class ComputeStatus(_message.Message):
         membership_epoch: _builtins.int = ...,
         upgrade_step: _builtins.str = ...,
         crashing: _builtins.bool = ...,
+        replayable_lsn: _builtins.int = ...,
         pausing: _builtins.bool = ...,
         engine: Global___Engine | None = ...,
         password_fleet: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["engine", b"engine", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle_end_lsn", b"bundle_end_lsn", "capacity_acu", b"capacity_acu", "crashing", b"crashing", "cut_off", b"cut_off", "engine", b"engine", "flush_lsn", b"flush_lsn", "followers", b"followers", "handover", b"handover", "incarnation", b"incarnation", "instance", b"instance", "links", b"links", "membership_epoch", b"membership_epoch", "password_fleet", b"password_fleet", "pausing", b"pausing", "postgres_pid", b"postgres_pid", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "rpo_blocked", b"rpo_blocked", "shipped_bytes", b"shipped_bytes", "state", b"state", "takes_clients", b"takes_clients", "tier", b"tier", "timeline", b"timeline", "upgrade_step", b"upgrade_step", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle_end_lsn", b"bundle_end_lsn", "capacity_acu", b"capacity_acu", "crashing", b"crashing", "cut_off", b"cut_off", "engine", b"engine", "flush_lsn", b"flush_lsn", "followers", b"followers", "handover", b"handover", "incarnation", b"incarnation", "instance", b"instance", "links", b"links", "membership_epoch", b"membership_epoch", "password_fleet", b"password_fleet", "pausing", b"pausing", "postgres_pid", b"postgres_pid", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "replayable_lsn", b"replayable_lsn", "rpo_blocked", b"rpo_blocked", "shipped_bytes", b"shipped_bytes", "state", b"state", "takes_clients", b"takes_clients", "tier", b"tier", "timeline", b"timeline", "upgrade_step", b"upgrade_step", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -126,7 +126,7 @@ class MetricsReading(_message.Message):
 
     @_builtins.property
     def follower_lag_s(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:
-        """of each reader that is connected to this writer"""
+        """on the writer: of each reader"""
 
     @_builtins.property
     def recent_capacity_acu(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:

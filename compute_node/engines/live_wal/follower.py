@@ -40,7 +40,7 @@ class Progress:
     oldest_xmin: int
     """The oldest xmin of its snapshots, as a 64-bit id; 0: none."""
     lag_us: int
-    """The age of the oldest WAL that it has received but not replayed."""
+    """The age of the oldest WAL that it knows to be durable but has not replayed."""
 
 
 class Follower:

@@ -132,6 +132,11 @@ class Publisher:
             self._send_batch()
 
     @property
+    def replayable(self) -> Lsn:
+        """The end of the last batch's last record. The VDL may lie inside a record."""
+        return self._wal.record_end()
+
+    @property
     def followers(self) -> tuple[compute_pb2.FollowerStatus, ...]:
         """The connected readers, by name."""
         return tuple(

@@ -162,7 +162,7 @@ class MysqlInstance(Instance):
         if server := self.context.server:
             status.postgres_pid = server.mysqld.pid
         if writer := self._writer:
-            status.vdl = writer.shipper.vdl
+            status.vdl = status.replayable_lsn = writer.shipper.vdl
             status.rpo_blocked = writer.regions.gate.is_blocked
             status.flush_lsn = writer.shipper.end
             status.shipped_bytes = writer.shipper.shipped_bytes
@@ -190,7 +190,9 @@ class MysqlInstance(Instance):
                 yield from writer_metrics(writer.shipper, server.lease, writer.pgmrpl)
                 yield from rpo_metrics(writer.regions.gate)
                 yield from flush_metrics(self.context.config.run_dir)
-                yield from follower_metrics(writer.publisher.followers, writer.shipper.vdl)
+                yield from follower_metrics(
+                    writer.publisher.followers, writer.shipper.vdl, self.context.view
+                )
         if self._reader:
             yield from self._reader.metrics()
 

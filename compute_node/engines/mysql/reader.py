@@ -142,7 +142,7 @@ class Reader:
         else:
             if self._writer is None or self._writer[0] != status.volume.epoch:
                 self._writer = status.volume.epoch, now
-            if self._source is None and self._read_point:  # cut off from the writer, it lags too
+            if self._read_point:  # the writer's marks may be delayed, or not arrive at all
                 self._progress.learn(Lsn(status.vdl), now)
         self._changed.set()
 

@@ -195,9 +195,9 @@ class PostgresInstance(Instance):
         if writer := self._roles.writer:
             yield from writer_metrics(writer.shipper, writer.lease, writer.pgmrpl)
             yield from rpo_metrics(writer.regions.gate)
-            yield from follower_metrics(writer.publisher.followers, self._roles.vdl)
+            yield from follower_metrics(writer.publisher.followers, self._roles.vdl, self._view)
         elif self._roles.reader:
-            yield from replay_metrics(self._roles.reader, self._roles.vdl, self._hot_pages.listed)
+            yield from replay_metrics(self._roles.reader, self._hot_pages.listed)
 
     async def refresh_statistics(self) -> None:
         """Query pg_stat_database."""
@@ -222,7 +222,7 @@ class PostgresInstance(Instance):
         if self._roles.context:
             self._roles.context.capacity.set_bounds(view.capacity)
         if self._roles.reader:
-            self._roles.reader.writer_at(view.wal_source)
+            self._roles.reader.update(view)
         if (settings := self._user_settings.accepted) != self._settings:
             self._settings = settings
             if self._roles.context:
@@ -341,7 +341,7 @@ class PostgresInstance(Instance):
         # Registered last, to run first: a task's thread may be using one of the components.
         stack.push_async_callback(tasks.end)
         reader = self._roles.reader = Reader(context, self._spec.report_now)
-        reader.writer_at(self._view.wal_source)
+        reader.update(self._view)
         reader.clients.on_use.append(self._functions.due.set)
         spawn(self._watch_fence(), "fence")
         spawn(self._watch_postgres(), "watch")

@@ -11,7 +11,6 @@ from pathlib import Path
 from prometheus_client import Metric
 
 from boreal.observability.metrics import counter, counters, gauge, histograms
-from boreal.types import Lsn
 from compute_node.engines.postgres.pages.service import PagePath, PageService
 from compute_node.engines.postgres.reader import Reader
 from compute_node.engines.postgres.server.statistics import DatabaseStatistics
@@ -125,9 +124,11 @@ def page_metrics(pages: PageService) -> Iterator[Metric]:
         )
 
 
-def replay_metrics(reader: Reader, vdl: Lsn, hot_pages: int) -> Iterator[Metric]:
+def replay_metrics(reader: Reader, hot_pages: int) -> Iterator[Metric]:
     """Metrics of WAL replay on a reader."""
-    yield from reader_metrics(reader.replayed, vdl, reader.lag_us, follows=reader.follows)
+    yield from reader_metrics(
+        reader.replayed, reader.durable, reader.lag_us, follows=reader.follows
+    )
     yield gauge(
         "boreal_reader_hot_pages",
         "Pages in the writer's shared buffers, which this reader fetches if it is promoted.",

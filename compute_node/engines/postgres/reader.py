@@ -9,8 +9,10 @@ from typing import NoReturn
 
 from boreal.errors import Internal
 from boreal.observability import logs
+from boreal.replay_lag import ReplayLag
 from boreal.tasks import TaskGroup
 from boreal.types import Epoch, Lsn, format_lsn
+from compute_node.cluster_view import ClusterView
 from compute_node.engines.live_wal.follower import Follower, Progress
 from compute_node.engines.postgres.context import InstanceContext
 from compute_node.engines.postgres.draining import warm_catalogs
@@ -19,7 +21,6 @@ from compute_node.engines.postgres.server import catalog, conversion
 from compute_node.engines.postgres.server.client_sessions import ClientMonitor
 from compute_node.engines.postgres.server.server import Postgres
 from compute_node.engines.postgres.walsender.session import StandbyProgress
-from compute_node.replay_lag import ReplayLag
 from compute_node.storage.quorum_probe import QuorumProbe
 
 _POLL_S = 0.02
@@ -60,8 +61,13 @@ class Reader:
 
     @property
     def lag_us(self) -> int:
-        """The age of the oldest WAL that is available but not replayed."""
+        """The age of the oldest WAL that is known to be durable but not replayed."""
         return self._lag.lag_us(time.monotonic())
+
+    @property
+    def durable(self) -> Lsn:
+        """The highest LSN that it knows to be durable. It may not have received that WAL."""
+        return self._lag.durable
 
     @property
     def follows(self) -> bool:
@@ -73,9 +79,10 @@ class Reader:
         """Whether it reaches fewer storage nodes than a writer needs."""
         return self._quorum_probe.cut_off
 
-    def writer_at(self, address: str | None) -> None:
-        """Set the address of the writer's agent."""
-        self._follower.writer_at(address)
+    def update(self, view: ClusterView) -> None:
+        """Follow the view's source of WAL, and count WAL that has not arrived towards the lag."""
+        self._follower.writer_at(view.wal_source)
+        self._on_durable(view.replayable_lsn(self._context.storage.volume))
 
     def consistent(self) -> None:
         """Record that PostgreSQL has reached consistency and accepts queries."""

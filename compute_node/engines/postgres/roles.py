@@ -87,6 +87,7 @@ class Roles:
             status.shipped_bytes = writer.shipper.shipped_bytes
             if links:
                 status.links.extend(links_to_wire(writer.shipper.links))
+            status.replayable_lsn = writer.publisher.replayable
             status.followers.extend(writer.publisher.followers)
         elif self.reader and self.context:
             status.replay_lsn = self.reader.replayed

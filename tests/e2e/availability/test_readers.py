@@ -409,6 +409,8 @@ def test_a_frozen_reader_holds_up_no_remote_apply_for_long(cluster: LocalCluster
             writer.execute("set synchronous_commit = remote_apply")
             writer.execute("insert into patient values (1)")
             assert cluster.query("select n from patient", cluster.dsn_of(other)) == [(1,)]
+        lagging = "select server_id from aurora_replica_status() where replica_lag_in_msec > 2000"
+        await_answer(cluster, lagging, [(frozen,)], cluster.dsn)
     finally:
         cluster.boreal("resume", frozen)
     settled(cluster)

@@ -45,12 +45,18 @@ def test_a_replica_gets_nothing_for_a_while(cluster: LocalCluster) -> None:
     def inject(percent: int) -> None:
         cluster.query(f"select aurora_inject_replica_failure({percent}, 3600, '{reader}')")
 
+    def lag_ms(asked: str) -> float:
+        question = "select max(replica_lag_in_msec) from aurora_replica_status()"
+        return float(cluster.query(question, cluster.dsn_of(asked))[0][0])
+
     inject(100)
     for number in range(50):  # else it has each within some milliseconds
         cluster.query(f"insert into seen values ({number})")
     assert cluster.query("select count(*) from seen", cluster.dsn_of(reader)) == [(0,)]
+    until(lambda: min(map(lag_ms, cluster.instances)) > 500, "both instances to show the lag")
     inject(0)
     await_answer(cluster, "select count(*) from seen", [(50,)], cluster.dsn_of(reader))
+    until(lambda: max(map(lag_ms, cluster.instances)) == 0, "no lag")
 
 
 def test_a_disk_fails_and_another_is_congested(cluster: LocalCluster) -> None:

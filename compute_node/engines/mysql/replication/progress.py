@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, NamedTuple
 
+from boreal.replay_lag import ReplayLag
 from boreal.types import Lsn
-from compute_node.replay_lag import ReplayLag
 
 _MAX_MARKS: Final = 256
 

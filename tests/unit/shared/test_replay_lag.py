@@ -6,8 +6,8 @@ import random
 
 import pytest
 
+from boreal.replay_lag import ReplayLag
 from boreal.types import Lsn
-from compute_node.replay_lag import ReplayLag
 from tests.support.seeds import seeds
 
 

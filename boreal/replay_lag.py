@@ -11,7 +11,7 @@ _MARK_EVERY_S = 0.005
 
 
 class ReplayLag:
-    """The age of the oldest WAL that is available to the server but not yet replayed.
+    """The age of the oldest WAL that is known to be durable but not yet replayed.
 
     Times are monotonic seconds. `replayed` never moves back. To bound memory, WAL that arrives
     within a few milliseconds shares one timestamp.
@@ -19,15 +19,16 @@ class ReplayLag:
 
     def __init__(self) -> None:
         self.replayed = Lsn(0)
-        self._given = Lsn(0)
+        self.durable = Lsn(0)
+        """The highest LSN that was given. Read only."""
         self._marks: deque[tuple[Lsn, float]] = deque()
         """(end LSN, arrival time) of WAL past `replayed`, oldest first."""
 
     def given(self, end: Lsn, at: float) -> None:
-        """Record that the WAL up to `end` is available."""
-        if end <= self._given:
+        """Record that the WAL up to `end` is durable."""
+        if end <= self.durable:
             return
-        self._given = end
+        self.durable = end
         crowded = len(self._marks) >= _MARKS
         if self._marks and (crowded or at - self._marks[-1][1] < _MARK_EVERY_S):
             self._marks[-1] = (end, self._marks[-1][1])
