@@ -1,22 +1,34 @@
-"""`boreal experiment`: becomes `python -m lab`, a program of its own with its own verbs."""
+"""`boreal experiment` and `boreal rehearse`: they become the lab, a program of its own."""
 
 from __future__ import annotations
 
 import os
 import sys
+from typing import NoReturn
 
 import click
 
+_PASS_THROUGH = {
+    "ignore_unknown_options": True,
+    "allow_interspersed_args": False,
+    "help_option_names": [],  # `--help` is for the lab, too
+}
 
-@click.command(
-    context_settings={
-        "ignore_unknown_options": True,
-        "allow_interspersed_args": False,
-        "help_option_names": [],  # `--help` is for it, too
-    }
-)
+
+@click.command(context_settings=_PASS_THROUGH)
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def experiment(arguments: tuple[str, ...]) -> None:
     """Run fault-injection experiments: a file says what is done and what must hold."""
-    program = (sys.executable, "-P", "-m", "lab", *arguments)
+    _become("lab", arguments)
+
+
+@click.command(context_settings=_PASS_THROUGH)
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+def rehearse(arguments: tuple[str, ...]) -> None:
+    """Take your application through Aurora's failovers, and report whether it recovers."""
+    _become("lab.rehearse", arguments)
+
+
+def _become(module: str, arguments: tuple[str, ...]) -> NoReturn:
+    program = (sys.executable, "-P", "-m", module, *arguments)
     os.execv(sys.executable, program)  # noqa: S606 - it takes over

@@ -32,5 +32,6 @@ LOCAL_VERBS: Final[Mapping[str, str]] = {
     "certificates": _SECRETS,
     "rotate-key": "In containers, change the key file as docs/encryption.md describes",
     "experiment": _instead("`--against compose`", "`--against kubernetes`"),
+    "rehearse": "In containers, run `boreal experiment` with a `command` workload (docs/lab.md)",
 }
 """The remedy, by verb. docs/deployments.md lists the same verbs."""

@@ -10,7 +10,7 @@ from boreal import __version__
 from boreal.errors import BadUsage
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal_cli.common import GlobalOptions, Verbs, on_command_line
-from boreal_cli.experiment import experiment
+from boreal_cli.experiment import experiment, rehearse
 from boreal_cli.local_verbs import LOCAL_VERBS
 from boreal_cli.verbs import (
     aws,
@@ -97,6 +97,7 @@ _SECTIONS = {
     ),
     "Inject faults": (
         *(processes.kill, processes.pause, processes.resume, processes.restart, experiment),
+        rehearse,
     ),
     "Administer the fleet": (
         *(storage.storage, recover.recover, master_key.rotate_key, processes.certificates),

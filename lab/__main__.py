@@ -19,10 +19,11 @@ from lab.deployment_options import AGAINST, DeploymentOptions, deployment_option
 from lab.deployments import container_needs
 from lab.deployments.regions import GlobalDeployment
 from lab.display import Display
+from lab.experiment import Experiment
 from lab.faults import disk_image
 from lab.result import VerdictStatus
 
-_RESULTS = Path("lab-results")
+_RESULTS = artifacts.DIRECTORY
 _MAX_SEEDS = 1_000_000
 _COMMAND = "boreal experiment"
 _ENGINES = click.Choice(tuple(ENGINE_TITLES))
@@ -135,17 +136,28 @@ def list_(against: str, engine: str | None) -> None:
 
 
 @main.command()
-@click.argument("name")
+@click.argument("name", metavar="NAME|FILE")
 def show(name: str) -> None:
-    """Print a built-in experiment, as a template for your own."""
-    click.echo(builtin_experiments.text(name), nl=False)
+    """Print a built-in experiment, as a template for your own, or a file and what it runs."""
+    if name in builtin_experiments.names() or not Path(name).is_file():
+        click.echo(builtin_experiments.text(name), nl=False)
+        return
+    experiment = builtin_experiments.read(name)
+    click.echo(builtin_experiments.file_text(Path(name)), nl=False)
+    _print_programs(name, experiment)
+
+
+def _print_programs(name: str, experiment: Experiment) -> None:
+    """Control characters are escaped, so that a command cannot hide a part of itself."""
+    for who, what in experiment.programs.items():
+        click.echo(f"{name}: {who} runs {what if what.isprintable() else repr(what)}", err=True)
 
 
 @main.command()
 @click.argument("files", nargs=-1, required=True, metavar="FILE|NAME...")
 @click.option("--engine", type=_ENGINES, help="As `run` takes it.")
 def check(files: tuple[str, ...], engine: str | None) -> None:
-    """Validate experiment files without starting anything. Errors name the line."""
+    """Validate experiment files and print the commands in them. Errors name the line."""
     wrong = 0
     for name in files:
         try:
@@ -155,11 +167,7 @@ def check(files: tuple[str, ...], engine: str | None) -> None:
             click.echo(str(error), err=True)
         else:
             click.echo(f"{name}: {experiment.duration_s:g} s, good")
-            for load in experiment.loads:
-                if "file" in load.options:
-                    click.echo(
-                        f"{name}: workload {load.name} runs {load.options['file']}", err=True
-                    )
+            _print_programs(name, experiment)
     if wrong:
         raise SystemExit(1)
 

@@ -1,4 +1,4 @@
-"""The files of a run: HTML report, JSON result and history."""
+"""The files of a run: HTML report, JSON result, history, and the application's output."""
 
 from __future__ import annotations
 
@@ -9,9 +9,11 @@ from lab.history import to_lines
 from lab.report import as_json, render
 from lab.result import Result, VerdictStatus
 
+DIRECTORY = Path("lab-results")
 
-def save(result: Result, page: Path, logs: Path) -> dict[str, Path]:
-    """Write the three files, and copy `logs` unless the run passed. Returns the paths by label."""
+
+def save(result: Result, page: Path, logs: Path | None) -> dict[str, Path]:
+    """Write the files, and copy `logs` unless the run passed. Returns the paths by label."""
     history, document = page.with_suffix(".history.jsonl"), page.with_suffix(".json")
     # The history first: it is the most useful one if rendering fails.
     with history.open("w") as file:
@@ -19,6 +21,9 @@ def save(result: Result, page: Path, logs: Path) -> dict[str, Path]:
     document.write_text(as_json(result) + "\n")
     page.write_text(render(result))
     kept = {"report": page, "result": document, "history": history}
-    if result.holds is not VerdictStatus.PASSED and logs.is_dir():
+    if result.application_output is not None:
+        kept["output"] = page.with_suffix(".application.log")
+        kept["output"].write_text(result.application_output, "utf-8")
+    if result.holds is not VerdictStatus.PASSED and logs and logs.is_dir():
         kept["logs"] = shutil.copytree(logs, page.with_suffix(".logs"), dirs_exist_ok=True)
     return kept

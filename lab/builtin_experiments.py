@@ -29,6 +29,11 @@ def text(name: str) -> str:
     return (_DIRECTORY / f"{name}.yaml").read_text()
 
 
+def file_text(path: Path) -> str:
+    """The YAML text of a user's file."""
+    return read_text(path, _MAX_BYTES)
+
+
 def read(name: str, engine: str | None = None) -> Experiment:
     """Load and validate a file or a built-in experiment. BadUsage if it is invalid.
 
@@ -38,7 +43,7 @@ def read(name: str, engine: str | None = None) -> Experiment:
     if name in names():
         content, source = text(name), name
     elif path.is_file():
-        content, source = read_text(path, _MAX_BYTES), name
+        content, source = file_text(path), name
     else:
         raise BadUsage(
             f"{name} is neither a file nor a built-in experiment; {suggestion(path.stem, names())}"

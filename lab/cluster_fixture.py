@@ -129,7 +129,8 @@ def existing(data_dir: Path, experiment: Experiment, display: Display) -> Iterat
             with _local(LocalDeployment(config), experiment, display) as deployment:
                 yield deployment
         finally:
-            network.end(config)
+            if config.is_first:  # the fault proxy belongs to an experiment on that one
+                network.end(config)
 
 
 @contextmanager
@@ -212,7 +213,8 @@ def _undo_containers(deployment: ContainerDeployment) -> list[str]:
 
 def _undo_local(config: ClusterConfig) -> list[str]:
     undone = _undo(LocalDeployment(config))
-    network.end(config)
+    if config.is_first:
+        network.end(config)
     return undone
 
 

@@ -14,6 +14,10 @@ from typing import Any
 import click
 
 from boreal.errors import BadUsage
+from boreal.local.cluster import default_data_dir, fleet_of
+from boreal.names import INSTANCE_NAMES
+from boreal.operations import clusters
+from boreal_cli.common import not_empty
 from lab import cluster_fixture
 from lab.deployments import container_needs
 from lab.deployments.compose import Compose
@@ -22,8 +26,9 @@ from lab.deployments.deployment import Deployment
 from lab.deployments.kubernetes import KIND_CONTEXT, KIND_ENDPOINT, Kubernetes
 from lab.deployments.regions import GlobalDeployment
 from lab.display import Display
-from lab.experiment import Experiment
+from lab.experiment import STORAGE_IS_INTACT, Experiment
 from lab.faults import disk_image
+from lab.faults_spec import NETWORK_FAULTS, READER, WRITER
 
 AGAINST = click.Choice(("local", "compose", "kubernetes"))
 Fixture = Callable[[Experiment], AbstractContextManager[Deployment | GlobalDeployment]]
@@ -32,19 +37,35 @@ Fixture = Callable[[Experiment], AbstractContextManager[Deployment | GlobalDeplo
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeploymentOptions:
-    """--against, --data-dir, --context and --endpoint. BadUsage if they conflict."""
+    """--against, --data-dir, --cluster, --context and --endpoint. BadUsage if they conflict."""
 
-    against: str
-    data_dir: Path | None
-    context: str | None
-    endpoint: str | None
+    against: str = "local"
+    data_dir: Path | None = None
+    cluster: str | None = None
+    context: str | None = None
+    endpoint: str | None = None
 
     def __post_init__(self) -> None:
-        if self.data_dir and self.against != "local":
-            raise BadUsage(f"--data-dir is for local clusters, not for --against {self.against}")
+        if self._local_option and self.against != "local":
+            raise BadUsage(
+                f"{self._local_option} is for local clusters, not for --against {self.against}"
+            )
         given = self.context, self.endpoint
         if any(given) and not (all(given) and self.against == "kubernetes"):
             raise BadUsage("--context and --endpoint go together, and with --against kubernetes")
+
+    @property
+    def _local_option(self) -> str:
+        """The option that selects an existing local cluster; empty if none is given."""
+        return "--data-dir" if self.data_dir else "--cluster" if self.cluster else ""
+
+    @property
+    def directory(self) -> Path | None:
+        """That of the existing local cluster, if one is selected. BadUsage for an unknown name."""
+        if not self._local_option:
+            return None
+        fleet = self.data_dir or Path(os.environ.get("BOREAL_DATA_DIR") or default_data_dir())
+        return clusters.directory(fleet.absolute(), self.cluster or "")
 
     @property
     def arguments(self) -> str:
@@ -61,18 +82,18 @@ class DeploymentOptions:
             return Compose(os.environ.get("COMPOSE_PROJECT_NAME") or "boreal")
         if self.against == "kubernetes":
             return Kubernetes(self.context or KIND_CONTEXT, self.endpoint or KIND_ENDPOINT)
-        return self.data_dir and self.data_dir.absolute()
+        return self.directory
 
     def check(self, experiment: Experiment) -> None:
         """BadUsage if the experiment cannot run there."""
-        if self.against == "local" and not self.data_dir:
+        if self.against == "local" and not self._local_option:
             if experiment.needs_disk_image and (lacking := disk_image.unavailable()):
                 raise BadUsage(
                     f"{experiment.name} mounts a disk image, in order to cut its power or fill it. "
                     f"That needs {lacking}"
                 )
             return
-        option = "--data-dir" if self.data_dir else "--against"
+        option = self._local_option or "--against"
         if experiment.regions:
             raise BadUsage(
                 f"{experiment.name} has `regions`: the lab makes their fleets and links itself, on "
@@ -88,9 +109,14 @@ class DeploymentOptions:
                 f"{experiment.name} has a `capacity`, and the lab does not change that of your "
                 f"cluster. Move it to `boreal capacity`, or run it without {option}"
             )
-        if not self.data_dir:
+        if not (directory := self.directory):
             container_needs.check(experiment)
             return
+        if fleet_of(directory) != directory and (shared := _beyond_instances(experiment)):
+            raise BadUsage(
+                f"{experiment.name} has `{shared[0]}`, which affects the whole fleet. Run it on "
+                "the first cluster; on another one, faults can hit only its instances"
+            )
         if experiment.cache_bytes:
             raise BadUsage(
                 f"{experiment.name} has a `cache-size`, and the lab does not change that of your "
@@ -113,6 +139,16 @@ class DeploymentOptions:
         else:
             with cluster_fixture.containers(existing, display):
                 yield partial(cluster_fixture.in_containers, existing, display=display)
+
+
+def _beyond_instances(experiment: Experiment) -> list[str]:
+    """What it does to the processes that a fleet's clusters share."""
+    actions = [action for trigger in experiment.triggers for action in trigger.choices]
+    own = {WRITER, READER, *INSTANCE_NAMES}
+    return [
+        *(str(it) for it in actions if it.kind in NETWORK_FAULTS or not own.issuperset(it.targets)),
+        *filter(experiment.expects, (STORAGE_IS_INTACT,)),
+    ]
 
 
 def _temporary(
@@ -138,6 +174,12 @@ def deployment_options(command: Callable[..., None]) -> Callable[..., None]:
         type=click.Path(path_type=Path, file_okay=False),
         help="Use this running local cluster; all faults are undone afterwards.  "
         "[default: a new cluster for each experiment, deleted afterwards]",
+    )
+    @click.option(
+        "--cluster",
+        metavar="NAME",
+        callback=not_empty,
+        help="Use this cluster of the fleet in --data-dir or the default directory.",
     )
     @click.option("--context", help=f"kubectl's context.  [default: {KIND_CONTEXT}]")
     @click.option("--endpoint", metavar="HOST:PORT", help="The writer endpoint in that context.")

@@ -60,11 +60,14 @@ class Display:
         """Print each verdict with its evidence, then the overall one."""
         width = max(len(each.expectation) for each in result.verdicts)
         for each in result.verdicts:
-            self._line(each.holds, f"{each.expectation:<{width}}  {each.summary}")
+            self.status_line(each.holds, f"{each.expectation:<{width}}  {each.summary}")
             for evidence in each.evidence:
                 self.log(f"  {evidence}")
-        self._line(result.holds, result.name)
+        if result.recovery and result.recovery.cause:
+            self.log(str(result.recovery.cause))
+        self.status_line(result.holds, result.name)
 
-    def _line(self, holds: VerdictStatus, text: str) -> None:
+    def status_line(self, holds: VerdictStatus, text: str) -> None:
+        """Print a line after its status, which is in colour on a terminal."""
         self._console.print(f"{holds:>7}", style=_STYLES[holds], end="  ", highlight=False)
         self._console.print(text, markup=False, highlight=False, soft_wrap=True)

@@ -21,12 +21,15 @@ from boreal.errors import BadUsage
 from boreal.names import ENGINE_TITLES
 from boreal.regions import RPO_SETTING, parse_rpo
 from boreal_cli.size import parse_bytes
-from lab.checkers import Expectation, recovery_point, scaling
+from lab.application_spec import ApplicationSpec, parse_application
+from lab.checkers import Expectation, errors_end, recovery_point, scaling
+from lab.checkers.expectation import EVERY_KIND
 from lab.document import Value, read, suggestion
 from lab.faults_spec import (
     FLEET_CHANGES,
     MAX_DURATION_S,
     MEMBERSHIP_CHANGES,
+    MIN_REMAINING_S,
     NETWORK_FAULTS,
     NEW_NODE,
     NO_REGIONS,
@@ -41,9 +44,15 @@ from lab.regions_spec import RegionsSpec, parse_regions
 
 MAX_READERS = 5
 MAX_CLIENTS = 200
+COMMAND = "command"
+"""The kind of workload that runs a shell command."""
 _MAX_WORKLOADS = 10
 _MIN_CACHE_MIB = 16
 _T = TypeVar("_T")
+_FIELDS = (
+    *("description", "cluster", "regions", "duration"),
+    *("application", "workloads", "faults", "expectations"),
+)
 _CLUSTER_FIELDS = ("engine", "readers", "capacity", "cache-size", "history-size", "settings")
 WHOLE_AGAIN, PAGES_AGREE, TABLES_ARE_INTACT = "whole-again", "pages-agree", "tables-are-intact"
 NO_SERVER_CRASHED, STORAGE_IS_INTACT = "no-server-crashed", "storage-is-intact"
@@ -51,7 +60,7 @@ NO_FAILOVER, BACKUP_RESTORES = "no-failover", "backup-restores"
 _OF_CAPACITY = (scaling.CAPACITY_SCALES, scaling.NO_OSCILLATION)
 _SECONDS = "seconds"
 CLUSTER_EXPECTATIONS = {
-    WHOLE_AGAIN: _SECONDS,
+    **dict.fromkeys((WHOLE_AGAIN, errors_end.NAME), _SECONDS),
     **dict.fromkeys((STORAGE_IS_INTACT, NO_FAILOVER, BACKUP_RESTORES), ""),
     **dict.fromkeys((PAGES_AGREE, TABLES_ARE_INTACT, NO_SERVER_CRASHED, recovery_point.NAME), ""),
     **dict.fromkeys((scaling.NO_SESSION_DROPPED, *_OF_CAPACITY), ""),
@@ -106,6 +115,7 @@ class Experiment:
     """The WAL that a temporary cluster keeps. With little, garbage collection is at work."""
     regions: RegionsSpec | None = None
     """`engine`, `readers` and `settings` are those of its first primary."""
+    application: ApplicationSpec | None = None
 
     @property
     def rpo_s(self) -> float | None:
@@ -125,6 +135,19 @@ class Experiment:
     def expects(self, name: str) -> bool:
         """Whether the file lists this expectation."""
         return any(each.name == name for each in self.expectations)
+
+    def bound(self, name: str) -> float | None:
+        """The bound that the file gives for this expectation, if any."""
+        return next((each.bound for each in self.expectations if each.name == name), None)
+
+    @property
+    def programs(self) -> dict[str, str]:
+        """The commands and script files that it runs, by the part of the file that names them."""
+        found = {"the application": self.application.run} if self.application else {}
+        for load in self.loads:
+            if program := load.options.get("run") or load.options.get("file"):
+                found[f"workload {load.name}"] = str(program).strip()
+        return found
 
     @property
     def fault_kinds(self) -> frozenset[FaultKind]:
@@ -169,19 +192,19 @@ class Vocabulary:
 def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experiment:
     """Parse a file's content. BadUsage names `source`, the line and a remedy."""
     root = read(text, source)
-    fields = root.fields(
-        ("description", "cluster", "regions", "duration", "workloads", "faults", "expectations")
-    )
-    for needed in ("duration", "workloads", "expectations"):
+    fields = root.fields(_FIELDS)
+    has_only_faults = "faults" in fields and "workloads" not in fields
+    for needed in () if has_only_faults else ("workloads", "expectations"):
         if needed not in fields:
             root.refuse(f"`{needed}` is missing; `boreal experiment show` has examples")
-    duration_s = fields["duration"].duration_s(1, MAX_DURATION_S)
+    given_s = fields["duration"].duration_s(1, MAX_DURATION_S) if "duration" in fields else None
     cluster = fields["cluster"].fields(_CLUSTER_FIELDS) if "cluster" in fields else {}
     engine, readers, settings = _cluster(cluster)
     regions = parse_regions(fields["regions"], MAX_READERS) if "regions" in fields else None
     most_readers = max([readers, *(regions.secondaries.values() if regions else ())])
     scope = Scope(readers=most_readers, regions=regions)
-    loads = _loads(fields["workloads"], vocabulary.kinds, regions)
+    loads = () if has_only_faults else _loads(fields["workloads"], vocabulary.kinds, regions)
+    triggers = parse_triggers(fields.get("faults"), given_s or MAX_DURATION_S, scope)
     experiment = Experiment(
         name=name,
         description=" ".join(fields["description"].text().split())
@@ -189,23 +212,21 @@ def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experime
         else "",
         engine=engine,
         readers=readers,
-        duration_s=duration_s,
+        duration_s=given_s or _duration_s(triggers, root),
         loads=loads,
-        triggers=parse_triggers(fields.get("faults"), duration_s, scope),
-        expectations=_expectations(fields["expectations"], vocabulary.expectations, loads),
+        triggers=triggers,
+        expectations=_expectations(fields["expectations"], vocabulary.expectations, loads)
+        if "expectations" in fields
+        else (),
         settings=settings,
         capacity=_capacity(cluster["capacity"]) if "capacity" in cluster else None,
         cache_bytes=_size_bytes(cluster.get("cache-size"), "cache", _MIN_CACHE_MIB),
         history_bytes=_size_bytes(cluster.get("history-size"), "history", 1),
         regions=regions,
+        application=parse_application(fields["application"]) if "application" in fields else None,
     )
-    if regions and (experiment.capacity or any(map(experiment.expects, _OF_CAPACITY))):
-        fields["regions"].refuse("capacity is not recorded with `regions`; leave one out")
-    for check in (NO_SERVER_CRASHED, NO_FAILOVER):
-        if regions and experiment.expects(check):
-            fields["regions"].refuse(f"{check} is not checked with `regions`; leave one out")
-    if regions and (own := experiment.own_fleet_features):
-        fields["regions"].refuse(f"`{own[0]}` cannot be combined with `regions`; leave one out")
+    if regions:
+        _check_regions(experiment, fields["regions"])
     if experiment.expects(recovery_point.NAME) and not regions:
         fields["expectations"].refuse(f"{recovery_point.NAME} {NO_REGIONS}")
     if experiment.triggers:
@@ -213,10 +234,32 @@ def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experime
     return experiment
 
 
+def _duration_s(triggers: Sequence[Trigger], root: Value) -> float:
+    """The duration of a file that gives none: until its last fault has ended."""
+    if not triggers or any(each.every_s for each in triggers):
+        root.refuse("`duration` is missing; only a file whose faults happen once can do without")
+    ends_s = (each.at_s + action.for_s for each in triggers for action in each.choices)
+    return min(max(ends_s) + MIN_REMAINING_S, MAX_DURATION_S)
+
+
+def _check_regions(experiment: Experiment, regions: Value) -> None:
+    """Refuse what does not go with a global cluster."""
+    if experiment.capacity or any(map(experiment.expects, _OF_CAPACITY)):
+        regions.refuse("capacity is not recorded with `regions`; leave one out")
+    for check in filter(experiment.expects, (NO_SERVER_CRASHED, NO_FAILOVER, errors_end.NAME)):
+        regions.refuse(f"{check} is not checked with `regions`; leave one out")
+    if own := experiment.own_fleet_features:
+        regions.refuse(f"`{own[0]}` cannot be combined with `regions`; leave one out")
+    if experiment.application:
+        regions.refuse("`application` cannot be combined with `regions`; leave one out")
+    if not experiment.loads:
+        regions.refuse("`regions` needs `workloads`; add a `ledger`")
+
+
 def _check_faults(experiment: Experiment, faults: Value) -> None:
     """Refuse faults that do not go with the rest of the file."""
     kinds = experiment.fault_kinds
-    for kind in sorted(kinds & {FaultKind.CLONE, *FLEET_CHANGES}):
+    for kind in sorted(kinds & {FaultKind.CLONE, FaultKind.REBOOT, *FLEET_CHANGES}):
         if experiment.regions:
             faults.refuse(f"`{kind}` cannot be combined with `regions`; leave one out")
         if experiment.needs_proxy:
@@ -226,6 +269,8 @@ def _check_faults(experiment: Experiment, faults: Value) -> None:
             f"`{min(others)}` cannot be combined with a power cut or a full disk of the fleet; "
             "leave one out"
         )
+    if experiment.application and experiment.fleet_faults:
+        faults.refuse("faults of the fleet cannot be combined with `application`; leave one out")
     if experiment.needs_proxy and experiment.expects(BACKUP_RESTORES):
         faults.refuse(f"{BACKUP_RESTORES} cannot be combined with network faults; leave one out")
     if FaultKind.CLONE in kinds and all(load.kind != "ledger" for load in experiment.loads):
@@ -305,6 +350,8 @@ def _load(
     rate = parse_rate(fields["rate"], MAX_DURATION_S) if "rate" in fields else None
     if kind == "pgbench" and isinstance(rate, RateCurve):
         fields["rate"].refuse("pgbench has one rate; give a number, or use the kind `script`")
+    if kind == COMMAND and isinstance(rate, RateCurve):
+        fields["rate"].refuse("a command has one rate; give a number")
     return WorkloadSpec(
         name=name,
         kind=kind,
@@ -347,9 +394,10 @@ def _expected(
     workloads = {key: each.WORKLOADS for key, each in known.items()}
     workloads[recovery_point.NAME] = recovery_point.WORKLOADS
     workloads[scaling.NO_SESSION_DROPPED] = scaling.SESSION_WORKLOADS
-    if kinds.isdisjoint(judged := workloads.get(name, kinds)):
+    workloads[errors_end.NAME] = EVERY_KIND
+    if (judged := workloads.get(name)) and kinds.isdisjoint(judged):
         value.refuse(f"{name} judges only workloads of the kinds {', '.join(sorted(judged))}")
-    may_lack = name in CLUSTER_EXPECTATIONS or known[name].DEFAULT_BOUND is not None
+    may_lack = name == WHOLE_AGAIN or (name in known and known[name].DEFAULT_BOUND is not None)
     if unit and not may_lack and (bound is None or bound.is_empty):
         example = "10s" if unit == _SECONDS else "100"
         value.refuse(f"{name} needs a number of {unit}: write `- {name}: {example}`")

@@ -56,6 +56,7 @@ class FaultKind(StrEnum):
     SLOW_NETWORK = "slow-network"
     LOSSY_NETWORK = "lossy-network"
     FAILOVER = "failover"
+    REBOOT = "reboot"
     CLONE = "clone"
     ADD_NODE = "add-node"
     DRAIN = "drain"
@@ -93,7 +94,9 @@ _STORAGE_FAULTS = {*DISK_FAULTS, FaultKind.FLIPPED_BITS}
 """Faults that apply to no other single process than a storage node."""
 _FLEET_FAULTS = frozenset({FaultKind.POWER_CUT, FaultKind.FULL_DISK, FaultKind.WRONG_CLOCK})
 """Faults whose target may be `fleet`."""
-_WITHOUT_PAUSE = frozenset({FaultKind.RESTART, FaultKind.FAILOVER, FaultKind.POWER_CUT})
+_WITHOUT_PAUSE = frozenset(
+    {FaultKind.RESTART, FaultKind.FAILOVER, FaultKind.REBOOT, FaultKind.POWER_CUT}
+)
 NETWORK_FAULTS = frozenset(
     {
         FaultKind.CUT_OFF,
@@ -111,7 +114,9 @@ _REGION_FAULTS = frozenset({FaultKind.KILL, FaultKind.FREEZE, *NETWORK_FAULTS})
 MEMBERSHIP_CHANGES = frozenset({FaultKind.DRAIN, FaultKind.REPLACE})
 FLEET_CHANGES = frozenset({FaultKind.ADD_NODE, *MEMBERSHIP_CHANGES})
 """Actions that add or remove a storage node."""
-_NOT_UNDONE = frozenset({FaultKind.FAILOVER, FaultKind.CLONE, *ROLE_CHANGES, *FLEET_CHANGES})
+_NOT_UNDONE = frozenset(
+    {FaultKind.FAILOVER, FaultKind.REBOOT, FaultKind.CLONE, *ROLE_CHANGES, *FLEET_CHANGES}
+)
 _DEFAULT_DELAY_S = 0.1
 _MAX_DELAY_S = 10.0
 _DEFAULT_LOSS_PERCENT = 5.0
@@ -385,7 +390,7 @@ def _targets_of(kind: FaultKind, readers: int) -> tuple[str, ...]:
     instances = (WRITER, READER, *_instances(readers))
     if kind is FaultKind.LOST_DISK:
         return *_STORAGE_TARGETS, *instances
-    return instances if kind in INSTANCE_FAULTS else _targets(readers)
+    return instances if kind in {*INSTANCE_FAULTS, FaultKind.REBOOT} else _targets(readers)
 
 
 def _target(value: Value, readers: int, known: Collection[str]) -> str:

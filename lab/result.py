@@ -89,6 +89,29 @@ class Regions:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Cause:
+    """A known reason why an application does not recover."""
+
+    title: str
+    remedy: str
+    manual: str
+    """The path and anchor of the section that has the settings."""
+
+    def __str__(self) -> str:
+        return f"{self.title.capitalize()}: {self.remedy} See {self.manual}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Recovery:
+    """The findings of `errors-end`."""
+
+    after_s: float | None = None
+    """From the start of the last fault to the last error or delay; None unless it passed."""
+    cause: Cause | None = None
+    """Why it failed, if that is visible."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Result:
     """One run of an experiment with one seed."""
 
@@ -110,6 +133,12 @@ class Result:
     """Of each serverless instance, while it serves."""
     varying: tuple[str, ...] = ()
     """The workloads whose rate changes over time."""
+    recovery: Recovery | None = None
+    """None unless `errors-end` was expected."""
+    stale_endpoint: tuple[Span, ...] = ()
+    """When the application's writer endpoint led to a former writer, titled by that instance."""
+    application_output: str | None = None
+    """None if there was no application."""
 
     @property
     def holds(self) -> VerdictStatus:

@@ -7,16 +7,18 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from dataclasses import replace
 from datetime import datetime
 from typing import TypeVar
 
 from boreal.errors import BadUsage, BorealError, ProcessFailed
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.names import ENGINE_TITLES
-from lab import verdicts
+from lab import recovery_watch, verdicts
+from lab.application import Application, started
 from lab.backup_check import BackupCheck
-from lab.checkers import EXPECTATIONS
+from lab.checkers import EXPECTATIONS, errors_end
 from lab.deployments.deployment import Deployment
 from lab.display import Display
 from lab.experiment import (
@@ -34,10 +36,11 @@ from lab.faults.injector import Injector
 from lab.faults.region_injector import RegionInjector
 from lab.faults.schedule import ScheduledFault, ends_by_itself, plan, within
 from lab.faults_spec import FaultKind
-from lab.result import Fault, Result, Verdict, VerdictStatus
+from lab.result import Fault, Result, Span, Verdict, VerdictStatus
 from lab.roles import WRITER, Status, by_instance, capacities, roles, spans, unhealthy
 from lab.sessions import engine_of, once_applied, retrying
 from lab.workloads import KINDS
+from lab.workloads.command import Command
 from lab.workloads.group import WorkloadGroup, workload
 
 VOCABULARY = Vocabulary(kinds=tuple(KINDS), expectations=EXPECTATIONS)
@@ -73,22 +76,46 @@ def run(
     `command` goes into the report. ProcessFailed if the cluster is unhealthy at the start,
     BadUsage if its engine does not fit.
     """
+    healthy_status(deployment)
+    if why := unsupported(experiment, engine_of(deployment.dsn())):
+        raise BadUsage(why)
+    if not experiment.application:
+        return _run(experiment, seed, deployment, display, command, None)
+    checks = [
+        each for load in experiment.loads if isinstance(each := workload(load, seed), Command)
+    ]
+    with ExitStack() as stack:
+        with display.waiting("starting the application ..."):
+            start = started(experiment.application, deployment.state_dir, checks)
+            application = stack.enter_context(start)
+        result = _run(experiment, seed, deployment, display, command, application)
+        stale = errors_end.stale_spans(result.roles, experiment.application.stale_dns_s)
+        return replace(result, stale_endpoint=tuple(stale), application_output=application.output())
 
+
+def _run(
+    experiment: Experiment,
+    seed: int,
+    deployment: Deployment,
+    display: Display,
+    command: str,
+    application: Application | None,
+) -> Result:
     def lacking() -> str:
         return unhealthy(deployment.status())
 
-    healthy_status(deployment)
-    dsn = deployment.dsn()
-    if why := unsupported(experiment, engine_of(dsn)):
-        raise BadUsage(why)
+    def role_spans() -> dict[str, tuple[Span, ...]]:
+        return spans([(at_s, its) for at_s, (its, _) in list(changes)], clock())
 
     def clock() -> float:
         return time.monotonic() - began
 
-    crashed_before = deployment.crashes()
+    dsn, crashed_before = deployment.dsn(), deployment.crashes()
+    recovery = None
     loads = WorkloadGroup(experiment, seed, lambda _: dsn, deployment.instance_dsns, clock)
-    with display.waiting("creating the tables ..."):
-        loads.prepare()  # before the clock starts, or a fault could come before the load
+    if loads.workloads:
+        with display.waiting("creating the tables ..."):
+            loads.prepare()  # before the clock starts, or a fault could come before the load
     backup = BackupCheck(deployment.state_dir) if experiment.expects(BACKUP_RESTORES) else None
     first_status = deployment.status()
     began_at, began = datetime.now().astimezone(), time.monotonic()
@@ -96,12 +123,15 @@ def run(
     injector = Injector(deployment, clock, over, lambda text: display.log(text, clock()))
     with sampled(_InstanceSampler(deployment, display, clock), clock) as changes, loads:
         faults = run_faults(experiment, seed, injector, over, loads, display, clock)
+        seen = recovery_watch.watch(
+            experiment, application, faults, role_spans, loads, display, clock
+        )
         whole = recovery_verdict(
             experiment,
             lambda: ", ".join(filter(None, (lacking(), *injector.unfinished()))),
             display,
         )
-        with display.waiting("reading the final state ..."):
+        with display.waiting("reading the final state ...") if loads.workloads else nullcontext():
             loads.stop()
             # What follows is the lab's own load.
             acus = by_instance([(at_s, its) for at_s, (_, its) in list(changes)], clock())
@@ -110,6 +140,14 @@ def run(
         duration_s = clock()
         cluster_verdicts = {WHOLE_AGAIN: whole, **verdicts.faults_verdict(faults)}
         cluster_verdicts |= verdicts.scaling_verdicts(experiment, operations, faults, acus)
+        if bound_s := experiment.bound(errors_end.NAME):
+            cluster_verdicts[errors_end.NAME], recovery = errors_end.judge(
+                operations, faults, bound_s, seen
+            )
+        if application:
+            cluster_verdicts[verdicts.APPLICATION_RUNS] = verdicts.application_verdict(
+                application.exit
+            )
         if experiment.expects(NO_FAILOVER):
             cluster_verdicts[NO_FAILOVER] = verdicts.failover_verdict(
                 first_status, deployment.status()
@@ -133,7 +171,13 @@ def run(
         roles=spans([(at_s, its) for at_s, (its, _) in changes], duration_s),
         capacities_acu=acus,
         varying=tuple(experiment.curves),
-        verdicts=verdicts.judge(experiment.expectations, operations, cluster_verdicts),
+        verdicts=verdicts.judge(
+            experiment.expectations,
+            operations,
+            cluster_verdicts,
+            has_workloads=bool(experiment.loads),
+        ),
+        recovery=recovery,
     )
 
 
@@ -264,8 +308,7 @@ def recovery_verdict(
     experiment: Experiment, lacking: Callable[[], str], display: Display
 ) -> Verdict:
     """`whole-again`: wait until nothing is `lacking`."""
-    bounds = (each.bound for each in experiment.expectations if each.name == WHOLE_AGAIN)
-    within_s = next(bounds, None) or _DEFAULT_RECOVERY_S
+    within_s = experiment.bound(WHOLE_AGAIN) or _DEFAULT_RECOVERY_S
     began = time.monotonic()
     with display.waiting("waiting for the cluster to recover ..."):
         missing = _await_healthy(lacking, within_s)

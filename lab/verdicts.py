@@ -24,6 +24,7 @@ from lab.roles import Status
 
 FAULTS_HIT = "faults-hit"
 ENOUGH_HAPPENED = "enough-happened"
+APPLICATION_RUNS = "application-runs"
 _SHOWN = 5
 
 
@@ -31,10 +32,14 @@ def judge(
     expectations: Sequence[ExpectationSpec],
     operations: Sequence[Operation],
     cluster_verdicts: Mapping[str, Verdict],
+    *,
+    has_workloads: bool = True,
 ) -> tuple[Verdict, ...]:
     """All verdicts: the file's expectations in order, then the implicit ones."""
     bounds = {each.name: each.bound for each in expectations}
-    names = dict.fromkeys((*bounds, *cluster_verdicts, ENOUGH_HAPPENED))
+    names = dict.fromkeys(
+        (*bounds, *cluster_verdicts, *([ENOUGH_HAPPENED] if has_workloads else []))
+    )
     return tuple(
         cluster_verdicts[name]
         if name in cluster_verdicts
@@ -58,6 +63,15 @@ def faults_verdict(faults: Sequence[Fault]) -> dict[str, Verdict]:
         ),
     )
     return {FAULTS_HIT: verdict}
+
+
+def application_verdict(exit_: str) -> Verdict:
+    """`application-runs`: `exit_` says how it has exited, and is empty if it has not."""
+    return Verdict(
+        expectation=APPLICATION_RUNS,
+        holds=VerdictStatus.FAILED if exit_ else VerdictStatus.PASSED,
+        summary=f"the application ended with {exit_}" if exit_ else "it ran until the end",
+    )
 
 
 def scaling_verdicts(

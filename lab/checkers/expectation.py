@@ -13,6 +13,7 @@ from lab.result import Verdict, VerdictStatus
 
 EVERY_KIND = frozenset(
     {"append", "bank", "ddl", "ledger", "register", "set", "scan", "versions", "script", "pgbench"}
+    | {"command"}
 )
 
 _MIN_JUDGED = 10

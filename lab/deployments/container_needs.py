@@ -28,7 +28,7 @@ class Setup:
 def unsupported(experiment: Experiment) -> list[str]:
     """The experiment's faults and options that need a local cluster."""
     return [
-        *sorted(experiment.fault_kinds & {FaultKind.CLONE, *FLEET_CHANGES}),
+        *sorted(experiment.fault_kinds & {FaultKind.CLONE, FaultKind.REBOOT, *FLEET_CHANGES}),
         *(name for name in ("regions", "capacity") if getattr(experiment, name)),
         *experiment.own_fleet_features,
     ]
@@ -36,6 +36,13 @@ def unsupported(experiment: Experiment) -> list[str]:
 
 def check(experiment: Experiment) -> None:
     """BadUsage if the experiment cannot run in containers."""
+    if experiment.application:
+        raise BadUsage(
+            f"{experiment.name} has an `application`, which the lab starts only beside a local "
+            "cluster. Start it yourself and leave that section out, or run it without --against"
+        )
+    if FaultKind.REBOOT in experiment.fault_kinds:
+        raise BadUsage(f"{experiment.name} uses reboot; in containers, use `restart` instead")
     if words := unsupported(experiment):
         raise BadUsage(
             f"{experiment.name} uses {', '.join(words)}, and the lab creates no containers. "

@@ -8,6 +8,8 @@ from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
+from boreal.client.catalog import is_serving
+from boreal.client.control import ControlClient
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
@@ -16,6 +18,7 @@ from boreal.names import CONTROL, is_storage_node
 from boreal.operations.reporter import Silent
 from boreal.operations.starting import Start
 from boreal.rpc.generated import control_pb2
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal_cli import status
 from lab.command import boreal
 from lab.deployments.control_connection import ControlConnection, Request, compare
@@ -84,6 +87,24 @@ class LocalDeployment:
     def fail_over(self, target: str) -> str:
         """As `boreal failover`."""
         return self.call(lambda remote: remote.failover(target)).writer
+
+    def reboot(self, names: Sequence[str]) -> None:
+        """As `aws rds reboot-db-instance`; returns once the instances serve again."""
+        cluster_name = self.config.name
+
+        def restart(spec: ClusterSpec) -> None:
+            for instance in spec.instances:
+                instance.restarts += instance.name in names
+
+        async def request(remote: ControlClient) -> None:
+            entry = await remote.catalog.update(cluster_name, restart)
+            await remote.catalog.wait(
+                entry.spec,
+                lambda now: all(is_serving(now, name) for name in names),
+                f"the reboot of {', '.join(names)}",
+            )
+
+        self.call(request)
 
     def verify(self) -> VerifyResult:
         """As `boreal verify`."""

@@ -38,6 +38,7 @@ _FREEZES = {FaultKind.FREEZE, FaultKind.FREEZE_AGENT, FaultKind.FREEZE_SERVER}
 _UNDO_ACTIONS = {
     **dict.fromkeys(FaultKind, UndoAction.START),
     **dict.fromkeys((*_FREEZES, FaultKind.SLOW_PROCESS), UndoAction.RESUME),
+    FaultKind.REBOOT: UndoAction.RESUME,  # which does nothing: the control plane ends a reboot
     FaultKind.FLIPPED_BITS: UndoAction.SCRUB,
     **dict.fromkeys(DISK_FAULTS, UndoAction.RESTORE),
     **dict.fromkeys(NETWORK_FAULTS, UndoAction.REACH),
@@ -106,6 +107,8 @@ class Injector:
             began_s, hit = self._fleet.execute(scheduled)
         elif action.kind is FaultKind.FAILOVER:
             began_s, hit = self._fail_over(action.targets[0])
+        elif action.kind is FaultKind.REBOOT:
+            began_s, hit = self._reboot(scheduled, recent)
         else:
             began_s, hit = self._inject(scheduled, recent)
         if not hit:
@@ -174,6 +177,20 @@ class Injector:
         self._close(left)
         self._log(f"  ended: {action.kind} {', '.join(hit)}")
         return began_s, hit
+
+    def _reboot(
+        self, scheduled: ScheduledFault, recent: Topology | None
+    ) -> tuple[float, tuple[str, ...]]:
+        if not isinstance(self._deployment, LocalDeployment):
+            raise Internal("instances are rebooted only on a local cluster")
+        names = self._claim(scheduled, recent)
+        began_s = self._clock()
+        if names:
+            self._log(f"reboot {', '.join(names)}")
+            self._deployment.reboot(names)
+            self._close(names)
+            self._log(f"  ended: reboot {', '.join(names)}")
+        return began_s, names
 
     def _hold(self, names: Sequence[str], action: Action) -> list[str]:
         """Wait out the fault, and return the processes that still need undoing.

@@ -49,15 +49,15 @@ def draw(result: Result, figures: Figures, width: float) -> Markup:
     left = max([64.0, *(text_width(name, _FONT_SIZE) + 8 for name in names)])
     axis = TimeAxis(width=width, left=left, right=width - 28, extent_s=figures.extent_s)
     drawing = _Drawing(axis)
-    bands = _label_spans(
-        drawing,
-        [
-            (fault, (f"{index} {truncate(fault.title, 40)}", str(index)))
-            for index, fault in enumerate(result.faults[:MAX_FAULTS], 1)
-        ],
-        rows=8,
-        css_class="fault",
-    )
+    events: list[tuple[Span, Sequence[str]]] = [
+        (fault, (f"{index} {truncate(fault.title, 40)}", str(index)))
+        for index, fault in enumerate(result.faults[:MAX_FAULTS], 1)
+    ]
+    events += [
+        (span, (f"the writer endpoint still leads to {span.title}", "stale endpoint", "stale"))
+        for span in result.stale_endpoint[:MAX_FAULTS]
+    ]
+    bands = _label_spans(drawing, events, rows=8, css_class="fault")
     if figures.buckets:
         _throughput(drawing, figures)
         if result.capacities_acu:

@@ -12,7 +12,11 @@ from lab.result import Result
 def as_json(result: Result) -> str:
     """The result without its operations, plus the aggregated `figures`."""
     document = asdict(replace(result, operations=()))
-    del document["operations"], document["varying"]
+    del document["operations"], document["varying"], document["application_output"]
+    if result.recovery is None:
+        del document["recovery"]
+    if not result.stale_endpoint:
+        del document["stale_endpoint"]
     if result.regions is None:
         del document["regions"]
     if not result.capacities_acu:

@@ -1,4 +1,4 @@
-"""The HTML report. Pure, except that it reads page.css and page.js on import."""
+"""The HTML report. Pure, except that it looks at its files on import."""
 
 from __future__ import annotations
 
@@ -13,10 +13,13 @@ from lab.report.charts import MAX_FAULTS, draw
 from lab.report.figures import Bucket, Figures, figures, highest_values, stall_during
 from lab.report.formatting import format_duration, format_time, number, truncate
 from lab.report.markup import Markup, concat, element
-from lab.result import Fault, Regions, Result, Span, Verdict, VerdictStatus
+from lab.result import Cause, Fault, Regions, Result, Span, Verdict, VerdictStatus
 
 _STYLE: Final = Markup(Path(__file__).with_name("page.css").read_text("utf-8"))
 _SCRIPT: Final = Markup(Path(__file__).with_name("page.js").read_text("utf-8"))
+_SOURCE: Final = Path(__file__).resolve().parents[2]
+_HAS_MANUAL: Final = (_SOURCE / "docs" / "lab.md").is_file()
+"""A checkout has the manual, and a wheel does not."""
 _POLICY: Final = (
     "default-src 'none'; style-src 'unsafe-inline'; "
     f"script-src 'sha256-{b64encode(sha256(_SCRIPT.encode()).digest()).decode()}'"
@@ -36,6 +39,7 @@ def render(result: Result) -> str:
         "main",
         _header(result),
         _totals(found, result.regions),
+        _cause(result.recovery.cause) if result.recovery and result.recovery.cause else "",
         _drawings(result, found),
         _expectations(result.verdicts),
         _role_changes(result, result.regions) if result.regions else "",
@@ -149,6 +153,15 @@ def _drawings(result: Result, found: Figures) -> Markup:
             element("div", id="tooltip", hidden=True),
             element("input", id="moment", type="range", min="0", aria_label="Moment", hidden=True),
         ),
+    )
+
+
+def _cause(cause: Cause) -> Markup:
+    link = element("a", cause.manual, href=f"{_SOURCE.as_uri()}/{cause.manual}")
+    return element(
+        "section",
+        element("h2", f"Cause: {cause.title}"),
+        element("p", cause.remedy, " See ", link if _HAS_MANUAL else cause.manual, "."),
     )
 
 

@@ -7,6 +7,7 @@ from types import MappingProxyType
 
 from lab.workloads.append import Append
 from lab.workloads.bank import Bank
+from lab.workloads.command import Command
 from lab.workloads.ddl import Ddl
 from lab.workloads.elements import Elements
 from lab.workloads.ledger import Ledger
@@ -31,6 +32,7 @@ KINDS: Mapping[str, type[Workload]] = MappingProxyType(
         "versions": Versions,
         "script": Script,
         "pgbench": Pgbench,
+        "command": Command,
     }
 )
 """By their names in experiment files."""

@@ -16,6 +16,7 @@ from lab.rates import RateCurve
 from lab.sessions import SqlError, connect, once_applied
 from lab.workloads import KINDS, Workload
 from lab.workloads.clients import TIMEOUT_S, Clients, Watchers, final_reads
+from lab.workloads.command import Command, CommandClients
 from lab.workloads.ledger import WATCH_OPTION, Ledger
 from lab.workloads.pgbench import Pgbench, PgbenchClients
 from lab.workloads.scan import EVERY_INSTANCE_OPTION
@@ -23,6 +24,7 @@ from lab.workloads.scan import EVERY_INSTANCE_OPTION
 _PREPARE_TIMEOUT_S = 600.0
 _SESSION_TIMEOUT_S = 30.0
 """Where sessions are judged, a client must not end one because its answer is slow."""
+_AnyClients = Clients | PgbenchClients | CommandClients
 
 
 def workload(load: WorkloadSpec, seed: int) -> Workload:
@@ -50,18 +52,23 @@ class WorkloadGroup:
         self._timeout_s = (
             _SESSION_TIMEOUT_S if experiment.expects(NO_SESSION_DROPPED) else TIMEOUT_S
         )
-        self.workloads = [workload(load, seed) for load in loads]
+        built = [workload(load, seed) for load in loads]
+        self.commands = [each for each in built if isinstance(each, Command)]
+        self.workloads = [each for each in built if not isinstance(each, Command)]
+        """Those that the lab's own sessions run."""
         self.ledgers = [each for each in self.workloads if isinstance(each, Ledger)]
-        self._clients: list[Clients | PgbenchClients] = []
-        for each, load in zip(self.workloads, loads, strict=True):
+        self._clients: list[_AnyClients] = []
+        for each, load in zip(built, loads, strict=True):
             each.clock = clock
             self._clients += self._clients_of(each, load)
         self._running = ExitStack()
         self.history: list[Operation] = []
         """Complete after `stop`."""
 
-    def _clients_of(self, its: Workload, load: WorkloadSpec) -> Sequence[Clients | PgbenchClients]:
+    def _clients_of(self, its: Workload, load: WorkloadSpec) -> Sequence[_AnyClients]:
         endpoint = partial(self._dsn, load.region)
+        if isinstance(its, Command) and not isinstance(load.rate, RateCurve):
+            return [CommandClients(its, clients=load.clients, rate=load.rate)]
         if isinstance(its, Pgbench) and not isinstance(load.rate, RateCurve):
             return [PgbenchClients(its, endpoint(), clients=load.clients, rate=load.rate)]
         dsns: Iterable[str | Callable[[], str]] = (
@@ -74,6 +81,8 @@ class WorkloadGroup:
 
     def prepare(self) -> None:
         """Create the tables. ProcessFailed."""
+        if not self.workloads:
+            return
         try:
             with closing(connect(self._dsn(""), _PREPARE_TIMEOUT_S)) as session:
                 for each in self.workloads:
@@ -95,7 +104,7 @@ class WorkloadGroup:
     def __exit__(self, *exc: object) -> None:
         self.stop()
 
-    def _start(self, clients: Clients | PgbenchClients | Watchers, running: ExitStack) -> None:
+    def _start(self, clients: _AnyClients | Watchers, running: ExitStack) -> None:
         clients.start()
         running.callback(lambda: self.history.extend(clients.stop()))
 
@@ -103,6 +112,14 @@ class WorkloadGroup:
     def progress(self) -> int:
         """The number of acknowledged operations."""
         return sum(clients.progress.get(Outcome.OK, 0) for clients in self._clients)
+
+    def commands_so_far(self) -> tuple[list[Operation], list[float]]:
+        """The commands' operations that have ended, and the times at which the others began."""
+        found = [each.so_far() for each in self._clients if isinstance(each, CommandClients)]
+        return (
+            [operation for ended, _ in found for operation in ended],
+            [asked_s for _, pending_s in found for asked_s in pending_s],
+        )
 
     def stop(self) -> None:
         """Stop the clients, and collect their histories."""

@@ -54,7 +54,7 @@ def dsn(postgres: StockPostgres) -> str:
     return f"host={postgres.socket_directory} port=5432 user=postgres dbname=postgres"
 
 
-@pytest.mark.parametrize("kind", sorted(KINDS.keys() - {"pgbench"}))
+@pytest.mark.parametrize("kind", sorted(KINDS.keys() - {"command", "pgbench"}))
 def test_each_workload(postgres: StockPostgres, script: Path, kind: str) -> None:
     options = {"file": str(script)} if kind == "script" else {}
     run = Run(dsn(postgres), make(kind, **options), TIMEOUT_S)

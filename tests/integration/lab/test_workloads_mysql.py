@@ -41,7 +41,7 @@ def dsn(mysql: StockMysql) -> str:
     return f"mysql://lab:p%40ss@127.0.0.1:{mysql.port}/lab"
 
 
-@pytest.mark.parametrize("kind", sorted(KINDS.keys() - {"pgbench", "versions"}))
+@pytest.mark.parametrize("kind", sorted(KINDS.keys() - {"command", "pgbench", "versions"}))
 def test_each_workload(mysql: StockMysql, tmp_path: Path, kind: str) -> None:
     script = tmp_path / "load.sql"
     script.write_text("select '100 %'; create temporary table x (n int); drop temporary table x;\n")

@@ -1,0 +1,5 @@
+description: The writer is rebooted, and remains the writer.
+
+faults:
+  - at: 2s
+    reboot: writer

@@ -1,0 +1,10 @@
+description: The writer's host is lost, and its sessions get no further packet. A reader takes
+  over.
+
+cluster:
+  readers: 1
+
+# The sessions go silent only for an `application` with `silent: true`, as `boreal rehearse` adds.
+faults:
+  - at: 2s
+    kill: writer

@@ -1,0 +1,73 @@
+"""Runs users' commands so that none of their processes outlives the lab."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import IO, Self
+
+SHELL = ("/bin/sh", "-c")
+_WATCHDOG = "trap '' TERM; read -r _; kill -TERM 0; sleep 2; kill -KILL 0"
+"""Its input is a pipe from the lab, which the kernel closes however the lab ends."""
+
+
+class ProcessGroup:
+    """A command with its descendants. They are killed at the end of `with`.
+
+    The group's leader is a watchdog, which ends them if the lab is killed. Ctrl-C at a terminal
+    does not reach the group.
+    """
+
+    def __init__(self, command: Sequence[str], output: IO[bytes]) -> None:
+        """Start the command. `output` gets its standard output and error. OSError."""
+        self._watchdog = subprocess.Popen(
+            [*SHELL, _WATCHDOG],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            process_group=0,
+        )
+        try:
+            self.process = subprocess.Popen(
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                process_group=self._watchdog.pid,
+            )
+        except BaseException:
+            self._kill()
+            raise
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self._kill()
+        self.process.kill()  # it may have left the group, as timeout(1) does
+        self.process.wait()
+
+    def terminate(self, within_s: float) -> None:
+        """Send SIGTERM to the group, and wait that long at most for the command to exit."""
+        os.killpg(self._watchdog.pid, signal.SIGTERM)
+        with suppress(subprocess.TimeoutExpired):  # it is killed at the end of `with`
+            self.process.wait(within_s)
+
+    def _kill(self) -> None:
+        # The watchdog is reaped only afterwards, so no other group can have its number.
+        with self._watchdog:
+            os.killpg(self._watchdog.pid, signal.SIGKILL)
+
+
+def describe_exit(code: int) -> str:
+    """A `Popen.returncode` in words."""
+    return f"exit code {code}" if code >= 0 else f"signal {-code}"
+
+
+def tail(output: IO[bytes], most_bytes: int, since_bytes: int = 0) -> str:
+    """The end of an output file, without moving the offset at which its writers continue."""
+    start = max(os.fstat(output.fileno()).st_size - most_bytes, since_bytes)
+    return os.pread(output.fileno(), most_bytes, start).decode(errors="replace")

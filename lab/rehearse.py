@@ -1,0 +1,349 @@
+"""`boreal rehearse`: runs the built-in experiments `rehearse-*` with a user's application."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import sys
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import click
+from rich.console import Console
+
+from boreal.client.durations import parse_seconds
+from boreal.errors import BadUsage, BorealError
+from boreal.local import cluster
+from boreal.names import ENGINE_TITLES
+from boreal.operations.interrupt import interrupt_on_termination
+from boreal_cli.common import Verbs, not_empty, on_command_line
+from lab import application_spec, artifacts, builtin_experiments, cluster_fixture, runner
+from lab.application_spec import ApplicationSpec
+from lab.checkers import errors_end
+from lab.deployment_options import DeploymentOptions
+from lab.deployments.deployment import Deployment
+from lab.deployments.regions import GlobalDeployment
+from lab.display import Display
+from lab.experiment import COMMAND, MAX_CLIENTS, ExpectationSpec, Experiment, WorkloadSpec
+from lab.faults_spec import MAX_DURATION_S
+from lab.result import Cause, Result, VerdictStatus
+from lab.verdicts import ENOUGH_HAPPENED
+from lab.workloads.command import MAX_TIMEOUT_S
+
+SCENARIOS = ("failover", "killed-writer", "silent-writer", "reboot", "lost-reader")
+_SILENT = "silent-writer"
+_PREFIX = "rehearse-"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Outcome:
+    """The answer for one scenario. `--json` prints these fields."""
+
+    scenario: str
+    holds: VerdictStatus
+    summary: str
+    evidence: tuple[str, ...] = ()
+    recovered_after_s: float | None = None
+    cause: Cause | None = None
+    report: str | None = None
+    """The path of the HTML report; None if the scenario could not run."""
+
+
+def experiment_of(
+    scenario: str, application: ApplicationSpec, check: WorkloadSpec, within_s: float
+) -> Experiment:
+    """A scenario's file, which has only faults, with the application and its check."""
+    return replace(
+        builtin_experiments.read(_PREFIX + scenario),
+        application=replace(application, silent=scenario == _SILENT),
+        loads=(check,),
+        expectations=(
+            ExpectationSpec(name=errors_end.NAME, bound=within_s),
+            ExpectationSpec(name=ENOUGH_HAPPENED, bound=1),
+        ),
+    )
+
+
+def outcome_of(scenario: str, result: Result, report: Path) -> Outcome:
+    """Summarize a run by the verdict that decided it; `errors-end` is the first."""
+    deciding = next(each for each in result.verdicts if each.holds is result.holds)
+    recovery = result.recovery if deciding.expectation == errors_end.NAME else None
+    return Outcome(
+        scenario=scenario,
+        holds=result.holds,
+        summary=deciding.summary,
+        evidence=deciding.evidence,
+        recovered_after_s=recovery.after_s if recovery else None,
+        cause=recovery.cause if recovery else None,
+        report=str(report),
+    )
+
+
+def _duration(name: str, default_s: float, least_s: float, most_s: float, text: str) -> Any:
+    """An option whose parameter is in seconds, and has the suffix `_s`."""
+
+    def parse(_context: click.Context, _option: click.Parameter, given: str) -> float:
+        try:
+            seconds = parse_seconds(given)
+        except ValueError as error:
+            raise click.BadParameter(f"{error}; write 500ms, 10s or 2min") from error
+        if not least_s <= seconds <= most_s:
+            raise click.BadParameter(f"{least_s:g}s to {most_s:g}s is allowed")
+        return seconds
+
+    return click.option(
+        f"--{name}",
+        f"{name.replace('-', '_')}_s",
+        default=f"{default_s:g}s",
+        show_default=True,
+        metavar="DURATION",
+        callback=parse,
+        help=text,
+    )
+
+
+@click.group(cls=Verbs)
+def main() -> None:
+    """The parent of `rehearse`, which prints its errors as those of any other verb."""
+
+
+@main.command(
+    context_settings={"help_option_names": ["-h", "--help"], "allow_interspersed_args": False}
+)
+@click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
+@click.option(
+    "--check",
+    required=True,
+    metavar="SHELL-COMMAND",
+    help="Makes the application write to the database once, and exits with 0 if that worked.",
+)
+@click.option(
+    "--scenario",
+    "scenarios",
+    multiple=True,
+    type=click.Choice(SCENARIOS),
+    metavar="NAME",
+    help="Run only this scenario; can be repeated.",
+)
+@_duration("within", 30, 1, MAX_DURATION_S, "The time allowed to recover, from the fault's start.")
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Use this running cluster, which has your schema. Its other clients see the faults too.  "
+    "[default: a new, empty cluster, deleted afterwards]",
+)
+@click.option(
+    "--cluster",
+    "cluster_name",
+    metavar="NAME",
+    callback=not_empty,
+    help="Use this cluster of the fleet in --data-dir or the default directory: `main`, or a "
+    "clone.",
+)
+@click.option(
+    "--engine",
+    type=click.Choice(tuple(ENGINE_TITLES)),
+    help="The engine of the new cluster.  [default: postgres]",
+)
+@_duration(
+    "stale-dns",
+    application_spec.DEFAULT_STALE_DNS_S,
+    0,
+    application_spec.MAX_STALE_DNS_S,
+    "How long the writer endpoint still leads to the former writer, once that is a reader.",
+)
+@click.option(
+    "--addresses",
+    is_flag=True,
+    help="Give the application addresses in place of host names. Static programs, as most in Go "
+    "are, and those linked with musl need this.",
+)
+@click.option(
+    "--clients",
+    type=click.IntRange(1, MAX_CLIENTS),
+    default=4,
+    show_default=True,
+    help="The number of checks that may run at once.",
+)
+@click.option(
+    "--rate",
+    type=click.IntRange(1, 1000),
+    default=10,
+    show_default=True,
+    help="Checks per second, of all clients together.",
+)
+@_duration("check-timeout", 5, 0.1, MAX_TIMEOUT_S, "A check that takes longer has failed.")
+@_duration(
+    "start-timeout",
+    application_spec.DEFAULT_START_TIMEOUT_S,
+    1,
+    application_spec.MAX_START_TIMEOUT_S,
+    "How long the application may take from its start until the check succeeds.",
+)
+@click.option(
+    "--report-dir",
+    type=click.Path(path_type=Path, file_okay=False),
+    default=artifacts.DIRECTORY,
+    show_default=True,
+    help="Gets each scenario's HTML report, and the application's output.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print the results as JSON.")
+def rehearse(
+    *,
+    command: tuple[str, ...],
+    check: str,
+    scenarios: tuple[str, ...],
+    within_s: float,
+    data_dir: Path | None,
+    cluster_name: str | None,
+    engine: str | None,
+    stale_dns_s: float,
+    addresses: bool,
+    clients: int,
+    rate: int,
+    check_timeout_s: float,
+    start_timeout_s: float,
+    report_dir: Path,
+    as_json: bool,
+) -> None:
+    """Take your application through Aurora's failovers, and report whether it recovers.
+
+    \b
+      boreal rehearse --check 'curl -fsS -d item=tea localhost:8000/orders' -- ./my-server
+
+    For each scenario, COMMAND is started anew through `boreal exec`, so it finds the database in
+    DATABASE_URL, behind endpoints that behave as Aurora's. The check runs all the time. The
+    application has recovered when no check fails any more.
+
+    \b
+    Scenarios:
+      failover       a planned failover makes the reader the writer
+      killed-writer  the writer is killed, and its sessions are closed
+      silent-writer  the writer is lost, and its sessions get no further packet
+      reboot         the writer restarts, and remains the writer
+      lost-reader    a reader is killed
+
+    The exit code is 0 if the application recovered in all of them, 1 if not, and 2 for wrong
+    usage. See docs/rehearse.md.
+    """
+    if not check.strip():
+        raise BadUsage("--check is empty; give a command such as 'curl -f localhost:8000/orders'")
+    application = ApplicationSpec(
+        run=shlex.join(command),
+        stale_dns_s=stale_dns_s,
+        addresses=addresses,
+        start_timeout_s=start_timeout_s,
+    )
+    load = WorkloadSpec(
+        name="check",
+        kind=COMMAND,
+        clients=clients,
+        rate=rate,
+        options={"run": check, "timeout": f"{check_timeout_s:.3f}s"},
+        place="--check",
+    )
+    experiments = {
+        name: replace(experiment_of(name, application, load, within_s), engine=engine)
+        for name in scenarios or SCENARIOS
+    }
+    options = DeploymentOptions(data_dir=data_dir, cluster=cluster_name)
+    _check_reader(options, experiments)
+    report_dir.mkdir(parents=True, exist_ok=True)
+    context = click.get_current_context()
+    outcomes = _run(experiments, options, report_dir, lambda name: _command_line(context, name))
+    if as_json:
+        click.echo(json.dumps([asdict(each) for each in outcomes], indent=2))
+    else:
+        _print(outcomes, Display(Console()))
+    if any(each.holds is not VerdictStatus.PASSED for each in outcomes):
+        raise SystemExit(1)
+
+
+def _check_reader(options: DeploymentOptions, experiments: dict[str, Experiment]) -> None:
+    directory = options.directory
+    needing = [name for name, each in experiments.items() if each.readers]
+    if directory and needing and len(cluster.load(directory).compute) < 2:
+        raise BadUsage(
+            f"the cluster has no reader, which these scenarios need: {', '.join(needing)}. Run "
+            f"`boreal add-reader{cluster.where_option(directory)}`, or give `--scenario reboot`"
+        )
+
+
+def _run(
+    experiments: dict[str, Experiment],
+    options: DeploymentOptions,
+    report_dir: Path,
+    command_line: Callable[[str], str],
+) -> list[Outcome]:
+    """Run the scenarios on one cluster. An error in the first ends the rehearsal."""
+    progress = Display(Console(stderr=True))
+    cluster_fixture.undo_leftovers()
+    outcomes: list[Outcome] = []
+    largest = max(experiments.values(), key=lambda each: each.readers)
+    with options.fixture(progress) as fixture, fixture(largest) as deployment:
+        assert not isinstance(deployment, GlobalDeployment)  # noqa: S101 - for the type checker
+        for number, (name, experiment) in enumerate(experiments.items(), 1):
+            progress.log(f"[{number}/{len(experiments)}] {name}: {experiment.description}")
+            try:
+                result = runner.run(experiment, 1, deployment, progress, command_line(name))
+            except BorealError as error:
+                if not outcomes:
+                    raise
+                outcome = Outcome(scenario=name, holds=VerdictStatus.VOID, summary=error.message)
+            else:
+                outcome = outcome_of(name, result, _save(result, report_dir, deployment))
+            progress.status_line(outcome.holds, outcome.summary)
+            outcomes.append(outcome)
+    return outcomes
+
+
+def _save(result: Result, report_dir: Path, deployment: Deployment) -> Path:
+    """The cluster's logs are kept only if something besides the application went wrong."""
+    others = (each for each in result.verdicts if each.expectation != errors_end.NAME)
+    is_well = all(each.holds is VerdictStatus.PASSED for each in others)
+    page = report_dir / f"{result.name}.html"
+    artifacts.save(result, page, None if is_well else deployment.state_dir / "logs")
+    return page
+
+
+def _command_line(context: click.Context, scenario: str) -> str:
+    """The command that repeats one scenario."""
+    words = ["boreal", "rehearse", "--scenario", scenario]
+    for option in context.command.params:
+        name = option.name or ""
+        if name in {"command", "scenarios", "as_json"} or not on_command_line(context, name):
+            continue
+        value = context.params[name]
+        words.append(option.opts[0])
+        if value is not True:
+            words.append(f"{value:g}s" if name.endswith("_s") else str(value))
+    return shlex.join([*words, "--", *context.params["command"]])
+
+
+def _print(outcomes: Sequence[Outcome], display: Display) -> None:
+    width = max(len(each.scenario) for each in outcomes)
+    click.echo()
+    for each in outcomes:
+        display.status_line(each.holds, f"{each.scenario:<{width}}  {each.summary}")
+        details = list(each.evidence)
+        if each.cause:
+            details.append(f"cause: {each.cause.title}")
+        if each.report and each.holds is not VerdictStatus.PASSED:
+            details.append(f"report: {each.report}")
+        for line in details:
+            display.log(f"{'':<{width}}  {line}")
+    for cause in dict.fromkeys(each.cause for each in outcomes if each.cause):
+        click.echo(f"\n{click.wrap_text(str(cause), 100)}")
+    passed = sum(each.holds is VerdictStatus.PASSED for each in outcomes)
+    reports = {str(Path(each.report).parent) for each in outcomes if each.report}
+    click.echo(
+        f"\nThe application recovered in {passed} of {len(outcomes)} scenarios. "
+        f"The reports are in {', '.join(reports)}."
+    )
+
+
+if __name__ == "__main__":
+    interrupt_on_termination()  # clean up as after Ctrl-C
+    main(["rehearse", *sys.argv[1:]], prog_name="boreal")

@@ -1,0 +1,129 @@
+"""The command workload: each operation runs a user's shell command."""
+
+from __future__ import annotations
+
+import subprocess
+import tempfile
+import threading
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from random import Random
+from types import MappingProxyType
+
+from boreal.client.durations import parse_seconds
+from boreal.errors import BadUsage, Internal
+from lab.history import Operation, Outcome
+from lab.process_group import SHELL, ProcessGroup, describe_exit, tail
+from lab.sessions import Session
+from lab.workloads.workload import Step, Workload
+
+MAX_TIMEOUT_S = 600
+_ERROR_BYTES = 300
+
+
+class Command(Workload):
+    """A command that `CommandClients` runs. It has no table, and the lab sends no SQL for it."""
+
+    OPTIONS = MappingProxyType({"run": "", "timeout": "5s"})
+
+    def __init__(self, *, name: str, options: Mapping[str, object], seed: int) -> None:
+        super().__init__(name=name, options=options, seed=seed)
+        self.run: str = self.options["run"].strip()
+        if not self.run or "\0" in self.run:
+            raise BadUsage(f"workload {name} needs a command: write `options: {{run: COMMAND}}`")
+        try:
+            self.timeout_s = parse_seconds(self.options["timeout"])
+        except ValueError as error:
+            raise BadUsage(f"workload {name}: its timeout is no duration: {error}") from error
+        if not 0 < self.timeout_s <= MAX_TIMEOUT_S:
+            raise BadUsage(f"workload {name}: its timeout must be from 1ms to {MAX_TIMEOUT_S}s")
+
+    def attempt(self) -> str:
+        """Run the command once. Returns its error with the end of its output; empty for none."""
+        with tempfile.TemporaryFile() as output, ProcessGroup((*SHELL, self.run), output) as group:
+            try:
+                code = group.process.wait(self.timeout_s)
+            except subprocess.TimeoutExpired:
+                return f"no answer in {self.timeout_s:g} s"
+            printed = " ".join(tail(output, _ERROR_BYTES).split())
+        return ": ".join(filter(None, (describe_exit(code), printed))) if code else ""
+
+    def _create(self, _session: Session) -> None:
+        raise Internal("a command has no table")
+
+    def _plan(self, _client: int, _random: Random) -> Sequence[Step]:
+        raise Internal("a command has no transactions")
+
+    def _do(self, _session: Session, _step: Step) -> Step:
+        raise Internal("a command has no transactions")
+
+    def _state(self, _session: Session) -> Sequence[Step]:
+        raise Internal("a command has no table")
+
+
+class CommandClients:
+    """The counterpart of `Clients` for a command.
+
+    An exit code other than 0, or a timeout, is an unknown outcome: the command may have written.
+    """
+
+    def __init__(self, workload: Command, *, clients: int, rate: float | None) -> None:
+        self._workload = workload
+        self._clock = workload.clock
+        self._count = clients
+        self._interval_s = clients / rate if rate else 0.0
+        self._history: list[Operation] = []
+        self._outcomes = Counter[Outcome]()
+        self._asked_s: dict[int, float] = {}
+        self._lock = threading.Lock()
+        self._stopping = threading.Event()
+        self._pool = ThreadPoolExecutor(clients)
+        self._running: list[Future[None]] = []
+
+    def start(self) -> None:
+        """Call once."""
+        self._running = [self._pool.submit(self._run, index) for index in range(self._count)]
+
+    def stop(self) -> list[Operation]:
+        """End after the commands in progress, and return the history."""
+        self._stopping.set()
+        self._pool.shutdown()
+        for client in self._running:
+            client.result()
+        return self._history
+
+    @property
+    def progress(self) -> Mapping[Outcome, int]:
+        """The number of operations so far, by outcome."""
+        with self._lock:
+            return dict(self._outcomes)
+
+    def so_far(self) -> tuple[list[Operation], list[float]]:
+        """The operations that have ended, and the times at which the pending ones began."""
+        with self._lock:
+            return list(self._history), list(self._asked_s.values())
+
+    def _run(self, index: int) -> None:
+        client = next(self._workload.client_numbers)
+        pause_s = self._interval_s * index / self._count
+        while not self._stopping.wait(pause_s):
+            with self._lock:
+                asked_s = self._asked_s[index] = self._clock()
+            error = self._workload.attempt()
+            operation = Operation(
+                workload=self._workload.name,
+                client=client,
+                asked_s=asked_s,
+                ended_s=self._clock(),
+                outcome=Outcome.UNKNOWN if error else Outcome.OK,
+                steps=(("command",),),
+                error=error,
+            )
+            with self._lock:
+                del self._asked_s[index]
+                self._history.append(operation)
+                self._outcomes[operation.outcome] += 1
+            if error:
+                client = next(self._workload.client_numbers)
+            pause_s = asked_s + self._interval_s - self._clock()
