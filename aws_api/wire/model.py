@@ -32,6 +32,8 @@ class Protocol(Enum):
     """CBOR both ways; the path names the operation."""
 
 
+MODELS = Path(botocore.__file__).parent / "data"
+"""The directory of botocore's bundled models."""
 _MODEL_NAMES = {"monitoring": "cloudwatch"}
 """botocore's name of each service that signs under another."""
 _RELAXED = {"rds": (("DataFilter", "pattern"), ("Arn", "min"))}
@@ -66,7 +68,7 @@ class Service:
 
     def speaking(self, request: Request) -> Service:
         """This service in the protocol of `request`, if it has that one."""
-        protocol = _protocol_of(request)
+        protocol = protocol_of(request)
         offered = protocol.value in self.model.metadata["protocols"]
         return replace(self, protocol=protocol) if offered else self
 
@@ -93,8 +95,7 @@ def model_of(name: str) -> ServiceModel:
 
     Only botocore's bundled data is searched: overrides in ~/.aws/models are for clients.
     """
-    data = Path(botocore.__file__).parent / "data"
-    loader = Loader(extra_search_paths=[str(data)], include_default_search_paths=False)
+    loader = Loader(extra_search_paths=[str(MODELS)], include_default_search_paths=False)
     model_name = _MODEL_NAMES.get(name, name)
     description = loader.load_service_model(model_name, "service-2")
     for shape, constraint in _RELAXED.get(name, ()):
@@ -102,7 +103,8 @@ def model_of(name: str) -> ServiceModel:
     return ServiceModel(description, model_name)
 
 
-def _protocol_of(request: Request) -> Protocol:
+def protocol_of(request: Request) -> Protocol:
+    """The protocol that a request's headers show; the query protocol if they show none."""
     if request.headers.get("smithy-protocol") == "rpc-v2-cbor":
         return Protocol.CBOR
     if "x-amz-target" in request.headers:
@@ -116,7 +118,12 @@ def guess_service(request: Request) -> Service:
     """A service that formats errors as the caller expects them, for use before authentication."""
     if "GraniteService" in request.headers.get("x-amz-target", request.path):
         return service("monitoring").speaking(request)
-    return service(_EXAMPLES[_protocol_of(request)]).speaking(request)
+    return example_service(protocol_of(request))
+
+
+def example_service(protocol: Protocol) -> Service:
+    """Some service in this protocol, to format an error that belongs to no served one."""
+    return replace(service(_EXAMPLES[protocol]), protocol=protocol)
 
 
 def wire_name(shape: Shape, name: str) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -12,7 +13,7 @@ from uuid import uuid4
 
 from aiohttp import web
 
-from aws_api.wire import responses
+from aws_api.wire import other_services, responses
 from aws_api.wire.errors import AwsError
 from aws_api.wire.message import BODY_BYTES, Request, Response
 from aws_api.wire.model import Service, guess_service, service
@@ -133,10 +134,14 @@ class _Dispatcher:
         target = guess_service(request)
         may_have_committed = False
         try:
+            # This comes before authentication, because S3's clients sign in another way.
+            if (name := claimed_service(request)) is not None and name not in self._services:
+                with suppress(AwsError):  # that an upload is too large would hide the cause
+                    await _body(incoming, self._body_s)
+                return to_aiohttp(other_services.refusal(name, self._services, request, request_id))
             request = replace(request, body=await _body(incoming, self._body_s))
             if self._unsigned and not is_signed(request) and (own := await self._unsigned(request)):
                 return to_aiohttp(own)
-            self._check_served(claimed_service(request))
             caller = verify(request, self._secret, self._clock(), self._issued)
             caller = replace(caller, origin=f"{incoming.scheme}://{incoming.host}")
             target = service(caller.service).speaking(request)
@@ -157,17 +162,6 @@ class _Dispatcher:
             return self._secret_of(access_key)
         except BadUsage as error:
             raise AwsError("InvalidAccessKeysFile", error.message, status=403) from error
-
-    def _check_served(self, name: str | None) -> None:
-        """This comes before authentication, because S3's clients sign in another way."""
-        if name is not None and name not in self._services:
-            variable = f"AWS_ENDPOINT_URL_{name[:40].upper().replace('-', '_')}"
-            raise AwsError(
-                "UnsupportedOperation",
-                f"Boreal does not serve {name[:40]}. Send its calls to AWS or to an emulator, with "
-                f"--endpoint-url or {variable}; `boreal aws-env --others URL` does that for all. "
-                f"This endpoint serves {', '.join(self._services)}.",
-            )
 
 
 def to_aiohttp(answer: Response) -> web.Response:

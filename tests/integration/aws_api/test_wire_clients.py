@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import sys
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -69,14 +70,49 @@ async def test_a_call_reaches_its_handler(service: str) -> None:
     assert told["ResponseMetadata"]["RequestId"]
 
 
+UPLOAD = {
+    "Bucket": "b",
+    "Key": "k",
+    "Body": bytes(BODY_BYTES + 1),
+    "ContentType": "application/json",
+}
+
+
 @pytest.mark.parametrize(
-    ("service", "method"), [("s3", "list_buckets"), ("ec2", "describe_vpcs"), ("kms", "list_keys")]
+    ("service", "method", "parameters", "variable", "start"),
+    [
+        ("fis", "list_experiments", {}, "FIS", b"{"),  # rest-json, without a body
+        ("fis", "start_experiment", {"experimentTemplateId": "t"}, "FIS", b"{"),
+        ("stepfunctions", "list_state_machines", {}, "SFN", b'{"__type"'),  # json
+        ("ses", "list_identities", {}, "SES", b"<ErrorResponse"),  # query
+        ("sesv2", "get_account", {}, "SESV2", b"{"),  # rest-json, under the same signing name
+        ("ec2", "describe_vpcs", {}, "EC2", b"<Response><Errors><Error>"),
+        ("route53", "list_hosted_zones", {}, "ROUTE_53", b"<ErrorResponse"),  # rest-xml
+        ("s3", "list_buckets", {}, "S3", b"<Error>"),
+        ("s3", "put_object", UPLOAD, "S3", b"<Error>"),
+        ("eventbridgev2", "list_event_buses", {}, "EVENTBRIDGEV2", b"\xa2"),  # CBOR
+    ],
 )
-async def test_another_service_is_named_as_not_served(service: str, method: str) -> None:
+async def test_another_service_is_refused_in_its_own_protocol(
+    service: str, method: str, parameters: dict[str, Any], variable: str, start: bytes
+) -> None:
+    """botocore accepts any form of an XML error. Other SDKs do not, so the form is checked too."""
+    bodies = []
     async with serving(Handler()) as url:
-        with client(service, url) as made, pytest.raises(ClientError) as refused:
-            await asyncio.to_thread(getattr(made, method))
-    assert refused.match(f"does not serve {service}.*AWS_ENDPOINT_URL_{service.upper()}")
+        with client(service, url) as made:
+            made.meta.events.register(
+                "after-call", lambda http_response, **_: bodies.append(http_response.content)
+            )
+            with pytest.raises(ClientError) as refused:
+                await asyncio.to_thread(getattr(made, method), **parameters)
+    error, metadata = (refused.value.response[key] for key in ("Error", "ResponseMetadata"))
+    assert (error["Code"], metadata["HTTPStatusCode"]) == ("UnsupportedOperation", 400)
+    assert error["Message"].startswith(
+        f"Boreal does not serve {made.meta.service_model.signing_name}."
+    )
+    assert f"AWS_ENDPOINT_URL_{variable}" in re.findall(r"\w+", error["Message"])
+    assert metadata["RequestId"]
+    assert bodies[0].startswith(start)
 
 
 async def test_an_answer_has_the_types_of_boto3() -> None:
