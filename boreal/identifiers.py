@@ -21,7 +21,12 @@ _NUMBER: Final = re.compile(r"\d+$")
 
 def identifier_of(spec: ClusterSpec | InstanceSpec) -> str:
     """The identifier that its user chose, or else the catalog's name."""
-    return str(_aws_fields(spec).get("name") or spec.name)
+    return chosen_identifier(spec) or spec.name
+
+
+def chosen_identifier(spec: ClusterSpec | InstanceSpec) -> str:
+    """The identifier that its user chose through the AWS API; else empty."""
+    return str(_aws_fields(spec).get("name") or "")
 
 
 def chosen_master_user(spec: ClusterSpec) -> str:

@@ -11,10 +11,11 @@ from boreal.client import recovery_target
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
+from boreal.identifiers import identifier_of
 from boreal.names import ENGINE_TITLES, FIRST, check_name
-from boreal.rpc.generated.catalog_pb2 import EngineBuild
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, EngineBuild, InstanceSpec
 from boreal_console.commands import Action, AwsCommand, Command, Field, ManualCommand, boreal
-from boreal_console.fleet import Fleet
+from boreal_console.fleet import STANDALONE, Fleet
 
 _TIME_HINT: Final = "5 mins ago, 14:05, 2026-12-20 14:05:07, or an LSN"
 _SIGNALS: Final = {
@@ -22,8 +23,9 @@ _SIGNALS: Final = {
     "pause": ("Freeze", "pause", "Sends SIGSTOP, so that it hangs without closing connections."),
     "resume": ("Resume", "unpause", "Sends SIGCONT, so that it goes on."),
     "restart": ("Start", "start", "Starts it. It catches up by itself."),
+    "reboot": ("Reboot", "restart", "Restarts the database server, and ends its sessions."),
 }
-"""By `boreal`'s verb: the label, Docker's verb, and the effect."""
+"""By verb: the label, Docker's verb, and the effect."""
 
 
 def signal(fleet: Fleet, verb: str, process: str, cluster: str, consequence: str = "") -> Action:
@@ -38,6 +40,25 @@ def signal(fleet: Fleet, verb: str, process: str, cluster: str, consequence: str
         effect=f"{effect} {consequence}".strip(),
         command=lambda _: command,
         destructive=verb in {"kill", "pause"},
+    )
+
+
+def reboot(fleet: Fleet, spec: ClusterSpec, instance: InstanceSpec) -> Action | None:
+    """RebootDBInstance; None if neither that call nor a command can reboot the instance."""
+    label, _, effect = _SIGNALS["reboot"]
+    command: Command
+    if instance.external:  # the AWS API refuses one that the control plane did not start
+        command = _in_containers(fleet.known.runtime, "reboot", instance.name, spec.name)
+    elif identifier := fleet.instance_identifier(spec, instance):
+        command = AwsCommand("rds", "reboot_db_instance", {"DBInstanceIdentifier": identifier})
+    else:
+        return None
+    return Action(
+        label=label,
+        title=f"{label} {identifier_of(instance)}",
+        effect=f"{effect} No commit is lost. Settings that wait for a restart take effect.",
+        command=lambda _: command,
+        destructive=True,
     )
 
 
@@ -123,7 +144,7 @@ def fail_over_region(fleet: Fleet, name: str, region: str) -> Action:
 def start(cluster: str, identifier: str) -> Action:
     """Start a stopped cluster, which the AWS API knows by `identifier`."""
     command = AwsCommand("rds", "start_db_cluster", {"DBClusterIdentifier": identifier})
-    if (instance := identifier.removeprefix("db:")) != identifier:  # an RDS instance
+    if (instance := identifier.removeprefix(STANDALONE)) != identifier:  # an RDS instance
         command = AwsCommand("rds", "start_db_instance", {"DBInstanceIdentifier": instance})
     return Action(
         label="Start",

@@ -12,10 +12,12 @@ from dataclasses import dataclass
 from statistics import fmean
 from typing import Any, Final
 
+from boreal_console.failovers import Failover
 from boreal_console.nodes import CHART, Child, Node, node
 
 LINE_COLORS: Final = ("#14a394", "#7c6ff0", "#e8933a", "#3b8fe8", "#d9609b", "#8a9a3a")
 _OTHER: Final = "#8d99a8"
+_FAILOVER: Final = "#e2555a"
 _BLUES: Final = ("#6cb2f5", "#2559b8", "#45c2dc", "#8f9ff2", "#2b8aa8")
 _REDS: Final = ("#f08a7c", "#b23a55", "#e6739f", "#c4523a")
 _AMBERS: Final = ("#eba43b", "#c97f22", "#e3c552")
@@ -86,9 +88,12 @@ def chart(
     *,
     stacked: bool = False,
     bounds: tuple[float, float] | None = None,
+    failovers: Sequence[Failover] = (),
 ) -> Node:
     """Lines, or stacked bars. `bounds` are a minimum and a maximum, which are always in view."""
     drawn = [_bar(each) if stacked else _line(each) for each in series]
+    drawn += [_bounds(bounds, span_s)] if bounds else []
+    drawn += [_marks(failovers, span_s)] if failovers else []
     options = {
         "animation": False,
         "aria": {"enabled": True, "label": {"description": f"{title}, in {unit}, over time"}},
@@ -117,7 +122,7 @@ def chart(
             "axisLabel": {":formatter": "v => v.toLocaleString('en-US', {notation: 'compact'})"},
             "splitLine": {"lineStyle": {"color": "#8d99a82e"}},
         },
-        "series": drawn + ([_bounds(bounds, span_s)] if bounds else []),
+        "series": drawn,
     }
     return Node(tag=CHART, classes="chart tall" if stacked else "chart", attributes=options)
 
@@ -155,6 +160,21 @@ def _bounds(bounds: tuple[float, float], span_s: tuple[float, float]) -> dict[st
             "label": {"show": False},
             "lineStyle": {"color": _OTHER, "type": "dashed"},
             "data": [{"yAxis": each} for each in bounds],
+        },
+    }
+
+
+def _marks(failovers: Sequence[Failover], span_s: tuple[float, float]) -> dict[str, Any]:
+    """Vertical lines. The axis ends at the last sample, so a later failover is drawn there."""
+    return {
+        "type": "line",
+        "data": [],
+        "markLine": {
+            "silent": True,
+            "symbol": "none",
+            "label": {"show": False},
+            "lineStyle": {"color": _FAILOVER, "type": "dashed", "width": 1.5},
+            "data": [{"xAxis": min(each.at_s, span_s[1]) * 1000} for each in failovers],
         },
     }
 

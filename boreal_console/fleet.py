@@ -3,22 +3,33 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
 from boreal.client.aws import AwsClient
 from boreal.client.control import ControlClient, Place
-from boreal.errors import BadUsage, UnknownOutcome
-from boreal.identifiers import chosen_database, chosen_master_user, find_instance, identifier_of
+from boreal.errors import BadUsage, BorealError, UnknownOutcome
+from boreal.identifiers import (
+    chosen_database,
+    chosen_identifier,
+    chosen_master_user,
+    find_instance,
+    identifier_of,
+)
 from boreal.load_aware_timeout import stretched_s
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.process_record import ProcessState, look
 from boreal.names import FIRST, MASTER_USER
-from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, InstanceSpec
+from boreal.rpc.generated.control_pb2 import Event
 from boreal_console.blocking import in_daemon_thread
 
+STANDALONE: Final = "db:"
+BRANCH: Final = "branch:"
+"""The prefixes of the identifiers of DB clusters that stand for an RDS instance or a branch."""
 _T = TypeVar("_T")
 _READ_S: Final = 10.0
 
@@ -42,6 +53,7 @@ class Fleet:
         self.control = control
         self.known = CatalogListing()
         """The last listing. With it the AWS API's pages work while the control plane is down."""
+        self._events: dict[str, Sequence[Event]] = {}
         self._aws: AwsClient | None = None
 
     @property
@@ -68,6 +80,33 @@ class Fleet:
     async def identifier(self, name: str) -> str:
         """A cluster's DBClusterIdentifier."""
         return identifier_of((await self.entry(name)).spec)
+
+    async def known_events(self, identifier: str) -> Sequence[Event]:
+        """The events of the cluster with that DBClusterIdentifier; none if there is no such one.
+
+        While the control plane is down they are the last ones read, so that charts still work.
+        """
+        specs = {x.spec.uid: x.spec for x in self.known.entries if not x.spec.snapshot}
+        self._events = {uid: events for uid, events in self._events.items() if uid in specs}
+        spec = next((x for x in specs.values() if identifier_of(x) == identifier), None)
+        if spec is None:
+            return ()
+        with suppress(BorealError, TimeoutError):  # the frame reports the outage
+            async with asyncio.timeout(stretched_s(2.0)):
+                events = await self.control.of(spec.name).events()
+            self._events[spec.uid] = events
+        return self._events.get(spec.uid, ())
+
+    def instance_identifier(self, spec: ClusterSpec, instance: InstanceSpec) -> str:
+        """An instance's DBInstanceIdentifier, as of the last listing.
+
+        It is empty where a call with it would not reach that instance: for a branch's instance, and
+        if an instance of another cluster has the same.
+        """
+        own = _instance_identifier(spec, instance)
+        others = (each.spec for each in self.known.entries if each.spec.name != spec.name)
+        taken = {_instance_identifier(other, each) for other in others for each in other.instances}
+        return "" if own in taken or own.startswith(BRANCH) else own
 
     def master_user(self, name: str) -> str:
         """A cluster's master user."""
@@ -128,6 +167,14 @@ def primary_region_of(entry: CatalogEntry) -> str:
 def _cluster(listing: CatalogListing, name: str) -> CatalogEntry | None:
     found = (each for each in listing.entries if each.spec.name == name and not each.spec.snapshot)
     return next(found, None)
+
+
+def _instance_identifier(spec: ClusterSpec, instance: InstanceSpec) -> str:
+    """The AWS API prefixes the cluster's identifier to a name that no user chose."""
+    if chosen := chosen_identifier(instance):
+        return chosen
+    prefix = f"{identifier_of(spec)}-"
+    return prefix + instance.name.removeprefix(prefix)
 
 
 def shown_name(spec: ClusterSpec, given: str) -> str:

@@ -5,15 +5,23 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
+from urllib.parse import quote, urlsplit
 
 from boreal.client.capacity import range_of
 from boreal.engines import MYSQL, POSTGRES
 from boreal.identifiers import identifier_of, zone_of
 from boreal.maintenance import DEFAULT_WINDOW
-from boreal.names import DATABASES, ENGINE_TITLES, MASTER_USER
+from boreal.names import (
+    DATABASES,
+    ENGINE_TITLES,
+    HOST,
+    MASTER_USER,
+    PUBLISHED_PORT,
+    connection_string,
+)
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CustomEndpoint, InstanceSpec
 from boreal.rpc.generated.control_pb2 import ChosenSetting
-from boreal_console import proxies
+from boreal_console import arns, proxies
 from boreal_console.commands import boreal
 from boreal_console.dialogs import command_box
 from boreal_console.fleet import Fleet, primary_region_of, shown_name
@@ -38,7 +46,7 @@ def build(tab: Tab) -> None:
             (_instance(entry, each) for each in entry.spec.instances),
         )
         return [
-            card("Connect", _endpoints(entry), *_commands(fleet, entry)),
+            card("Connect", _endpoints(entry), *_url_box(fleet, entry), *_commands(fleet, entry)),
             card("Configuration", table(("Option", "Value"), _options(fleet, entry))),
             card("Instances", instances if entry.spec.instances else node("p.quiet", "None.")),
         ]
@@ -47,13 +55,20 @@ def build(tab: Tab) -> None:
         chosen = await fleet.control.of(name).change_settings({}, ())
         return [card("Settings", _settings(chosen, await fleet.entry(name)))]
 
+    async def its_arns() -> list[Node]:
+        spec = (await fleet.entry(name)).spec
+        return await fleet.with_aws(lambda client: arns.cards(client, spec))
+
     async def its_proxies() -> list[Node]:
         spec = (await fleet.entry(name)).spec
         return await fleet.with_aws(lambda client: proxies.cards(client, spec))
 
     tab.live(catalog, 2.0)
+    has_aws = fleet.setup.aws_variables.get("AWS_ENDPOINT_URL")
+    if has_aws:
+        tab.live(its_arns, 5.0)
     tab.live(settings, 5.0)
-    if fleet.setup.aws_variables.get("AWS_ENDPOINT_URL"):
+    if has_aws:
         tab.live(its_proxies, 5.0)
 
 
@@ -78,15 +93,38 @@ def _endpoints(entry: CatalogEntry) -> Node:
     return table(("Endpoint", "Address", "Leads to"), cells)
 
 
+def url_of(fleet: Fleet, entry: CatalogEntry) -> str:
+    """The master user's URL for drivers, without the password; empty if no endpoint is known."""
+    spec, placement = entry.spec, entry.state.placement
+    engine, host, port = spec.engine or POSTGRES, placement.writer_host, placement.port
+    if not port:
+        if not (published := spec.attributes.get(PUBLISHED_PORT, "")).isdecimal():
+            return ""
+        host, port = HOST, int(published)
+    elif primary_region_of(entry):
+        host = placement.reader_host or host
+        port = port if placement.reader_host else placement.reader_port
+    scheme = urlsplit(connection_string(engine, host, port)).scheme
+    user = quote(fleet.master_user(spec.name), safe="")
+    database = quote(fleet.database(spec.name) or DATABASES[engine], safe="")
+    return f"{scheme}://{user}@{host}:{port}/{database}"
+
+
+def _url_box(fleet: Fleet, entry: CatalogEntry) -> Iterator[Node]:
+    if url := url_of(fleet, entry):
+        dsn = boreal(fleet.setup, "dsn", cluster=entry.spec.name).text
+        whose = f" prints a URL with the password of the user {MASTER_USER}."
+        yield node("p.quiet", "This URL for drivers has no password. ", node("code", dsn), whose)
+        yield node(".inset", node("pre.command.url", url, tabindex="0", aria_label="URL"))
+
+
 def _commands(fleet: Fleet, entry: CatalogEntry) -> Iterator[Node]:
     spec, placement = entry.spec, entry.state.placement
     is_mysql, user = spec.engine == MYSQL, fleet.master_user(spec.name)
     database, option = fleet.database(spec.name), "--database" if is_mysql else "--dbname"
     chosen = [f"{option}={database}"] if database else []
     own = boreal(fleet.setup, "mysql" if is_mysql else "psql", *chosen, cluster=spec.name)
-    yield prose(
-        "p.quiet", f"This logs in as `{MASTER_USER}`. `boreal dsn` prints a URL for drivers."
-    )
+    yield prose("p.quiet", f"This logs in as `{MASTER_USER}`.")
     yield node(".inset", command_box(own.text))
     if user != MASTER_USER and placement.port:
         host = placement.reader_host if primary_region_of(entry) else placement.writer_host

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
 from boreal.client.aws import AwsClient
 from boreal.client.integrations import FAILED, SYNCED, Database, Integration, Integrations, Table
-from boreal_console import cloudwatch
+from boreal_console import cloudwatch, failovers
 from boreal_console.charts import LINE_COLORS, Series, chart
 from boreal_console.commands import Action, AwsCommand
+from boreal_console.failovers import Failover
 from boreal_console.formatting import UNKNOWN, counted, number, sentence
 from boreal_console.nodes import (
     BAD,
@@ -47,7 +49,11 @@ def build(tab: Tab) -> None:
         if not found:
             how = "`boreal integration create` keeps a copy of a cluster in the warehouse."
             return [card("Integrations", empty("sync_alt", "No integration", how))]
-        return [_figures(found), *(_card(tab, each, lags[each.id], times) for each in found)]
+        sources = list({each.cluster for each in found})
+        events = await asyncio.gather(*map(tab.fleet.known_events, sources))
+        marks = {x: failovers.since(y, times.start) for x, y in zip(sources, events, strict=True)}
+        cards = (_card(tab, each, lags[each.id], times, marks[each.cluster]) for each in found)
+        return [_figures(found), *cards]
 
     tab.live(content, 2.0)
 
@@ -83,7 +89,13 @@ def _figures(integrations: Sequence[Integration]) -> Node:
     )
 
 
-def _card(tab: Tab, integration: Integration, lags: cloudwatch.Points, times: range) -> Node:
+def _card(
+    tab: Tab,
+    integration: Integration,
+    lags: cloudwatch.Points,
+    times: range,
+    marks: Sequence[Failover],
+) -> Node:
     status = badge(integration.status.replace("_", " "), _TONES.get(integration.status, WARNING))
     problems = [notice(sentence(each)) for each in integration.errors]
     if integration.unavailable:
@@ -91,8 +103,9 @@ def _card(tab: Tab, integration: Integration, lags: cloudwatch.Points, times: ra
     body = node(".chart.none", "No data in this range")
     if lags:
         series = [Series(name="Lag", color=LINE_COLORS[0], points=lags)]
-        body = chart("Lag", "seconds", series, (times.start, times[-1]))
-    history = node("div", node("header", node("code", "IntegrationLag"), tab.range_choice()), body)
+        body = chart("Lag", "seconds", series, (times.start, times[-1]), failovers=marks)
+    heading = node("header", node("code", "IntegrationLag"), tab.range_choice())
+    history = node("div", heading, body, failovers.legend(marks))
     return card(
         integration.name,
         node(".contents", *problems),

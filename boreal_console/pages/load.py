@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -12,6 +12,8 @@ from boreal.client.durations import format_seconds
 from boreal.client.insights import Ranked, Report, Target
 from boreal.identifiers import find_instance, identifier_of
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
+from boreal.rpc.generated.control_pb2 import Event
+from boreal_console import failovers
 from boreal_console.charts import Series, bars, chart, legend, wait_color
 from boreal_console.commands import Action, AwsCommand
 from boreal_console.fleet import described, instances_of, shown_name
@@ -57,7 +59,8 @@ def build(tab: Tab) -> None:
         load = await tab.fleet.with_aws(lambda client: _fetch(client, entry, selection))
         if not (load.report and load.charted):
             return [card("Average active sessions", _off(cluster), aside=[_instances(tab, load)])]
-        return [_chart(tab, load, load.charted), _ranking(tab, load, load.report)]
+        events = await tab.fleet.known_events(cluster)
+        return [_chart(tab, load, load.charted, events), _ranking(tab, load, load.report)]
 
     tab.live(content, 3.0)
 
@@ -115,7 +118,7 @@ def _instances(tab: Tab, load: _Load) -> Node | None:
     )
 
 
-def _chart(tab: Tab, load: _Load, report: Report) -> Node:
+def _chart(tab: Tab, load: _Load, report: Report, events: Sequence[Event]) -> Node:
     title = f"Average active sessions of {load.instances.get(load.target.instance, '')}"
     aside = (_instances(tab, load), tab.range_choice())
     if report.load is None:
@@ -131,8 +134,9 @@ def _chart(tab: Tab, load: _Load, report: Report) -> Node:
     waits = legend((each.name, wait_color(each.name), number(each.load)) for each in report.waits)
     total = node(".total", node("b", number(report.load)), "on average")
     side = node(".side", total, waits, role="group", aria_label="Load by wait event")
-    body = node(".beside", chart(title, unit, series, span_s, stacked=True), side)
-    return card(title, _selected(tab, load), body, aside=aside)
+    marks = failovers.since(events, span_s[0])
+    body = node(".beside", chart(title, unit, series, span_s, stacked=True, failovers=marks), side)
+    return card(title, _selected(tab, load), body, failovers.legend(marks), aside=aside)
 
 
 def _selected(tab: Tab, load: _Load) -> Node:

@@ -13,8 +13,9 @@ from boreal.client.aws import AwsClient
 from boreal.client.capacity import range_of
 from boreal.identifiers import identifier_of
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
-from boreal_console import alarms, cloudwatch
+from boreal_console import alarms, cloudwatch, failovers
 from boreal_console.charts import LINE_COLORS, Series, chart, legend
+from boreal_console.failovers import Failover
 from boreal_console.fleet import described, instances_of, shown_name
 from boreal_console.formatting import number
 from boreal_console.nodes import Node, card, node
@@ -60,8 +61,10 @@ def build(tab: Tab) -> None:
         times = cloudwatch.periods(tab.selection)
         found = await tab.fleet.with_aws(lambda client: _fetch(client, spec, times))
         bounds = {_CAPACITY: range_of(spec)}
-        panels = node(".charts", *(_panel(x, found[x], times, bounds.get(x)) for x in _METRICS))
-        return [card("Metrics", panels, aside=[tab.range_choice()])]
+        marks = failovers.since(await tab.fleet.known_events(identifier_of(spec)), times.start)
+        panels = (_panel(x, found[x], times, bounds.get(x), marks) for x in _METRICS)
+        body = (failovers.legend(marks), node(".charts", *panels))
+        return [card("Metrics", *body, aside=[tab.range_choice()])]
 
     tab.live(alarm_list, 3.0)
     tab.live(charts, 10.0)
@@ -90,7 +93,11 @@ def _named(metric: _Metric, identifier: str) -> cloudwatch.Metric:
 
 
 def _panel(
-    metric: _Metric, series: Sequence[Series], times: range, bounds: CapacityRange | None
+    metric: _Metric,
+    series: Sequence[Series],
+    times: range,
+    bounds: CapacityRange | None,
+    marks: Sequence[Failover],
 ) -> Node:
     limits = (bounds.min_acu, bounds.max_acu) if bounds else None
     unit = "{}, from {:g} to {:g}".format(metric.unit, *limits) if limits else metric.unit
@@ -98,7 +105,8 @@ def _panel(
     body = [node(".chart.none", "No data in this range")]
     if series:
         latest = legend((each.name, each.color, number(_latest(each))) for each in series)
-        body = [chart(metric.title, unit, series, (times.start, times[-1]), bounds=limits), latest]
+        span_s = (times.start, times[-1])
+        body = [chart(metric.title, unit, series, span_s, bounds=limits, failovers=marks), latest]
     return node(".metric", heading, *body, role="group", aria_label=metric.title)
 
 

@@ -10,6 +10,7 @@ from boreal.capacity import CapacityRange
 from boreal.client.capacity import range_of
 from boreal.names import FIRST, ZONE_NAMES
 from boreal.quorum import SIX_WAY
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.types import format_lsn
 from boreal_console import actions, blue_green, upgrades
 from boreal_console.commands import Action
@@ -54,7 +55,9 @@ def build(tab: Tab) -> None:
         can_fail_over = has_reader and not found.primary_region
         failover = offer(actions.failover(fleet, name)) if can_fail_over else None
         aside = (offer(actions.add_reader(fleet, name)), failover)
-        zones = card("Zones", _zones(fleet, name, found), node("p.quiet", _CAPTION), aside=aside)
+        zones = card(
+            "Zones", _zones(fleet, entry.spec, found), node("p.quiet", _CAPTION), aside=aside
+        )
         notices = [*upgrades.notices(fleet, entry), *blue_green.notices(fleet, entry)]
         return [*notices, _figures(found, range_of(entry.spec)), zones]
 
@@ -106,7 +109,7 @@ def _quorum(members: Members, label: str, needed: int, consequence: str) -> Node
     return figure(label, f"{verdict}, {up} of {SIX_WAY.copies}", detail, tone)
 
 
-def _zones(fleet: Fleet, cluster: str, members: Members) -> Node:
+def _zones(fleet: Fleet, spec: ClusterSpec, members: Members) -> Node:
     zones = sorted({each.zone for each in members.nodes})
     nodes = sorted(members.nodes, key=lambda each: each.zone)
     column = {each.name: ZONE_NAMES.index(each.zone) % len(zones) for each in members.instances}
@@ -114,7 +117,7 @@ def _zones(fleet: Fleet, cluster: str, members: Members) -> Node:
         node(
             ".instances",
             *(
-                _instance(fleet, cluster, members, x)
+                _instance(fleet, spec, members, x)
                 for x in members.instances
                 if column[x.name] == index
             ),
@@ -150,7 +153,8 @@ def _links(source: float | None, nodes: Sequence[StorageNode]) -> Node:
     )
 
 
-def _instance(fleet: Fleet, cluster: str, members: Members, instance: Instance) -> Node:
+def _instance(fleet: Fleet, spec: ClusterSpec, members: Members, instance: Instance) -> Node:
+    cluster = spec.name
     facts = {"LSN": _lsn(instance.lsn), "Failover tier": str(instance.tier)}
     if instance.lag_ms is not None:
         facts["Replica lag"] = f"{number(instance.lag_ms)} ms"
@@ -158,6 +162,9 @@ def _instance(fleet: Fleet, cluster: str, members: Members, instance: Instance) 
         facts["Capacity"] = f"{instance.capacity_acu:g} ACUs"
     effect = "A reader takes over, if there is one." if instance.writer else ""
     offered = list(_signals(fleet, cluster, instance, effect))
+    own = next(each for each in spec.instances if each.name == instance.name)
+    if instance.condition is Condition.UP and (reboot := actions.reboot(fleet, spec, own)):
+        offered.append(reboot)
     if instance.condition is Condition.UP and not instance.writer:
         if not members.primary_region:
             offered.append(actions.failover(fleet, cluster, instance.identifier))

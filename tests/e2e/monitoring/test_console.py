@@ -135,6 +135,39 @@ async def test_a_failover_by_keyboard(page, reader):
     await expect(page.get_by_text("failover completed").first).to_be_visible()
     await expect(failover).to_be_focused()
 
+    await visit(page, "/metrics")
+    legend = page.get_by_role("list", name="Failovers")
+    await expect(legend).to_contain_text(f"failover to {reader}")
+    await expect(
+        group(page, "Connections").locator("path[stroke-dasharray]").first
+    ).to_be_attached()
+
+
+@pytest.mark.expects("restart")
+async def test_the_url_and_arns_are_shown_and_an_instance_is_rebooted(page, fleet, postgres):
+    writer = await asyncio.to_thread(postgres.writer)
+    identifier, password = writer["DBInstanceIdentifier"], fleet.config.password
+    (cluster,) = postgres.rds.describe_db_clusters(DBClusterIdentifier="main")["DBClusters"]
+    await visit(page, "/connect")
+    dsn = fleet.boreal("dsn").strip()
+    await expect(page.get_by_label("URL")).to_have_text(dsn.replace(f":{password}@", "@"))
+    for arn in (cluster["DBClusterArn"], writer["DBInstanceArn"]):
+        await expect(page.get_by_role("cell", name=arn, exact=True)).to_be_visible()
+    assert password not in await page.content()
+
+    def started():
+        return fleet.query("select pg_postmaster_start_time()", across_restarts=True)
+
+    def is_rebooted():
+        return started() != before and postgres.writer()["DBInstanceStatus"] == "available"
+
+    before = await asyncio.to_thread(started)
+    await visit(page, "/topology")
+    assert await perform(page, f"Reboot {identifier.removeprefix('main-')}") == (
+        f"aws rds reboot-db-instance --db-instance-identifier {identifier}"
+    )
+    await asyncio.to_thread(until, is_rebooted, "the reboot")
+
 
 @pytest.fixture
 def repaired(fleet, account):

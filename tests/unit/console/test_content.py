@@ -5,6 +5,7 @@ Method: values in, values out.
 
 from __future__ import annotations
 
+import json
 import shlex
 import sys
 from types import SimpleNamespace
@@ -15,21 +16,21 @@ from click.testing import CliRunner
 from boreal.client.control import RemoteCluster
 from boreal.cost import prices
 from boreal.cost.bill import STANDARD, Bill, Usage, project
-from boreal.errors import BadUsage
+from boreal.errors import BadUsage, Unreachable
 from boreal.local.process_record import ProcessState
 from boreal.names import ZONES
-from boreal.rpc.generated.catalog_pb2 import BlueGreen, CatalogEntry
-from boreal.rpc.generated.control_pb2 import ClusterStatus
+from boreal.rpc.generated.catalog_pb2 import BlueGreen, CatalogEntry, Placement
+from boreal.rpc.generated.control_pb2 import ClusterStatus, Event
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState
 from boreal_cli.main import main
-from boreal_console import actions, blue_green
-from boreal_console.charts import bars
+from boreal_console import actions, blue_green, failovers
+from boreal_console.charts import bars, chart
 from boreal_console.clone_tree import descendants, tree
 from boreal_console.commands import AwsCommand
 from boreal_console.fleet import Fleet, Setup
 from boreal_console.members import members_of
 from boreal_console.nodes import empty
-from boreal_console.pages import cost, regions
+from boreal_console.pages import connect, cost, regions
 from boreal_console.selection import Selection
 from boreal_console.sql import execution
 
@@ -45,6 +46,10 @@ def remote_fleet(runtime=""):
 def entry(name, source="", *, source_uid="", snapshot=False):
     origin = {"source": source, "source_uid": source_uid or source}
     return CatalogEntry(spec={"name": name, "uid": name, "origin": origin, "snapshot": snapshot})
+
+
+def named(name, identifier):
+    return {"name": name, "attributes": {"aws": json.dumps({"name": identifier})}}
 
 
 def test_without_nicegui_the_command_says_what_to_install(monkeypatch, tmp_path):
@@ -102,6 +107,66 @@ def test_containers_are_killed_by_the_user(runtime, cluster, process, expected):
     command = actions.signal(remote_fleet(runtime), "kill", process, cluster).command({})
     assert command.text == expected
     assert not hasattr(command, "run")
+
+
+@pytest.mark.parametrize(
+    ("instance", "expected"),
+    [
+        ({"name": "db-1"}, "aws rds reboot-db-instance --db-instance-identifier dev-db-1"),
+        ({"name": "dev-db-0"}, "aws rds reboot-db-instance --db-instance-identifier dev-db-0"),
+        (named("db-1", "one"), "aws rds reboot-db-instance --db-instance-identifier one"),
+        ({"name": "db-1", "external": True}, "docker restart dev-db-1"),
+        (named("db-1", "branch:dev"), None),
+        ({"name": "db-2"}, None),  # the call would reboot the instance of `shop`
+    ],
+)
+def test_a_reboot_names_the_instance_as_the_aws_api_does(instance, expected):
+    fleet, dev, shop = remote_fleet("docker"), entry("dev"), entry("shop")
+    own = dev.spec.instances.add(**instance)
+    shop.spec.instances.add(**named("db-1", "dev-db-2"))
+    fleet.known.entries.extend([dev, shop])
+    action = actions.reboot(fleet, dev.spec, own)
+    assert (action and action.command({}).text) == expected
+
+
+def test_a_cluster_s_url_is_escaped_and_leads_to_an_endpoint_that_serves():
+    fleet, shop = remote_fleet(), entry("shop")
+    shop.spec.engine = "mysql"
+    shop.spec.attributes["aws"] = '{"database": "a/b?", "master_username": "x@y"}'
+    fleet.known.entries.append(shop)
+    assert connect.url_of(fleet, shop) == ""
+    shop.state.placement.MergeFrom(Placement(writer_host="w", reader_host="r", port=3306))
+    assert connect.url_of(fleet, shop) == "mysql://x%40y@w:3306/a%2Fb%3F"
+    shop.state.membership.primary_region = "east"
+    assert connect.url_of(fleet, shop) == "mysql://x%40y@r:3306/a%2Fb%3F"
+
+
+def test_a_chart_marks_the_completed_failovers_of_its_range():
+    events = [
+        Event(unix_ms=9_000, kind=Event.FAILOVER_COMPLETED, instance="db-1"),
+        Event(unix_ms=11_000, kind=Event.FAILOVER_STARTED, instance="db-2"),
+        Event(unix_ms=12_000, kind=Event.FAILOVER_COMPLETED, instance="db-2", identifier="two"),
+        Event(unix_ms=13_000, kind=Event.INSTANCE_RESTARTED, instance="db-2"),
+        Event(unix_ms=21_000, kind=Event.GLOBAL_FAILOVER_COMPLETED),  # after the last sample
+    ]
+    marks = failovers.since(events, 10)
+    assert [each.text for each in marks] == ["failover to two", "region failover"]
+    (drawn,) = chart("CPU", "%", [], (10, 20), failovers=marks).attributes["series"]
+    assert drawn["markLine"]["data"] == [{"xAxis": 12_000}, {"xAxis": 20_000}]
+
+
+async def test_the_marks_outlast_the_control_plane():
+    answers = [[Event(id=1)]]
+
+    async def events():
+        if not answers:
+            raise Unreachable("the control plane does not answer")
+        return answers.pop()
+
+    fleet = remote_fleet()
+    fleet.control = SimpleNamespace(of=lambda _: SimpleNamespace(events=events))
+    fleet.known.entries.append(entry("main"))
+    assert [await fleet.known_events("main") for _ in range(2)] == [[Event(id=1)]] * 2
 
 
 def test_a_clone_offers_the_application_database_of_its_source():
