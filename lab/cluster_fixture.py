@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import shutil
 import stat
+import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
@@ -37,6 +39,7 @@ from lab.faults.clock import WallClock
 from lab.faults.disk_image import DiskImage
 from lab.faults.journal import Journal
 from lab.faults_spec import FaultKind
+from lab.process_group import SHELL
 from lab.regions_spec import RegionsSpec
 from lab.roles import topology_of
 from lab.sessions import retrying
@@ -46,6 +49,7 @@ _PARENT_DIR = Path("/var/tmp")  # noqa: S108 - each directory in it is made by m
 _ARCHIVE_TIMEOUT_S = 1.0
 _PREFIX = "boreal-lab-"
 _LOCK = Path("run/experiment.lock")
+_WATCHDOG = 'read -r _; [ -d "$0" ] && exec "$@"'
 
 
 @contextmanager
@@ -109,13 +113,24 @@ def _settings(experiment: Experiment) -> list[str]:
 @contextmanager
 def _temporary_directory(display: Display) -> Iterator[Path]:
     directory = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=_PARENT_DIR))
-    with _exclusive(directory):
+    with _exclusive(directory), _watchdog(directory):
         try:
             directory.chmod(0o755)  # for the servers' account
             yield directory
         finally:
             with display.waiting("deleting the cluster ..."):
                 discard(directory)
+
+
+def _watchdog(directory: Path) -> subprocess.Popen[bytes]:
+    """A process that deletes the temporary cluster if the lab is killed, which closes its input."""
+    return subprocess.Popen(
+        [*SHELL, _WATCHDOG, directory, sys.executable, "-P", "-m", "lab", "undo"],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    )
 
 
 @contextmanager
@@ -126,7 +141,8 @@ def existing(data_dir: Path, experiment: Experiment, display: Display) -> Iterat
     with _exclusive(data_dir):
         _undo_local(config)
         try:
-            with _local(LocalDeployment(config), experiment, display) as deployment:
+            with _local(deployment := LocalDeployment(config), experiment, display):
+                deployment.resume()
                 yield deployment
         finally:
             if config.is_first:  # the fault proxy belongs to an experiment on that one

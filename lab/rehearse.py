@@ -17,6 +17,7 @@ from boreal.client.durations import parse_seconds
 from boreal.errors import BadUsage, BorealError
 from boreal.local import cluster
 from boreal.names import ENGINE_TITLES
+from boreal.operations import clusters
 from boreal.operations.interrupt import interrupt_on_termination
 from boreal_cli.common import Verbs, not_empty, on_command_line
 from lab import application_spec, artifacts, builtin_experiments, cluster_fixture, runner
@@ -249,7 +250,7 @@ def rehearse(
         for name in scenarios or SCENARIOS
     }
     options = DeploymentOptions(data_dir=data_dir, cluster=cluster_name)
-    _check_reader(options, experiments)
+    _check_cluster(options, experiments)
     report_dir.mkdir(parents=True, exist_ok=True)
     context = click.get_current_context()
     outcomes = _run(experiments, options, report_dir, lambda name: _command_line(context, name))
@@ -261,10 +262,14 @@ def rehearse(
         raise SystemExit(1)
 
 
-def _check_reader(options: DeploymentOptions, experiments: dict[str, Experiment]) -> None:
-    directory = options.directory
+def _check_cluster(options: DeploymentOptions, experiments: dict[str, Experiment]) -> None:
+    """BadUsage if an existing cluster is down, or lacks a reader."""
+    if not (directory := options.directory):
+        return
+    config = cluster.load(directory)
+    clusters.check_running(config)
     needing = [name for name, each in experiments.items() if each.readers]
-    if directory and needing and len(cluster.load(directory).compute) < 2:
+    if needing and len(config.compute) < 2:
         raise BadUsage(
             f"the cluster has no reader, which these scenarios need: {', '.join(needing)}. Run "
             f"`boreal add-reader{cluster.where_option(directory)}`, or give `--scenario reboot`"

@@ -12,6 +12,8 @@ Two of them can be the regions of a global cluster:
         psycopg.connect(east.global_dsn)
         east.switch_over_here()
 
+`Cluster.rehearsal` gives endpoints that fail over as Aurora's do, and judges a pool behind them.
+
 `cloned` gives a copy of a cluster that is running already, in the same time whatever its size.
 
 With `pytest_plugins = ["boreal.testing"]` in `conftest.py`, the fixture `boreal_database` is a
@@ -24,8 +26,9 @@ from typing import TYPE_CHECKING
 
 from boreal.testing.aws import AwsApi
 from boreal.testing.cluster import Cluster, cloned
+from boreal.testing.rehearsal import Rehearsal
 
-__all__ = ["AwsApi", "Cluster", "cloned"]
+__all__ = ["AwsApi", "Cluster", "Rehearsal", "cloned"]
 
 pytest_plugins = ["boreal.pytest_options"]
 """For a pytest that loads no plugins by their entry points."""

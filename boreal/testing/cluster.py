@@ -20,11 +20,12 @@ from boreal.local.command_lines import check_name
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
 from boreal.names import DEFAULT_TIER
-from boreal.operations import current, instances, lifecycle
+from boreal.operations import current, instances, lifecycle, rehearsal
 from boreal.operations.prepare import UpOptions
 from boreal.operations.regions import links
 from boreal.operations.reporter import Silent
 from boreal.testing.aws import AwsApi, start_api
+from boreal.testing.rehearsal import Rehearsal
 from boreal.testing.workspace import Workspace
 
 
@@ -175,6 +176,19 @@ class Cluster:
     def restart(self, process: str) -> None:
         """Stop a process if it runs, start it, and return once it works."""
         lifecycle.restart(self._config(), check_name(self._config(), process))
+
+    @contextmanager
+    def rehearsal(self, *, stale_dns_s: float = 5.0, silent: bool = False) -> Iterator[Rehearsal]:
+        """Yield endpoints that fail over as Aurora's do, as those of `boreal exec --addresses`.
+
+        The writer endpoint leads to a former writer until that has been a reader for
+        `stale_dns_s`. With `silent`, a killed writer's sessions get no further packet.
+        """
+        if not stale_dns_s >= 0:
+            raise BadUsage("stale_dns_s must be 0 or more")
+        behaviour = rehearsal.Rehearsal(stale_dns_s=stale_dns_s, silent=silent, addresses=True)
+        with rehearsal.private_endpoints(self._config(), behaviour) as endpoints:
+            yield Rehearsal(dsn=endpoints.url, reader_dsn=endpoints.reader_url)
 
     def clone(self) -> AbstractContextManager[str]:
         """`cloned` for this cluster."""

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TypeVar
 
 from boreal.client.catalog import is_serving
-from boreal.client.control import ControlClient
+from boreal.client.control import ControlClient, if_reachable
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
@@ -87,6 +87,17 @@ class LocalDeployment:
     def fail_over(self, target: str) -> str:
         """As `boreal failover`."""
         return self.call(lambda remote: remote.failover(target)).writer
+
+    def resume(self) -> None:
+        """Have the cluster start if it has paused, as an idle clone does."""
+        cluster_name = self.config.name
+
+        async def request(remote: ControlClient) -> None:
+            entry = await if_reachable(remote.catalog.get(cluster_name))
+            if entry and entry.spec.power == ClusterSpec.PAUSED:
+                await remote.catalog.resume(entry.spec)
+
+        self.call(request)
 
     def reboot(self, names: Sequence[str]) -> None:
         """As `aws rds reboot-db-instance`; returns once the instances serve again."""

@@ -47,7 +47,7 @@ def test_builtin_experiments_are_valid_and_short(name: str) -> None:
 def test_the_manuals_examples_are_good() -> None:
     manual = (Path(__file__).parents[3] / "docs" / "lab.md").read_text()
     examples = re.findall(r"```yaml\n(.*?)```", manual, re.DOTALL)
-    assert [len(_parse(each).triggers) for each in examples] == [2, 3, 4, 0, 4]
+    assert [len(_parse(each).triggers) for each in examples] == [2, 1, 3, 4, 0, 4]
 
 
 def test_every_field_is_parsed() -> None:

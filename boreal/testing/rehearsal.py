@@ -1,0 +1,119 @@
+"""Endpoints that fail over as Aurora's do, and the judgement of a test's pool behind them."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final, Self
+
+from boreal.errors import BadUsage
+
+_PAUSE_S: Final = 0.1
+_QUIET_S: Final = 3.0
+_QUIET_CALLS: Final = 20
+"""As in `boreal rehearse`, a recovery is clear after that time and that many good calls."""
+_OVERDUE_S: Final = 5.0
+"""A call hangs once it has taken that long, and the allowed time is over."""
+_STOP_S: Final = 1.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rehearsal:
+    """What `Cluster.rehearsal` yields. The connection strings have addresses, not host names."""
+
+    dsn: str = field(repr=False)
+    reader_dsn: str = field(repr=False)
+
+    def assert_recovers(
+        self,
+        check: Callable[[], object],
+        fault: Callable[[], object],
+        *,
+        within_s: float = 30.0,
+        clients: int = 4,
+    ) -> float:
+        """Call `fault` once, while that many threads keep calling `check`.
+
+        `check` must write to the database, and raise an exception if it cannot. Returns the seconds
+        from the fault's start to the last failure. AssertionError if a call still fails or hangs
+        after `within_s`. An exception of the first `check`, or of `fault`, is passed on.
+        """
+        if clients < 1:
+            raise BadUsage("a rehearsal needs at least one client")
+        check()
+        with _Clients(check, clients) as running:
+            began_s = time.monotonic()
+            fault()
+            returned_s = time.monotonic()
+            while not running.have_recovered(returned_s, began_s + within_s):
+                time.sleep(_PAUSE_S)
+            return max(running.failed_s - began_s, 0.0)
+
+
+class _Clients:
+    """Threads that call a check. They are daemons, because a call may never return.
+
+    No write succeeds while the writer endpoint is stale, so successes prove that it has moved.
+    """
+
+    def __init__(self, check: Callable[[], object], count: int) -> None:
+        self._check = check
+        self.failed_s = 0.0
+        self._error: BaseException | None = None
+        self._succeeded_s: list[float] = []
+        """When each successful call began."""
+        self._pending_s: dict[int, float] = {}
+        self._lock = threading.Lock()
+        self._stopping = threading.Event()
+        self._threads = [
+            threading.Thread(target=self._run, args=(index,), daemon=True) for index in range(count)
+        ]
+
+    def __enter__(self) -> Self:
+        for thread in self._threads:
+            thread.start()
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self._stopping.set()
+        deadline_s = time.monotonic() + _STOP_S
+        for thread in self._threads:
+            thread.join(max(deadline_s - time.monotonic(), 0.0))
+
+    def have_recovered(self, since_s: float, deadline_s: float) -> bool:
+        """Whether the calls after `since_s` show that. AssertionError once it is too late."""
+        with self._lock:
+            now_s = time.monotonic()
+            oldest_s = min(self._pending_s.values(), default=now_s)
+            if self.failed_s > deadline_s:
+                raise AssertionError(
+                    f"the check still fails after the allowed time: {self._error!r}. "
+                    "See docs/connection-pools.md"
+                ) from self._error
+            if now_s > deadline_s and now_s - oldest_s > _OVERDUE_S:
+                raise AssertionError(
+                    f"a check has hung for {now_s - oldest_s:.0f} s. Give the connections a socket "
+                    "timeout; see docs/connection-pools.md#sessions-hang"
+                )
+            since_s = max(since_s, self.failed_s)
+            quiet_s = [each for each in self._succeeded_s if since_s <= each < oldest_s]
+        return len(quiet_s) >= _QUIET_CALLS and max(quiet_s) - since_s >= _QUIET_S
+
+    def _run(self, index: int) -> None:
+        while not self._stopping.is_set():
+            with self._lock:
+                began_s = self._pending_s[index] = time.monotonic()
+            error = None
+            try:
+                self._check()
+            except BaseException as raised:  # noqa: BLE001 - that of pytest.fail is no Exception
+                error = raised
+            with self._lock:
+                del self._pending_s[index]
+                if error is None:
+                    self._succeeded_s.append(began_s)
+                else:
+                    self.failed_s, self._error = time.monotonic(), error
+            self._stopping.wait(_PAUSE_S)

@@ -1,0 +1,105 @@
+"""Goal: `boreal rehearse` tells a pool that survives a failover from one that does not.
+
+Method: a small HTTP server with a naive or a careful pool, on the suite's cluster.
+"""
+
+import json
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import psutil
+import pytest
+
+from boreal.local.ports import free_ports
+from boreal.testing import Cluster
+from lab.rehearse import SCENARIOS
+from tests.support.command import BOREAL
+from tests.support.lab import pooled_server
+from tests.support.lab.processes import is_running
+from tests.support.services import needs
+from tests.support.waiting import TIMEOUT_S, until
+
+READERS = 1
+
+
+def _rehearse(directory, pool, *options):
+    (port,) = free_ports(1)
+    check = f"--check=curl -fsS --noproxy '*' 127.0.0.1:{port}"
+    server = (sys.executable, pooled_server.__file__, str(port), pool)
+    return [BOREAL, "rehearse", check, f"--report-dir={directory}", *options, "--", *server]
+
+
+def _outcomes(command):
+    done = subprocess.run(
+        command, capture_output=True, text=True, timeout=5 * TIMEOUT_S, check=False
+    )
+    assert done.stdout, done.stderr
+    return done.returncode, {each["scenario"]: each for each in json.loads(done.stdout)}
+
+
+@needs("curl")
+@pytest.mark.expects("restart", "failover")
+def test_a_careful_pool_recovers_from_a_failover(cluster, tmp_path):
+    former = cluster.writer_name()
+    options = (f"--data-dir={cluster.directory}", "--scenario=failover", "--stale-dns=1s")
+    code, found = _outcomes(_rehearse(tmp_path, "careful", *options, "--within=2min", "--json"))
+    assert (code, found["failover"]["holds"]) == (0, "passed"), found
+    assert "read-only transaction" in (tmp_path / "rehearse-failover.application.log").read_text()
+    result = json.loads((tmp_path / "rehearse-failover.json").read_text())
+    assert [span["title"] for span in result["stale_endpoint"]] == [former]
+    assert result["duration_s"] < 120, "it did not end early"
+
+
+@needs("curl")
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.expects("restart", "failover")
+def test_a_naive_pool_fails_with_its_causes_and_spoils_no_later_scenario(cluster, tmp_path):
+    options = (f"--data-dir={cluster.directory}", "--stale-dns=2s", "--json")
+    code, found = _outcomes(_rehearse(tmp_path, "naive", *options))
+    assert (code, tuple(found)) == (1, SCENARIOS)
+    assert found["failover"]["cause"]["title"] == "writes reach a reader"
+    assert "#writes-reach-a-reader" in Path(found["failover"]["report"]).read_text()
+    assert found["silent-writer"]["cause"]["title"] == "sessions hang"
+    assert [found[name]["holds"] for name in ("reboot", "lost-reader")] == ["passed"] * 2
+
+
+@pytest.mark.parametrize("is_temporary", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_killed_lab_leaves_no_process(cluster, tmp_path, is_temporary):
+    """It is killed while the application starts, and a check hangs. Both ignore SIGTERM."""
+    started, hangs = tmp_path / "started", tmp_path / "hangs"
+    place = () if is_temporary else (f"--data-dir={cluster.directory}",)
+    check = f"test -e {started} && trap '' TERM && touch {hangs} && sleep 600"
+    server = f"trap '' TERM; touch {shlex.quote(str(started))}; sleep 600 & wait"
+    options = (f"--check={check}", "--check-timeout=10min", f"--report-dir={tmp_path}", *place)
+    with subprocess.Popen([BOREAL, "rehearse", *options, "--", "sh", "-c", server]) as lab:
+        try:
+            until(hangs.exists, "the check to hang")
+            children = psutil.Process(lab.pid).children(recursive=True)
+            marks = {f"--owner={child.pid}" for child in children}
+            marks |= {word for it in children for word in it.cmdline() if "/boreal-lab-" in word}
+        finally:
+            lab.kill()
+
+    def left():
+        marked = [
+            each
+            for each in psutil.process_iter(["cmdline"])
+            if any(mark in " ".join(each.info["cmdline"] or ()) for mark in marks)
+        ]
+        return [each for each in (*children, *marked) if is_running(each.pid)]
+
+    until(lambda: left() == [], "the lab's processes to end")
+
+
+@pytest.mark.long
+def test_a_pool_is_judged_within_a_test():
+    with Cluster(readers=1) as cluster, cluster.rehearsal(stale_dns_s=2) as rehearsal:
+        careful, naive = (pooled_server.Pool(rehearsal.dsn, careful=it) for it in (True, False))
+        assert rehearsal.assert_recovers(careful.write, cluster.fail_over, within_s=120) > 0
+        with pytest.raises(AssertionError, match="read-only transaction"):
+            rehearsal.assert_recovers(naive.write, cluster.fail_over, within_s=20)
+        careful.close()
+        naive.close()

@@ -1,0 +1,132 @@
+"""Goal: `errors-end` passes only if every client has recovered, and names the cause if not.
+
+Method: hand-made histories of four clients. The fault begins at 2 s, and 10 s are allowed.
+"""
+
+from dataclasses import replace
+
+import pytest
+
+from lab.checkers import errors_end
+from lab.checkers.errors_end import SESSIONS_HANG, WRITES_REACH_A_READER, Observation, Symptoms
+from lab.result import Fault, Span, VerdictStatus
+from tests.support.lab.histories import OK, UNKNOWN, operation
+
+_FAULTS = (Fault(title="kill writer", began_s=2, ended_s=3, hit=("db-1",)),)
+
+
+def _history(until_s=17, fails=lambda client, at_s: 2 <= at_s < 6):
+    times_s = (tenths / 10 for tenths in range(until_s * 10))
+    return [
+        operation(client=n % 4, asked_s=at_s, outcome=UNKNOWN if fails(n % 4, at_s) else OK)
+        for n, at_s in enumerate(times_s)
+    ]
+
+
+def _seen(settled_s=6, connections=8, stale=0, silent=0, **others):
+    symptoms = Symptoms(connections=connections, stale_sessions=stale, silent_sessions=silent)
+    return Observation(settled_s=settled_s, symptoms=symptoms, **others)
+
+
+def _judge(history, seen=None):
+    return errors_end.judge(history, _FAULTS, 10, seen)
+
+
+def _one_client_keeps_failing(client, at_s):
+    return at_s >= 2 and (at_s < 6 or client == 3)
+
+
+@pytest.mark.parametrize("seen", [None, _seen(), _seen(silent=4)])
+def test_errors_that_end_in_time_pass(seen):
+    verdict, recovery = _judge(_history(), seen)
+    assert (verdict.holds, verdict.evidence) == (VerdictStatus.PASSED, ())
+    assert recovery.after_s == pytest.approx(4)
+
+
+@pytest.mark.parametrize(
+    ("seen", "cause"),
+    [
+        (None, None),
+        (_seen(), None),
+        (_seen(stale=1), WRITES_REACH_A_READER),
+        (_seen(silent=1), SESSIONS_HANG),
+        (
+            _seen(late_output="cannot execute INSERT in a read-only transaction"),
+            WRITES_REACH_A_READER,
+        ),
+        (_seen(silent=1, late_output="running with the --read-only option"), WRITES_REACH_A_READER),
+    ],
+)
+def test_one_of_four_clients_that_keeps_failing_fails(seen, cause):
+    verdict, recovery = _judge(_history(fails=_one_client_keeps_failing), seen)
+    assert (verdict.holds, recovery.after_s, recovery.cause) == (VerdictStatus.FAILED, None, cause)
+
+
+@pytest.mark.parametrize(
+    ("asked_s", "ended_s", "after_s"), [(2, 13, None), (2, 9, 7), (11.9, 12.1, 4), (13, 15, 4)]
+)
+def test_a_slow_success_counts_only_if_the_fault_delayed_it(asked_s, ended_s, after_s):
+    verdict, recovery = _judge([*_history(), operation(asked_s=asked_s, ended_s=ended_s)])
+    assert verdict.holds is (VerdictStatus.PASSED if after_s else VerdictStatus.FAILED)
+    assert recovery.after_s == pytest.approx(after_s)
+
+
+@pytest.mark.parametrize(
+    ("history", "seen", "why"),
+    [
+        (_history(until_s=11), None, "no operation ran"),
+        (_history(), _seen(connections=0), "never connected"),
+        (_history(fails=_one_client_keeps_failing), _seen(settled_s=14), "allow more time"),
+        (_history(fails=_one_client_keeps_failing), _seen(settled_s=None), "allow more time"),
+    ],
+)
+def test_a_run_that_shows_nothing_is_void(history, seen, why):
+    verdict, _ = _judge(history, seen)
+    assert verdict.holds is VerdictStatus.VOID
+    assert why in verdict.summary
+
+
+def test_an_application_that_exits_fails():
+    assert _judge(_history(), _seen(exit="exit code 0"))[0].holds is VerdictStatus.FAILED
+
+
+def test_sessions_that_stay_on_a_reader_without_an_error_give_a_warning():
+    verdict, _ = _judge(_history(), _seen(stale=2))
+    assert verdict.holds is VerdictStatus.PASSED
+    assert "make sure that the command writes" in verdict.evidence[0]
+
+
+def test_a_run_ends_early_only_after_a_clear_recovery():
+    history, is_clear = _history(until_s=10), errors_end.has_clearly_recovered
+    assert is_clear(history, [9.9], _seen())
+    assert _judge(history, _seen())[0].holds is VerdictStatus.PASSED
+    assert not is_clear(history, [2.0], _seen())
+    assert not is_clear(history, [], _seen(stale=1))
+    assert not is_clear(history, [], _seen(settled_s=8))
+    assert not is_clear(history, [], _seen(settled_s=None))
+    assert not is_clear(history, [], replace(_seen(), symptoms=None))
+    assert not is_clear(history[::4], [], _seen())
+    assert not is_clear(_history(10, _one_client_keeps_failing), [], _seen())
+
+
+def _roles(*changes):
+    ends_s = [*(at_s for at_s, _ in changes[1:]), 99]
+    return [
+        Span(title=role, began_s=at_s, ended_s=end_s)
+        for (at_s, role), end_s in zip(changes, ends_s, strict=True)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "settled_s"),
+    [
+        ([(2, "away"), (12, "reader")], [(3, "writer")], 17),
+        ([(2, "away"), (50, "reader")], [(3, "writer")], 50),
+        ([(2, "away"), (7, "writer")], [], 7),
+        ([], [(2, "away"), (6, "reader")], 6),
+        ([(2, "away")], [(3, "writer")], None),
+    ],
+)
+def test_the_endpoint_is_stale_until_the_former_writer_has_been_a_reader(first, second, settled_s):
+    roles = {"db-1": _roles((0, "writer"), *first), "db-2": _roles((0, "reader"), *second)}
+    assert errors_end.settled_s(roles, _FAULTS, stale_dns_s=5) == settled_s
