@@ -12,6 +12,11 @@ from lab.result import Result, VerdictStatus
 DIRECTORY = Path("lab-results")
 
 
+def output_path(page: Path) -> Path:
+    """The file beside a report that has the application's output."""
+    return page.with_suffix(".application.log")
+
+
 def save(result: Result, page: Path, logs: Path | None) -> dict[str, Path]:
     """Write the files, and copy `logs` unless the run passed. Returns the paths by label."""
     history, document = page.with_suffix(".history.jsonl"), page.with_suffix(".json")
@@ -22,7 +27,7 @@ def save(result: Result, page: Path, logs: Path | None) -> dict[str, Path]:
     page.write_text(render(result))
     kept = {"report": page, "result": document, "history": history}
     if result.application_output is not None:
-        kept["output"] = page.with_suffix(".application.log")
+        kept["output"] = output_path(page)
         kept["output"].write_text(result.application_output, "utf-8")
     if result.holds is not VerdictStatus.PASSED and logs and logs.is_dir():
         kept["logs"] = shutil.copytree(logs, page.with_suffix(".logs"), dirs_exist_ok=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shlex
+import shutil
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, replace
@@ -231,6 +232,11 @@ def rehearse(
     """
     if not check.strip():
         raise BadUsage("--check is empty; give a command such as 'curl -f localhost:8000/orders'")
+    if not shutil.which(command[0]):
+        raise BadUsage(
+            f"{command[0][:200]!r} is not a program on PATH, or is not executable. For a shell "
+            "command, write: -- sh -c 'COMMAND'"
+        )
     application = ApplicationSpec(
         run=shlex.join(command),
         stale_dns_s=stale_dns_s,
@@ -337,6 +343,7 @@ def _print(outcomes: Sequence[Outcome], display: Display) -> None:
             details.append(f"cause: {each.cause.title}")
         if each.report and each.holds is not VerdictStatus.PASSED:
             details.append(f"report: {each.report}")
+            details.append(f"output: {artifacts.output_path(Path(each.report))}")
         for line in details:
             display.log(f"{'':<{width}}  {line}")
     for cause in dict.fromkeys(each.cause for each in outcomes if each.cause):

@@ -3,6 +3,10 @@
 Method: small files, `boreal rehearse` without a running cluster, and shell commands.
 """
 
+import signal
+import subprocess
+import sys
+
 import pytest
 from click.testing import CliRunner
 
@@ -84,7 +88,9 @@ def test_faults_on_a_clone_spare_the_processes_of_the_fleet(tmp_path):
         clone.check(zone_lost)
 
 
-@pytest.mark.parametrize("option", ["--check= ", "--within=30", "--scenario=fire", "--cluster="])
+@pytest.mark.parametrize(
+    "option", ["--check= ", "--within=30", "--scenario=fire", "--cluster=", "no-such-program"]
+)
 def test_wrong_options_are_refused_before_anything_starts(option):
     words = ["rehearse", "--check=false", option, "--", "true"]
     assert CliRunner().invoke(rehearse.main, words).exit_code == 2
@@ -109,3 +115,16 @@ def test_a_command_is_judged_by_its_exit_and_leaves_no_child(tmp_path, end, time
     file = tmp_path / "pid"
     assert _command(f"sleep 600 & echo $! > {file}; {end}", timeout=timeout).attempt() == error
     until(lambda: not is_running(int(file.read_text())), "the command's child to end")
+
+
+def test_a_command_and_its_child_end_when_the_lab_is_killed(tmp_path):
+    file = tmp_path / "pids"
+    command = f"sleep 600 & echo $$ $! > {file}; kill -KILL $PPID; wait"
+    program = (
+        "import sys; from lab.process_group import SHELL, ProcessGroup\n"
+        "with ProcessGroup((*SHELL, sys.argv[1]), sys.stdout.buffer) as group: group.process.wait()"
+    )
+    lab = subprocess.run([sys.executable, "-c", program, command], check=False)
+    assert lab.returncode == -signal.SIGKILL
+    pids = [int(word) for word in file.read_text().split()]
+    until(lambda: not any(map(is_running, pids)), "the command and its child to end")
