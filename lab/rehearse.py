@@ -9,7 +9,6 @@ import sys
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import Any
 
 import click
 from rich.console import Console
@@ -37,6 +36,7 @@ from lab.workloads.command import MAX_TIMEOUT_S
 SCENARIOS = ("failover", "killed-writer", "silent-writer", "reboot", "lost-reader")
 _SILENT = "silent-writer"
 _PREFIX = "rehearse-"
+_Verb = Callable[..., None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,7 +83,9 @@ def outcome_of(scenario: str, result: Result, report: Path) -> Outcome:
     )
 
 
-def _duration(name: str, default_s: float, least_s: float, most_s: float, text: str) -> Any:
+def _duration(
+    name: str, default_s: float, least_s: float, most_s: float, text: str
+) -> Callable[[_Verb], _Verb]:
     """An option whose parameter is in seconds, and has the suffix `_s`."""
 
     def parse(_context: click.Context, _option: click.Parameter, given: str) -> float:
