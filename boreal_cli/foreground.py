@@ -6,7 +6,7 @@ import asyncio
 import signal
 import sys
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -28,6 +28,7 @@ from boreal.operations.interrupt import interrupt_on_termination
 from boreal.operations.lifecycle import bring_up, take_down
 from boreal.operations.prepare import UpOptions
 from boreal.operations.regions.membership import is_secondary
+from boreal.operations.rehearsal import Rehearsal, serving_at
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal_cli import init_scripts
 from boreal_cli.summary import Terminal
@@ -39,14 +40,16 @@ _CHECK_TIMEOUT_S: Final = 5.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServicePorts:
-    """Where this process and its console listen."""
+    """Where this process, its console and its rehearsal endpoints listen."""
 
     host: str
     health: int
     console: int | None
+    rehearsal: int | None
+    """The writer endpoint's. The reader endpoint has the next one."""
 
 
-def run(options: UpOptions, at: ServicePorts) -> None:
+def run(options: UpOptions, at: ServicePorts, rehearsal: Rehearsal) -> None:
     """Start the fleet, serve until SIGINT, SIGTERM or SIGHUP, and stop it. Raises BorealError."""
     data_dir, terminal = options.data_dir, Terminal()
     interrupt_on_termination()
@@ -62,10 +65,13 @@ def run(options: UpOptions, at: ServicePorts) -> None:
             config = bring_up(options, terminal)
             try:
                 init_scripts.run_remaining(config, terminal)
-                summary = _summary(config, options.aws_port)
+                summary = _summary(config, options.aws_port, at.rehearsal)
             except ProcessFailed as error:  # it keeps running, so that the user can look
                 summary = f"\nBoreal is not ready: {error.message}"
-            asyncio.run(_serve(config, at, summary))
+            with ExitStack() as stack:
+                if at.rehearsal and not init_progress.is_pending(data_dir):
+                    stack.enter_context(serving_at(config, rehearsal, at.host, at.rehearsal))
+                asyncio.run(_serve(config, at, summary))
         finally:
             take_down(data_dir, terminal)
             if has_cluster(data_dir):  # a later `boreal up` must not serve other machines
@@ -83,20 +89,32 @@ def _check_can_start(options: UpOptions, at: ServicePorts) -> None:
         if port and ([*wanted.values()].count(port) > 1 or not ports.is_free(port, at.host)):
             raise BadUsage(f"port {port} is taken; choose another --{name}-port")
     writer = options.postgres_port or cluster.POSTGRES_PORT
-    for port in (options.exposure or Exposure()).ports_by_instance().values():
-        if port in {*wanted.values(), writer, writer + 1} or not ports.is_free(port, at.host):
-            raise BadUsage(f"port {port} is taken; choose other --instance-ports")
+    taken = {*wanted.values(), writer, writer + 1}
+    ranges = {
+        "other --instance-ports": (options.exposure or Exposure()).ports_by_instance().values(),
+        "another --rehearsal-port": (at.rehearsal, at.rehearsal + 1) if at.rehearsal else (),
+    }
+    for remedy, its_ports in ranges.items():
+        for port in its_ports:
+            if port in taken or not ports.is_free(port, at.host):
+                raise BadUsage(f"port {port} is taken; choose {remedy}")
+            taken.add(port)
 
 
-def _summary(config: ClusterConfig, aws_port: int | None) -> str:
+def _summary(config: ClusterConfig, aws_port: int | None, rehearsal_port: int | None) -> str:
     """It has no secrets, because a container's output is kept in logs."""
     host, where = config.advertised_host, where_option(config.data_dir)
+    rehearsal = ""
+    if rehearsal_port:
+        url = connection_string(config.engine, host, rehearsal_port)
+        rehearsal = f"  rehearsal  {url}, which fails over as Aurora's endpoint does\n"
     return (
         "\nBoreal is ready.\n"
         f"  writer   {connection_string(config.engine, host, config.postgres_port)}\n"
         f"  readers  {connection_string(config.engine, host, config.reader_port)}\n"
         f"  AWS API  http://{host}:{aws_port}\n"
         f"  secrets  boreal dsn{where}; boreal aws-env{where}\n"
+        f"{rehearsal}"
     )
 
 

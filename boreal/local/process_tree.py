@@ -86,8 +86,12 @@ def _await_stop(processes: Sequence[psutil.Process]) -> None:
 
 
 def kill_all(processes: Sequence[psutil.Process]) -> None:
-    """SIGKILL in the given order, and see them gone."""
-    for process in processes:
+    """SIGKILL what `freeze` has returned, and wait until it is gone.
+
+    Children go first. The kernel continues a stopped process group whose parent dies, and a backend
+    would then have time to send its client an error.
+    """
+    for process in reversed(processes):
         send(process, signal.SIGKILL)
     wait_until(
         lambda: not any(map(exists, processes)),

@@ -177,7 +177,7 @@ class LocalProcesses:
                 process_record.record_path(self._directory, name).unlink(missing_ok=True)
 
     def kill(self, name: str) -> int:
-        """Kill -9 the process, then its children: nothing of it survives. Returns its pid."""
+        """Kill -9 the process and its children: nothing of it survives. Returns its pid."""
         tree = process_tree.freeze(self._living(name))
         process_tree.kill_all(tree)
         return tree[0].pid

@@ -1,4 +1,4 @@
-"""Starts private endpoints that behave as Aurora's do, for `boreal exec` and `boreal.testing`."""
+"""Starts private endpoints that behave as Aurora's do, for `exec`, `serve` and pytest."""
 
 from __future__ import annotations
 
@@ -56,8 +56,7 @@ class PrivateEndpoints:
     pid: int
 
 
-def command_line(config: ClusterConfig, rehearsal: Rehearsal, *options: str) -> tuple[str, ...]:
-    """How to run such endpoints. `options` say where."""
+def _command_line(config: ClusterConfig, rehearsal: Rehearsal, *options: str) -> tuple[str, ...]:
     fleet = config.fleet
     return (
         *(sys.executable, "-P", "-m", "control_plane.endpoints.rehearsal"),
@@ -84,7 +83,7 @@ def start(config: ClusterConfig, rehearsal: Rehearsal) -> PrivateEndpoints:
         avoid=(rehearsal.metrics_port,),
         free=lambda port: all(is_free(port, host) for host in hosts.every),
     )
-    report = _spawn(config, command_line(config, rehearsal, f"--port={port}"))
+    report = _spawn(config, _command_line(config, rehearsal, f"--port={port}"))
     writer, reader = report["writer"], report["reader"]
     variables = {}
     if rehearsal.addresses:
@@ -106,14 +105,29 @@ def start(config: ClusterConfig, rehearsal: Rehearsal) -> PrivateEndpoints:
 def private_endpoints(config: ClusterConfig, rehearsal: Rehearsal) -> Iterator[PrivateEndpoints]:
     """`start`, and stop them at the end."""
     endpoints = start(config, rehearsal)
-    process = pidfd_open(endpoints.pid)
-    try:
+    with _stopping(endpoints.pid):
         yield endpoints
+
+
+@contextmanager
+def serving_at(config: ClusterConfig, rehearsal: Rehearsal, host: str, port: int) -> Iterator[None]:
+    """Serve the writer endpoint at a port, and the reader endpoint at the next. ProcessFailed."""
+    where = (f"--host={host}", f"--port={port}", f"--reader-port={port + 1}")
+    with _stopping(int(_spawn(config, _command_line(config, rehearsal, *where))["pid"])):
+        yield
+
+
+@contextmanager
+def _stopping(pid: int) -> Iterator[None]:
+    """End a process that is not a child, and wait for that."""
+    process = pidfd_open(pid)
+    try:
+        yield
     finally:
         for number in (signal.SIGTERM, signal.SIGKILL):
             if not select.select([process], [], [], 0)[0]:
                 with suppress(ProcessLookupError):  # it has just ended
-                    os.kill(endpoints.pid, number)
+                    os.kill(pid, number)
                 select.select([process], [], [], _STOP_S)
         os.close(process)
 

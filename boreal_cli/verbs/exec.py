@@ -34,7 +34,7 @@ _ELF_HEADERS_BYTES: Final = 4096
 )
 @click.option("--no-handover", is_flag=True, help="Relay the connections, as Kubernetes does.")
 @click.option(
-    "--metrics-port", type=click.IntRange(1, 65534), help="Serve the endpoints' /metrics here."
+    "--metrics-port", type=click.IntRange(1, 65535), help="Serve the endpoints' /metrics here."
 )
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 def exec_(
@@ -62,7 +62,7 @@ def exec_(
 
     if (program := shutil.which(command[0])) is None:
         raise BadUsage(f"{command[0][:200]!r} is not a program on PATH, or is not executable")
-    if not addresses and _has_own_resolver(Path(program)):
+    if not addresses and has_own_resolver(Path(program)):
         notice = f"{command[0]} does not resolve names with glibc, so it gets addresses instead"
         click.echo(f"note: {notice}", err=True)
         addresses = True
@@ -82,7 +82,7 @@ def exec_(
     os.execve(program, command, variables)  # noqa: S606 - it takes over
 
 
-def _has_own_resolver(program: Path) -> bool:
+def has_own_resolver(program: Path) -> bool:
     """Whether it is written in Go, linked statically, or linked with another C library."""
     try:
         with (

@@ -13,6 +13,7 @@ from boreal.local.exposure import EVERY_INTERFACE, Exposure
 from boreal.names import ENVIRONMENT_PREFIX, HOST
 from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import data_dir_option
+from boreal_cli.rehearsal_options import silent_option, stale_dns_option
 from boreal_cli.verbs.fleet import (
     archive_option,
     engine_option,
@@ -65,6 +66,14 @@ _PORT = click.IntRange(1, 65535)
     "--health-port", type=_PORT, default=9101, show_default=True, help="HTTP: /ready and /alive."
 )
 @click.option("--console-port", type=_PORT, help="The web console's.  [default: no console]")
+@click.option(
+    "--rehearsal-port",
+    type=click.IntRange(1, 65534),
+    help="Also serve the first cluster here, as `boreal exec --addresses` would. Its readers get "
+    "the next port. --stale-dns and --silent apply to these two.  [default: none]",
+)
+@stale_dns_option
+@silent_option
 def serve(
     data_dir: Path,
     engine: str | None,
@@ -82,6 +91,9 @@ def serve(
     aws_port: int,
     health_port: int,
     console_port: int | None,
+    rehearsal_port: int | None,
+    stale_dns: float,
+    silent: bool,
 ) -> None:
     """Run the cluster and the AWS API in the foreground, until Ctrl-C or SIGTERM.
 
@@ -90,6 +102,7 @@ def serve(
     """
     from boreal.operations.given_secrets import access_key, master_password
     from boreal.operations.prepare import UpOptions
+    from boreal.operations.rehearsal import Rehearsal
     from boreal_cli.foreground import ServicePorts, run
 
     options = UpOptions(
@@ -110,4 +123,5 @@ def serve(
         aws_port=aws_port,
         access_key=access_key(os.environ),
     )
-    run(options, ServicePorts(host=host, health=health_port, console=console_port))
+    at = ServicePorts(host=host, health=health_port, console=console_port, rehearsal=rehearsal_port)
+    run(options, at, Rehearsal(stale_dns_s=stale_dns, silent=silent))

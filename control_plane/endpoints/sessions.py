@@ -36,7 +36,7 @@ class Silencer(Protocol):
     """Keeps a lost writer's clients waiting, where they would otherwise be hung up on."""
 
     def silence(self, client: socket.socket, unless_serving: Route | None) -> None:
-        """Take over a client's socket. Hang up after all if that instance takes connections."""
+        """Take over a client's socket. Hang up after all if that instance still answers."""
 
 
 @dataclass(slots=True, eq=False)

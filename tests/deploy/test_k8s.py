@@ -34,6 +34,7 @@ from tests.deploy.manifests import (
     certificate_files,
     matches,
     render,
+    render_with,
 )
 from tests.deploy.pods_in_docker import make_secrets
 
@@ -101,6 +102,21 @@ def test_every_object_is_valid(manifests: Manifests, version: str) -> None:
 def test_the_base_is_valid_by_itself(version: str) -> None:
     for each in render(DEPLOY / "k8s" / "base").objects:
         kubernetes_validate.validate(each, version, strict=True)
+
+
+def test_the_rehearsal_is_valid_and_apart_from_the_usual_endpoints(kind_overlay):
+    rendered = render_with(kind_overlay, "rehearsal")
+    for each in rendered.objects:
+        if each["metadata"]["name"].startswith("rehearsal"):
+            kubernetes_validate.validate(each, VERSIONS[0], strict=True)
+    (pod,) = rendered.behind("rehearsal-writer")
+    assert pod.name not in {each.name for each in rendered.behind("boreal-writer")}
+    assert matches(
+        rendered.of_kind("NetworkPolicy")["endpoints"]["spec"]["podSelector"], pod.labels
+    )
+    module, *arguments = pod.arguments
+    command = importlib.import_module(f"{module}.__main__").main
+    assert command.make_context(module, arguments).params["port"] == pod.ports["writer"]
 
 
 def test_the_validator_knows_a_mistake(manifests: Manifests) -> None:

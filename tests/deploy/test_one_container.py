@@ -48,6 +48,8 @@ class Stack:
             **{f"BOREAL_{name}": "" for name in ("ENGINE", "READERS", "CAPACITY", "ADVERTISE")},
             "BOREAL_WRITER_PORT": str(self.port),
             "BOREAL_LAST_PORT": str(self.port + _PORTS - 7),
+            "BOREAL_REHEARSAL_PORT": str(self.port + _PORTS - 8),
+            "BOREAL_STALE_DNS": "1h",
             "BOREAL_INSTANCE_PORTS": f"{self.port + _PORTS - 6}-{self.port + _PORTS - 4}",
             "BOREAL_HEALTH_PORT": str(self.port + _PORTS - 3),
             "BOREAL_AWS_PORT": str(self.port + _PORTS - 2),
@@ -124,6 +126,12 @@ class TestCompose:
         for where in ((), ("--reader",), ("--cluster=dev",)):
             assert query(stack.boreal("dsn", *where), "select id from orders") == [(42,)]
         stack.boreal("drop", "dev", "--yes")
+
+    def test_the_rehearsal_port_stays_with_the_writer_that_the_tour_killed(self, stack):
+        port = stack.variables["BOREAL_REHEARSAL_PORT"]
+        dsn = psycopg.conninfo.make_conninfo(stack.boreal("dsn"), port=port)
+        who = "select aurora_db_instance_identifier(), pg_is_in_recovery()"
+        assert query(dsn, who) == [("db-1", True)]
 
     def test_the_aws_api_reports_only_what_the_host_reaches(self, stack, tmp_path):
         """After the tour, which adds a reader."""

@@ -50,6 +50,7 @@ class _Options:
     cluster: str
     host: str
     port: int
+    reader_port: int | None
     metrics_port: int | None
     owner: int | None
     """A pidfd of the process with which this one ends."""
@@ -67,13 +68,14 @@ async def _serve(options: _Options, behaviour: Behaviour, tls: ssl.SSLContext | 
         cluster.update(listing.entries[0])
         endpoints = RehearsalEndpoints(cluster, listing.region, behaviour)
         dns_port = 0
-        if options.host == HOST:
+        if options.reader_port is None:
             stack.enter_context(endpoints.bound(endpoints.by_address(options.port)))
             server = DnsServer(lambda: endpoints.zone)
             transport, _ = await loop.create_datagram_endpoint(lambda: server, (HOST, 0))
             dns_port = stack.enter_context(closing(transport)).get_extra_info("sockname")[1]
         else:
-            stack.enter_context(endpoints.bound(endpoints.by_port(options.host, options.port)))
+            both = endpoints.by_port(options.host, options.port, options.reader_port)
+            stack.enter_context(endpoints.bound(both))
         await stack.enter_async_context(
             served(
                 options.host,
@@ -126,20 +128,20 @@ def _report(**fields: object) -> None:
     click.echo(json.dumps(fields))
 
 
-_PORT = click.IntRange(1, 65534)
+_PORT = click.IntRange(1, 65535)
 
 
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})
 @click.option("--control", required=True, metavar="HOST:PORT", help="The control plane's address.")
 @click.option("--cluster", default=FIRST, show_default=True, help="The cluster to serve.")
-@click.option(
-    "--host",
-    default=HOST,
-    show_default=True,
-    help="The address to listen at. With the default, each endpoint has a loopback address and a "
-    "DNS name. With another, the reader endpoint has the port after the writer endpoint's.",
-)
 @click.option("--port", required=True, type=_PORT, help="The writer endpoint's port.")
+@click.option(
+    "--reader-port",
+    type=_PORT,
+    help="The reader endpoint's port. Without it, every endpoint has --port, a loopback address "
+    "and a DNS name.",
+)
+@click.option("--host", default=HOST, show_default=True, help="The address of those two ports.")
 @click.option(
     "--stale-dns",
     default=5.0,
@@ -163,6 +165,7 @@ def main(
     cluster: str,
     host: str,
     port: int,
+    reader_port: int | None,
     stale_dns: float,
     silent: bool,
     no_handover: bool,
@@ -184,6 +187,7 @@ def main(
             cluster=cluster,
             host=host,
             port=port,
+            reader_port=reader_port,
             metrics_port=metrics_port,
             owner=pidfd_open(owner) if owner else None,
         )

@@ -72,9 +72,9 @@ class RehearsalEndpoints:
         """All endpoints, at their loopback addresses."""
         return {(host, port): members for host, members in self._by_host().items()}
 
-    def by_port(self, host: str, port: int) -> dict[tuple[str, int], Members]:
-        """The writer endpoint, and the reader endpoint at the next port."""
-        return {(host, port): self._writer, (host, port + 1): self._reader}
+    def by_port(self, host: str, port: int, reader_port: int) -> dict[tuple[str, int], Members]:
+        """The writer endpoint and the reader endpoint, at one address."""
+        return {(host, port): self._writer, (host, reader_port): self._reader}
 
     @contextmanager
     def bound(self, endpoints: Mapping[tuple[str, int], Members]) -> Iterator[None]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import select
 import socket
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Final
 
 from boreal.rpc.via import host_for
@@ -19,9 +19,8 @@ from control_plane.endpoints.load_balancing import Route
 
 SILENT_S: Final = 15 * 60.0
 """About as long as Linux retransmits by default. A client's close cannot be seen meanwhile."""
-_EXIT_S: Final = 0.25
-"""A server that was killed has closed its listening sockets by then."""
-_CONNECT_S: Final = 1.0
+_PROBE: Final = bytes.fromhex("0000000804d2162f")
+"""PostgreSQL answers this SSLRequest. MySQL sends its greeting anyway."""
 _IP_MINTTL: Final = 21
 _MAX_TTL: Final = 255
 
@@ -58,24 +57,22 @@ class Silencer:
 
 
 async def _keep_silent(unless_serving: Route | None) -> None:
-    if unless_serving is not None:
-        await asyncio.sleep(_EXIT_S)
-        if await _accepts(unless_serving):
-            return  # only this session has ended, as by pg_terminate_backend
-    await asyncio.sleep(SILENT_S)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(SILENT_S):
+            # If it answers, only this session has ended, as by pg_terminate_backend.
+            if unless_serving is None or not await _answers(unless_serving):
+                await asyncio.Event().wait()
 
 
-async def _accepts(route: Route) -> bool:
+async def _answers(route: Route) -> bool:
+    """Wait until the server answers or is gone. The kernel also accepts for one that is dying."""
     try:
-        async with asyncio.timeout(_CONNECT_S):
-            if route.handover:
-                _, writer = await asyncio.open_unix_connection(route.handover)
-            else:
-                _, writer = await asyncio.open_connection(host_for(route.host), route.port)
+        reader, writer = await asyncio.open_connection(host_for(route.host), route.port)
+        with closing(writer):
+            writer.write(_PROBE)
+            return bool(await reader.read(1))
     except OSError:
         return False
-    writer.close()
-    return True
 
 
 def _has_hung_up(client: socket.socket) -> bool:

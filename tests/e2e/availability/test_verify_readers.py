@@ -13,6 +13,13 @@ from tests.support.waiting import until
 
 READERS = 1
 
+CLERKS_INDEX = """create role clerk; grant clerk to boreal; grant create on schema public to clerk;
+    set role clerk; create table indexed as select 1 as n;
+    create function as_clerk() returns int immutable language plpgsql as
+      'begin assert user = ''clerk''; return 1; end';
+    create index on indexed ((n + as_clerk())); reset role"""
+"""The planner calls its function, which fails with the master user's rights."""
+
 
 def shows_outdated_page(cluster, reader):
     """False if the reader's prewarm has taken the right page first."""
@@ -40,11 +47,13 @@ def test_an_outdated_page_on_a_reader(cluster):
     cluster.query("create unlogged table unlogged as select 1 as n")
     cluster.query("create table hidden (n int)")
     cluster.query("alter table hidden enable row level security, force row level security")
+    cluster.query(CLERKS_INDEX)
     until(lambda: shows_outdated_page(cluster, reader), "a wrong row on the reader")
 
     with repeating(cluster, "update toggled set n = -n"):
         code, text = verify(cluster)
     cluster.query("drop table outdated")
     cluster.query("drop database rows")
+    cluster.query("drop owned by clerk; drop role clerk")
     assert (code, re.findall(r"(\w+) has other rows", text)) == (1, ["outdated"]), text
     assert re.findall(r"(\S+) was (?:skipped|not)", text) == ["postgres.public.hidden"], text

@@ -34,3 +34,11 @@ def test_the_guides_steps_pass_beside_a_function_of_the_application():
             address = "select zip from normalize_address('12 Main Street, Salem, OR 97301')"
             assert session.execute(address).fetchone() == ("97301",)
             assert session.execute("select topology.createtopology('t', 4326)").fetchone() == (1,)
+
+            injecting = '"injected(); alter role gis_admin superuser; --"()'
+            session.execute(f"create function {injecting} returns int return 1")
+            session.execute(f"alter extension postgis_topology add function {injecting}")
+            session.execute("alter extension postgis_topology update to 'ANY'")
+            session.execute("alter extension postgis_topology update")
+        assert fleet.query("select rolname from pg_roles where rolsuper") == [("boreal_admin",)]
+        assert "topology" in fleet.query("show search_path")[0][0]

@@ -71,3 +71,9 @@ def test_a_creator_may_use_what_it_created() -> None:
         "WITH GRANT OPTION;"
     )
     assert script("timescaledb", wrapper) == wrapper
+
+
+def test_postgis_quotes_the_names_of_its_members():
+    """Its updates execute them, and the extension's owner can add a function of any name."""
+    quoted = "COALESCE(pg_catalog.quote_ident(proc.proname) || '('"
+    assert quoted in script("postgis_topology", "SELECT COALESCE(proc.proname || '(')")

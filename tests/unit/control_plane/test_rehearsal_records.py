@@ -1,0 +1,117 @@
+"""Goal: the endpoints' names move as Aurora's do, and the DNS server answers only for them.
+
+Method: routings and times are given to the pure rules, and packets to the responder.
+"""
+
+import json
+import random
+
+import pytest
+from dns import message, rcode
+
+from boreal.host_names import HostNames
+from boreal.loopback import Hosts
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from control_plane.endpoints.load_balancing import Route
+from control_plane.endpoints.rehearsal.dns_records import WriterRecord, member_at
+from control_plane.endpoints.rehearsal.dns_server import respond
+from control_plane.endpoints.rehearsal.zone import Zone
+
+DOMAIN = "boreal.us-west-2.rds.amazonaws.com"
+BOTH = ("db-1", "db-2")
+
+
+def routes(text):
+    """A writer has a star."""
+    return [
+        Route(instance=word.rstrip("*"), writer="*" in word, host="", port=1, handover="")
+        for word in text.split()
+    ]
+
+
+def targets(steps, stale_s=5, members=BOTH):
+    record, found = WriterRecord(), []
+    for now, routing in steps.items():
+        record = record.advanced(routes(routing), members, now, stale_s)
+        found.append(record.instance)
+    return found
+
+
+def test_the_writers_name_is_stale_from_when_the_former_writer_is_a_reader():
+    steps = {0: "db-1* db-2", 1: "db-2", 2: "db-2*", 14: "db-1 db-2*", 18.9: "db-1 db-2*"}
+    assert targets({**steps, 19: "db-1 db-2*"}) == ["db-1"] * 5 + ["db-2"]
+
+
+def test_it_moves_if_the_former_writer_does_not_come_back():
+    assert targets({0: "db-1*", 2: "db-2*", 31: "db-2*", 32: "db-2*"})[2:] == ["db-1", "db-2"]
+
+
+def test_it_moves_at_once_from_a_deleted_instance_and_without_staleness():
+    steps = {0: "db-1*", 1: "db-2*"}
+    assert targets(steps, members=("db-2",)) == targets(steps, stale_s=0) == ["db-1", "db-2"]
+
+
+def test_a_second_failover_starts_the_time_again():
+    steps = {0: "db-1*", 1: "db-1 db-2*", 4: "db-1* db-2", 5: "db-1 db-2*", 9: "db-1 db-2*"}
+    assert targets({**steps, 10: "db-1 db-2*"}) == ["db-1"] * 5 + ["db-2"]
+
+
+def test_the_readers_name_has_one_member_for_each_second():
+    chosen = [member_at(routes("db-3 db-2"), now) for now in (0, 0.9, 1, 1.9, 2)]
+    assert chosen == ["db-2", "db-2", "db-3", "db-3", "db-2"]
+    assert member_at([], 0) is None
+
+
+@pytest.fixture
+def zone():
+    hosts = Hosts(3)
+    spec = ClusterSpec(
+        name="app",
+        instances=[
+            {"name": "db-1"},
+            {"name": "db-2", "attributes": {"aws": json.dumps({"name": "chosen"})}},
+        ],
+        endpoints={"reports": {"host": hosts.custom[0]}},
+    )
+    targets = {hosts.writer: "db-1", hosts.reader: "db-2"}
+    return Zone(names=HostNames("us-west-2"), hosts=hosts, spec=spec, instance_at=targets.get)
+
+
+def ask(zone, name, kind="A"):
+    response = message.from_wire(respond(message.make_query(name, kind).to_wire(), zone))
+    assert {each.ttl for each in response.answer} <= {5}
+    return [str(each[0]) for each in response.answer] or rcode.to_text(response.rcode())
+
+
+@pytest.mark.parametrize(
+    ("name", "answer"),
+    [
+        (f"APP.cluster-{DOMAIN}", [f"app-db-1.{DOMAIN}.", "127.3.16.1"]),
+        (f"app.cluster-ro-{DOMAIN}", [f"chosen.{DOMAIN}.", "127.3.16.2"]),
+        (f"reports.cluster-custom-{DOMAIN}", ["127.3.16.129"]),
+        (f"app-db-1.{DOMAIN}", ["127.3.16.1"]),
+        (f"chosen.{DOMAIN}", ["127.3.16.2"]),
+        (f"127.3.16.2.{DOMAIN}", ["127.3.16.2"]),
+        (f"127.3.16.3.{DOMAIN}", "NXDOMAIN"),
+        (f"other.cluster-{DOMAIN}", "NXDOMAIN"),
+        ("example.test", "REFUSED"),
+    ],
+)
+def test_answers(zone, name, answer):
+    assert ask(zone, name) == answer
+
+
+def test_there_is_no_ipv6_address(zone):
+    assert ask(zone, f"chosen.{DOMAIN}", "AAAA") == "NOERROR"
+
+
+def test_malformed_packets_raise_nothing(zone):
+    chance = random.Random(1)
+    query = message.make_query(zone.writer, "A", use_edns=True, id=1).to_wire()
+    answered = 0
+    for _ in range(3000):
+        packet = bytearray(query[: chance.choice((len(query), chance.randrange(1, len(query))))])
+        for _ in range(chance.randrange(4)):
+            packet[chance.randrange(len(packet))] = chance.randrange(256)
+        answered += respond(bytes(packet), zone) is not None
+    assert 0 < answered < 3000
