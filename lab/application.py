@@ -113,7 +113,7 @@ def started(
     (metrics_port,) = free_ports(1)
     command = (
         *(sys.executable, "-P", "-m", "boreal.command.main", "exec", f"--data-dir={data_dir}"),
-        *(f"--stale-dns={spec.stale_dns_s:.3f}s", f"--metrics-port={metrics_port}"),
+        *(f"--stale-dns={spec.stale_dns_s}", f"--metrics-port={metrics_port}"),
         *(("--silent",) if spec.silent else ()),
         *(("--addresses",) if spec.addresses else ()),
         *("--", *_arguments(spec.run)),

@@ -142,7 +142,8 @@ def existing(data_dir: Path, experiment: Experiment, display: Display) -> Iterat
         _undo_local(config)
         try:
             with _local(deployment := LocalDeployment(config), experiment, display):
-                deployment.resume()
+                if experiment.application:  # during a resume, its endpoints would hide a failover
+                    deployment.hold()
                 yield deployment
         finally:
             if config.is_first:  # the fault proxy belongs to an experiment on that one

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine
-from contextlib import AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import Any, Self, TypeVar
 
 from boreal.client.control import ControlClient, connect
@@ -43,6 +43,14 @@ class ControlConnection:
     def call(self, config: ClusterConfig, request: Request[_T]) -> _T:
         """Run a call to that cluster from any thread, and return its result."""
         return asyncio.run_coroutine_threadsafe(self._call(config, request), self._loop).result()
+
+    def enter(
+        self,
+        config: ClusterConfig,
+        context: Callable[[ControlClient], AbstractAsyncContextManager[object]],
+    ) -> None:
+        """Enter a context of that cluster's client, and leave it when this connection ends."""
+        self.call(config, lambda remote: self._stack.enter_async_context(context(remote)))
 
     async def _call(self, config: ClusterConfig, request: Request[_T]) -> _T:
         # A client knows the agents that there were when it was made.

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TypeVar
 
 from boreal.client.catalog import is_serving
-from boreal.client.control import ControlClient, if_reachable
+from boreal.client.control import ControlClient
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
@@ -88,16 +88,10 @@ class LocalDeployment:
         """As `boreal failover`."""
         return self.call(lambda remote: remote.failover(target)).writer
 
-    def resume(self) -> None:
-        """Have the cluster start if it has paused, as an idle clone does."""
-        cluster_name = self.config.name
-
-        async def request(remote: ControlClient) -> None:
-            entry = await if_reachable(remote.catalog.get(cluster_name))
-            if entry and entry.spec.power == ClusterSpec.PAUSED:
-                await remote.catalog.resume(entry.spec)
-
-        self.call(request)
+    def hold(self) -> None:
+        """Resume the cluster if it has paused, and keep it from pausing while `connected`."""
+        config = self.config
+        self._control.enter(config, lambda remote: remote.catalog.hold(config.name))
 
     def reboot(self, names: Sequence[str]) -> None:
         """As `aws rds reboot-db-instance`; returns once the instances serve again."""
