@@ -20,6 +20,7 @@ _SCHEMA = (
     "create table docs as select to_tsvector('english', 'added') words",
     "select lo_from_bytea(4242, 'large')",
     "create view replicas as select count(*) from aurora_replica_status()",
+    "create view volume as select * from aurora_show_volume_status()",
     "create extension pg_stat_statements",
     "create function noted() returns event_trigger language plpgsql as 'begin notify ddl; end'",
     "create event trigger noted on ddl_command_end execute function noted()",
@@ -66,6 +67,7 @@ def test_aws_upgrades_a_cluster_whose_snapshot_and_backup_still_restore(fleet, r
     assert "0  pages differ" in shop.boreal("verify")
     assert "upgrade" in shop.boreal("backtrack", f"--to={time_text(before)}", check=False)
     assert shop.query("select n, nextval('t_id_seq') from scratch, replicas") == [(7, 20002)]
+    assert shop.query("select * from volume") == [(6, 6)]
     shop.query("alter extension pg_stat_statements update")
     shop.query("create extension amcheck")
     assert shop.query("select bt_index_check('t_pkey', true)::text") == [("",)]

@@ -62,6 +62,7 @@ RIGHTS = """
         (select rolcanlogin from pg_roles where rolname = 'rds_iam'),
         aurora_db_instance_identifier() is not null
             and not exists (select from aurora_global_db_status())
+            and exists (select from aurora_show_volume_status())
 """
 
 
@@ -98,6 +99,17 @@ async def test_a_volume_of_an_earlier_release_gets_what_a_new_one_has() -> None:
         postgres.run("create database later template template0")
         for database in ("postgres", "theirs", "later", "template1"):
             assert rights(postgres, database) == new
+
+
+async def test_a_volume_of_release_1_0_gets_the_volumes_status():
+    with prepared_postgres() as postgres:
+        postgres.run(
+            "drop function aurora_show_volume_status()",
+            "comment on role boreal_admin is 'Boreal itself; catalogs 9 with module'",
+        )
+        async with admin_sessions(postgres) as server:
+            await migrate(server)
+        assert rights(postgres, "postgres")[-1]
 
 
 async def test_extensions_that_an_upgrade_left_with_the_admin_role_are_handed_back():

@@ -123,7 +123,8 @@ async def test_owners_privileges_and_origins_are_kept(postgres, target):
 
 
 async def test_the_rehearsal_names_only_what_the_new_version_rejects(postgres, target):
-    as_master(postgres, *SHARED, "create view fine as select * from aurora_replica_status()")
+    fine = "create view fine as select * from aurora_replica_status(), aurora_show_volume_status()"
+    as_master(postgres, *SHARED, fine)
     stale = "create view stale as select buffers_backend from pg_stat_bgwriter"
     as_master(postgres, OBJECTS, stale, database=ODD)
     async with admin_sessions(postgres) as server:

@@ -205,6 +205,31 @@ def test_aws_drivers_are_told_hosts(
     assert [row[:2] for row in rows] == [("one.example", True), ("two.example", False)]
 
 
+def test_aws_drivers_find_their_instance_by_its_host(
+    postgres: PreparedPostgres, told_rows: Path
+) -> None:
+    file, dialect = ReplicaStatusFile(postgres.data, postgres.engine), GlobalAuroraPgDialect()
+    view = ClusterView(
+        instances=[told(READER, address="two.example:7101")], global_view=two_regions()
+    )
+    with postgres.connect(user=MASTER) as session:
+        file.write(view, READER)
+        assert session.execute(dialect.host_id_query).fetchall() == [("two.example",) * 2]
+        assert session.execute(dialect.writer_id_query).fetchall() == []
+        file.write(view, status(NAME, compute_pb2.WRITER))
+        assert session.execute(dialect.writer_id_query).fetchall() == [("two.example",)]
+        region = session.execute(dialect.region_by_instance_id_query, ("two.example",))
+        assert region.fetchall() == [("us-west-2",)]
+        own = "pg_catalog.aurora_db_instance_identifier()"
+        for question in (
+            f"SELECT {own}",
+            f"SELECT server_id FROM aurora_replica_status() WHERE server_id = {own}",
+        ):
+            assert session.execute(question.encode()).fetchall() == [(NAME,)]
+        told_rows.unlink()
+        assert session.execute(dialect.host_id_query).fetchall() == [(NAME, NAME)]
+
+
 def test_the_status_of_a_global_cluster(postgres: PreparedPostgres, told_rows: Path) -> None:
     file, dialect = ReplicaStatusFile(postgres.data, postgres.engine), GlobalAuroraPgDialect()
     instances = [told(WRITER, address="one.example:7101")]
@@ -247,6 +272,13 @@ def test_auroras_version_extends_postgresqls(postgres: PreparedPostgres) -> None
     with postgres.connect(user=MASTER) as session:
         major, minor = divmod(session.info.server_version, 10_000)
         assert session.execute("select aurora_version()").fetchone() == (f"{major}.{minor}.0",)
+
+
+def test_the_volume_has_six_disks_and_nodes(postgres: PreparedPostgres) -> None:
+    with postgres.connect(user=MASTER) as session:
+        result = session.execute("select * from aurora_show_volume_status()")
+        assert [column.name for column in result.description or ()] == ["disks", "nodes"]
+        assert result.fetchall() == [(6, 6)]
 
 
 def test_reading_follows_the_file(postgres: PreparedPostgres, told_rows: Path) -> None:

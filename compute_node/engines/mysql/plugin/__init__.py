@@ -7,6 +7,7 @@ from pathlib import Path
 
 from boreal import libraries
 from boreal.engines.mysql.binaries import MysqlBinaries
+from boreal.quorum import SIX_WAY
 from compute_node.config import ComputeConfig
 from compute_node.replica_status import Row
 
@@ -87,6 +88,7 @@ def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
         "aurora_replay_socket": str(replay_socket(config)),
         "aurora_topology_socket": str(topology_socket(config)),
         "aurora_fault_socket": str(fault_socket(config)),
+        "aurora_volume_nodes": str(SIX_WAY.copies),
         "aurora_agent_uid": str(os.geteuid()),
         "aurora_budget_file": str(budget_file(config)),
     }

@@ -54,6 +54,7 @@ static Variable *variables[] = {
 	OPTION(replay_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent checks statements"),
 	OPTION(topology_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent checks the writer"),
 	OPTION(fault_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent injects faults"),
+	OPTION(volume_nodes, VARIABLE_STRING | VARIABLE_HIDDEN, "The storage nodes of a volume"),
 	OPTION(agent_uid, VARIABLE_STRING | VARIABLE_HIDDEN, "The OS account of the agent"),
 	OPTION(budget_file, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent sets the CPU limit"),
 	&(Variable){.flags = VARIABLE_BOOL,
@@ -93,7 +94,7 @@ init(void *plugin)
 	(void) plugin;
 	if (!options.version || !options.server_id || !options.status_file ||
 		!options.global_status_file || !options.login_socket || !options.agent_uid ||
-		!options.budget_file)
+		!options.budget_file || !options.volume_nodes)
 	{
 		fprintf(stderr, "Boreal's plugin lacks one of its options aurora_*\n");
 		return 1;

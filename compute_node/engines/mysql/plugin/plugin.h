@@ -14,7 +14,7 @@
 typedef struct Options
 {
 	char *version, *server_id, *status_file, *global_status_file, *login_socket, *agent_uid;
-	char *replay_socket, *topology_socket, *fault_socket, *budget_file;
+	char *replay_socket, *topology_socket, *fault_socket, *budget_file, *volume_nodes;
 	bool reader, read_only;
 } Options;
 

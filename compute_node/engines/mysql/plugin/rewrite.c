@@ -78,6 +78,24 @@ replace_removed_show(Lexer after_show, const ParseEvent *event)
 	}
 }
 
+/* --- SHOW VOLUME STATUS ---------------------------------------------------------------------- */
+
+/* Each storage node has one disk. The fault injection queries take an index below their number. */
+static bool
+answer_volume_status(Lexer after_show, const ParseEvent *event)
+{
+	char statement[128];
+
+	if (!accept_keyword(&after_show, "volume") || !accept_keyword(&after_show, "status") ||
+		next_token(&after_show).kind != TOKEN_END)
+		return false;
+	snprintf(statement, sizeof statement,
+			 "SELECT 'Disks' AS Variable_name, '%s' AS Value UNION ALL SELECT 'Nodes', '%s'",
+			 options.volume_nodes, options.volume_nodes);
+	replace_statement(event, statement);
+	return true;
+}
+
 /* --- SET PASSWORD ---------------------------------------------------------------------------- */
 
 /* SET PASSWORD FOR needs UPDATE on the schema `mysql`, which no user has. ALTER USER does not. */
@@ -358,6 +376,24 @@ answer_writer_query(const ParseEvent *event)
 	return true;
 }
 
+/* By this query they ask which row of the topology is their instance's. */
+static bool
+answer_identity_query(const ParseEvent *event)
+{
+	static const char query[] = "SELECT @@aurora_server_id, @@aurora_server_id";
+
+	if (event->query.length != strlen(query) || memcmp(event->query.start, query, strlen(query)))
+		return false;
+	replace_statement(
+		event,
+		"SELECT id AS `@@aurora_server_id`, id AS `@@aurora_server_id` FROM (SELECT "
+		"COALESCE(MAX(host), @@aurora_server_id) AS id FROM JSON_TABLE("
+		"aurora_replica_status_json(), '$[*]' COLUMNS (host VARCHAR(255) CHARACTER SET utf8mb4 "
+		"PATH '$.host', name BLOB PATH '$.server_id')) AS status "
+		"WHERE name = @@aurora_server_id) AS own");
+	return true;
+}
+
 static void
 replace_status_table(Lexer lexer, const ParseEvent *event)
 {
@@ -435,8 +471,12 @@ rewrite_query(Session *session, const ParseEvent *event)
 			replace_statement(event, statement);
 	}
 	else if (is_keyword(first, "show") && !mentions_status_table(event->query))
-		replace_removed_show(lexer, event);
-	else if (mentions_status_table(event->query) && !answer_writer_query(event))
+	{
+		if (!answer_volume_status(lexer, event))
+			replace_removed_show(lexer, event);
+	}
+	else if (!answer_identity_query(event) && mentions_status_table(event->query) &&
+			 !answer_writer_query(event))
 	{
 		answer_existence_query(event->query);
 		replace_status_table(start, event);

@@ -34,7 +34,7 @@ IAM_USERS = "rds_iam"
 on it, which would make its members token users too; the extension performs the grant.
 """
 
-_NUMBER = 9
+_NUMBER = 10
 """Increment it with every change to the statements below."""
 
 _DATABASES_AT_ONCE = 4

@@ -5,6 +5,8 @@
     select aurora_inject_disk_failure(100, 0, true, 20);  -- percent, node, is_disk, seconds
     select aurora_inject_disk_congestion(100, 0, true, 20, 30, 40);  -- ... least and most ms
 
+`aurora_show_volume_status()` of `server.replica_status` shows how many nodes there are.
+
 SQL cannot ask the agent, so the functions leave a file in PGDATA, and the agent looks for it every
 second. They live in pg_catalog for the reasons that `server.replica_status` has.
 """

@@ -3,10 +3,12 @@
 `aurora_db_instance_identifier()` returns the instance's name. `aurora_replica_status()` has a row
 per instance, in which drivers find the writer by session_id. `aurora_global_db_status()` and
 `aurora_global_db_instance_status()` cover all regions of a global cluster. The columns follow the
-Aurora user guide; those without a value are null.
+Aurora user guide; those without a value are null. `aurora_show_volume_status()` counts the disks
+and nodes that `fault_injection` takes an index of.
 
 AWS's drivers use server_id as an instance's host, with the cluster's port. So server_id is the host
-when the query text is a driver's, and the instance's name otherwise.
+when the query text is a driver's, and the instance's name otherwise. The same holds for
+`aurora_db_instance_identifier()`, by which drivers find their own instance among those rows.
 
 SQL cannot call the agent, so the agent writes the rows to a file in PGDATA every second, and a
 SECURITY DEFINER function reads it. A reader without clients skips most writes that would only move
@@ -24,6 +26,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import compute_pb2
 from compute_node.cluster_view import ClusterView
 from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
@@ -84,11 +87,6 @@ _OF_PRIMARY: Row = {
     "rpo_lag_in_msec": -1,
     "last_lag_calculation_time": "1970-01-01T00:00:00+00:00",
 }
-_IDENTIFIER = """
-    create or replace function pg_catalog.aurora_db_instance_identifier() returns text
-    language sql stable parallel safe
-    return pg_catalog.current_setting('cluster_name');
-"""
 _VERSION = """
     create or replace function pg_catalog.aurora_version() returns text
     language sql stable parallel safe
@@ -96,13 +94,53 @@ _VERSION = """
         pg_catalog.split_part(pg_catalog.current_setting('server_version'), ' ', 1), '.0');
 """
 """Aurora's version is PostgreSQL's with a patch level."""
-_OF_A_DRIVER = "pg_catalog.current_query() ~* 'case when session_id .* then true else false end'"
+_VOLUME_STATUS = f"""
+    create or replace function pg_catalog.aurora_show_volume_status(
+        out disks integer, out nodes integer)
+    language sql stable parallel safe
+    begin atomic select {SIX_WAY.copies}, {SIX_WAY.copies}; end;
+"""
+
+# The queries of AWS's drivers, as SQL literals whose line breaks become single spaces.
+_TOPOLOGY_PATTERN = "'case when session_id .* then true else false end'"
+_IDENTITY_QUERY = """
+    'SELECT pg_catalog.aurora_db_instance_identifier(), pg_catalog.aurora_db_instance_identifier()'
+"""
+_WRITER_QUERY = """
+    'SELECT SERVER_ID FROM pg_catalog.aurora_replica_status()
+    WHERE SESSION_ID OPERATOR(pg_catalog.=) ''MASTER_SESSION_ID''
+    AND SERVER_ID OPERATOR(pg_catalog.=) pg_catalog.aurora_db_instance_identifier()'
+"""
+_REGION_QUERY = """
+    'SELECT AWS_REGION FROM pg_catalog.aurora_global_db_instance_status()
+    WHERE SERVER_ID OPERATOR(pg_catalog.=) $1'
+"""
+_OF_A_DRIVER = f"""
+    pg_catalog.current_query() ~* {_TOPOLOGY_PATTERN}
+    or pg_catalog.current_query() in ({_WRITER_QUERY}, {_REGION_QUERY})
+"""
 _SERVER_ID = f"case when {_OF_A_DRIVER} then coalesce(host, server_id) else server_id end"
 
 
 def _json_in(file: str) -> str:
     """An expression that is null if there is no such file."""
     return f"pg_catalog.pg_read_file('{file}', true)::pg_catalog.json"
+
+
+def _identifier() -> str:
+    """The statement that creates `aurora_db_instance_identifier()`."""
+    name = "pg_catalog.current_setting('cluster_name')"
+    return f"""
+        create or replace function pg_catalog.aurora_db_instance_identifier() returns text
+        language sql stable parallel safe security definer set search_path = pg_catalog, pg_temp
+        return coalesce(
+            case when pg_catalog.current_query() in ({_IDENTITY_QUERY}, {_WRITER_QUERY}) then (
+                select host from pg_catalog.json_to_recordset({_json_in(FILE)})
+                    as status (host text, server_id text)
+                where server_id = {name} limit 1)
+            end,
+            {name});
+    """  # noqa: S608 - every part of it is ours
 
 
 def _function(name: str, columns: Mapping[str, str], rows: str) -> str:
@@ -127,8 +165,9 @@ def create_functions_sql() -> str:
     cannot change its meaning.
     """
     functions = (
-        _IDENTIFIER,
+        _identifier(),
         _VERSION,
+        _VOLUME_STATUS,
         _function("aurora_replica_status", _COLUMNS, _json_in(FILE)),
         _function(
             "aurora_global_db_status",

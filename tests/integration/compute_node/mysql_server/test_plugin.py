@@ -67,6 +67,25 @@ def test_statements_of_version_3_work(master, removed, present):
         run(master, f"{removed.rstrip(';')} now")
 
 
+def test_the_volume_has_six_disks_and_nodes(master):
+    with master.cursor() as cursor:
+        cursor.execute("SHOW volume STATUS;")
+        assert [column[0] for column in cursor.description] == ["Variable_name", "Value"]
+        assert cursor.fetchall() == (("Disks", "6"), ("Nodes", "6"))
+    with pytest.raises(pymysql.ProgrammingError, match="syntax"):
+        run(master, "show volume status now")
+
+
+def test_aws_drivers_find_their_instance_by_its_host(server, master):
+    path, question = plugin.status_file(server.config), AuroraMysqlDialect._HOST_ID_QUERY
+    instances = [told(WRITER), told(READER, address="two.example:7101")]
+    write_rows(path, replica_status(instances, READER, NOW), server.binaries.account)
+    assert run(master, question) == [("two.example", "two.example")]
+    assert run(master, "SELECT @@aurora_server_id") == [("db-2",)]
+    path.unlink()
+    assert run(master, question) == [("db-2", "db-2")]
+
+
 def test_a_reader_says_so_and_refuses_writes(server):
     try:
         server.start(writer=False)
