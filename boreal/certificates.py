@@ -18,11 +18,12 @@ from __future__ import annotations
 
 import fcntl
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
+from itertools import chain
 from pathlib import Path
 
 from cryptography import x509
@@ -87,27 +88,30 @@ def issue(
     names: Iterable[str],
     *,
     server_names: Iterable[str] = LOCAL_NAMES,
+    own_names: Mapping[str, Sequence[str]] | None = None,
     soon_is_good: bool = False,
     clock: Callable[[], datetime] = lambda: datetime.now(UTC),
 ) -> tuple[str, ...]:
     """Ensure that each of `names` has valid certificates in `directory`; return those reissued.
 
     Creates the authority if there is none. Its key is needed only to issue, and nothing is written
-    before it is found. `server_names` are host names and IP addresses. A certificate that expires
-    within RENEW_WITHIN or has other names is reissued; with `soon_is_good`, only if the key is
-    present.
+    before it is found. `server_names` are host names and IP addresses; `own_names` has further ones
+    for single processes. A certificate that expires within RENEW_WITHIN or has other names is
+    reissued; with `soon_is_good`, only if the key is present.
 
     BadUsage if the files cannot be read or written, or are not Boreal's.
     """
-    now, hosts = clock(), tuple(server_names)
-    if PEER_NAME in (host.rstrip(".").lower() for host in hosts):
+    now, hosts, own = clock(), tuple(server_names), own_names or {}
+    if PEER_NAME in (host.rstrip(".").lower() for host in chain(hosts, *own.values())):
         raise BadUsage(
             f"{PEER_NAME!r} is what processes expect of one another, so no host can be certified "
             "under that name; give clients another one"
         )
     try:
         homes = [directory / name for name in names]
-        leaves = [leaf for home in homes for leaf in _leaves(home, hosts)]
+        leaves = [
+            leaf for home in homes for leaf in _leaves(home, (*hosts, *own.get(home.name, ())))
+        ]
         make_directory(directory)
         directory.chmod(0o755)  # clients read ca.crt; the keys have their own modes
         with _alone(directory):

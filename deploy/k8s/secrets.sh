@@ -3,6 +3,8 @@
 # password, a master key and AWS access keys. Existing files stay; expiring certificates are renewed.
 #
 #   deploy/k8s/secrets.sh DIRECTORY [NAME ...]     further names by which clients know the endpoints
+#
+# Set BOREAL_REGION if the region is not us-west-2.
 set -euo pipefail
 if [ $# -lt 1 ]; then
   echo "usage: $0 DIRECTORY [NAME ...]" >&2
@@ -22,6 +24,8 @@ for service in boreal-writer boreal-reader boreal-global; do
 done
 # Those of further clusters, each with Services of its own.
 names+=("*.boreal.svc" "*.boreal.svc.cluster.local" "$@")
+# Those of boreal/host_names.py.
+names+=("*."{cluster-,cluster-ro-,cluster-custom-,}"boreal.${BOREAL_REGION:-us-west-2}.rds.amazonaws.com")
 
 umask 077
 mkdir -p "$directory"

@@ -23,6 +23,7 @@ import kubernetes_validate
 import pytest
 import yaml
 
+from boreal.host_names import HostNames
 from boreal.names import MAX_INSTANCES
 from boreal.port_range import parse_port_range
 from tests.deploy.manifests import (
@@ -37,6 +38,7 @@ from tests.deploy.manifests import (
     render_with,
 )
 from tests.deploy.pods_in_docker import make_secrets
+from tests.unit.shared.test_certificates import certificate, host_names
 
 VERSIONS = ("1.35", "1.37")
 """The oldest Kubernetes we run on, and the newest whose schemas we have."""
@@ -436,5 +438,7 @@ def test_secrets_are_what_the_overlay_takes(tmp_path: Path, kind_overlay: Path) 
         if path.suffix == ".key" or path.name in OTHERS:
             assert path.stat().st_mode & 0o077 == 0
     assert make() == first
+    names = host_names(certificate(made / "compute" / "server.crt"))
+    assert {f"*.{zone}" for zone in HostNames("us-west-2").zones} <= names
     rendered = render(overlay)
     assert len(rendered.of_kind("Secret")) == len(SECRETS) + len(OTHERS)

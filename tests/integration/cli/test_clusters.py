@@ -9,17 +9,21 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from boreal.certificates import issue
 from boreal.local import allocation, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
+from boreal.local.tls_files import certify
 from boreal.names import CONTROL
 from boreal.rpc.generated import control_pb2
 from tests.support.cli.kit import SLEEPER, Control, boreal, boreal_meanwhile, serving
+from tests.unit.shared.test_certificates import certificate, host_names
 
 
 @pytest.fixture
@@ -51,6 +55,24 @@ def test_the_file_of_a_clone_says_only_what_is_its_own(config: ClusterConfig) ->
         for each in (config, dev, test)
     ]
     assert len(set().union(*ports)) == sum(map(len, ports))
+
+
+def test_earlier_certificates_of_every_cluster_get_the_aws_names(config: ClusterConfig) -> None:
+    config = config.with_fleet(insecure=False, region="eu-west-1")
+    replace(allocation.with_instance(another(config, "dev"), name="db-9"), network=3).save()
+    issue(config.fleet.tls_dir, ["db-9"])
+    certify(config)
+    names = host_names(certificate(config.fleet.tls_dir / "db-9" / "server.crt"))
+    starts = (
+        "*.",
+        "*.cluster-",
+        "*.cluster-ro-",
+        "*.cluster-custom-",
+        "127.0.16.9.",
+        "127.3.16.9.",
+    )
+    expected = {f"{start}boreal.eu-west-1.rds.amazonaws.com" for start in starts}
+    assert {name for name in names if "amazonaws" in name} == expected
 
 
 async def test_the_list_has_clusters_and_snapshots(config: ClusterConfig, control: Control) -> None:
