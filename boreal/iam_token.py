@@ -21,6 +21,7 @@ from urllib.parse import unquote, urlsplit
 
 from boreal import sigv4
 from boreal.errors import InvalidToken
+from boreal.host_names import with_own_account_id
 
 MAX_BYTES = 4096
 """Real tokens have 300 to 1,500."""
@@ -39,7 +40,9 @@ def check(
 ) -> None:
     """Raise InvalidToken, with the reason, unless `token` lets `role` log in.
 
-    `addresses` are the database's HOST:PORT names; if there are none, any address is accepted.
+    `addresses` are the database's HOST:PORT names; if there are none, any address is accepted. One
+    without a port is a name of `boreal.host_names`, which a token may have with any port, because
+    `boreal exec` chooses its own, and with any account ID.
     `secret_of` returns an access key's secret, or None. `now` has a time zone.
     """
     address, parameters = _parse(token)
@@ -59,7 +62,8 @@ def check(
         raise InvalidToken(error.message.replace("Request has", "it has")) from error
     if parameters["DBUser"] != role:
         raise InvalidToken(f"it is for the role {parameters['DBUser']!r}")
-    if addresses and address.lower() not in {each.lower() for each in addresses}:
+    named = {address.lower(), with_own_account_id(address.rpartition(":")[0])}
+    if addresses and named.isdisjoint(each.lower() for each in addresses):
         raise InvalidToken(f"it is for {address}, by which this cluster is not known")
 
 

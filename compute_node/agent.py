@@ -228,6 +228,7 @@ class Agent:
             eviction_limit_mib=eviction_limit_mib(settings),
             capacity=_capacity(response),
             locale=response.locale,
+            host_names=response.host_names,
         )
         if own := self._view.instance(self._config.name):
             self._follow_spec(own)
@@ -391,7 +392,7 @@ class Agent:
                 bundle_choice=choice,
                 view=self._view,
                 report_now=self._heartbeats.report_now,
-                check_token=checker(self._config, self.logins.check),
+                check_token=checker(self._config, self.logins.check, lambda: self._view.host_names),
                 call_aws=self.aws_tunnel.add_backend,
             )
         )

@@ -28,6 +28,8 @@ class ClusterView:
     scale_down_delay_s: int = DEFAULT_SCALE_DOWN_S
     locale: str = ""
     """That of a new volume's databases; empty for the engine's default."""
+    host_names: Sequence[str] = ()
+    """The cluster's AWS-style names, which IAM tokens may be signed for."""
     eviction_limit_mib: int = 0
     """`boreal.eviction.EVICTION_SETTING`."""
     received_at: float = field(default_factory=time.monotonic)

@@ -10,7 +10,7 @@ import asyncio
 import importlib
 import re
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -35,25 +35,31 @@ Check = Callable[[str, str], Awaitable[None]]
 _log = logs.Log()
 
 
-def checker(config: ComputeConfig, ask_service: Check) -> Check:
+def checker(
+    config: ComputeConfig,
+    ask_service: Callable[[str, str, Sequence[str]], Awaitable[None]],
+    host_names: Callable[[], Sequence[str]] = tuple,
+) -> Check:
     """The token check for this instance.
 
     Tokens of root keys are checked here, so they work while the AWS service is down. Those of keys
-    that IAM or STS may have issued go to `ask_service`.
+    that IAM or STS may have issued go to `ask_service`. `host_names` returns the cluster's present
+    ones, which count besides `--known-as`.
     """
     keys = AccessKeys(config.access_keys) if config.access_keys else None
 
     async def check(token: str, role: str) -> None:
         issued = _ISSUED_KEY.search(token)
         if issued and not (keys and keys.secret_of(issued[1])):
-            await ask_service(token, role)
+            await ask_service(token, role, host_names())
         elif keys:
             # Its import takes 0.2 s, which neither a start nor a commit should wait for.
             if _TOKEN_MODULE not in sys.modules:
                 await asyncio.to_thread(importlib.import_module, _TOKEN_MODULE)
             from boreal import iam_token
 
-            iam_token.check(token, role, config.known_as, keys.secret_of, datetime.now(UTC))
+            addresses = (*config.known_as, *host_names()) if config.known_as else ()
+            iam_token.check(token, role, addresses, keys.secret_of, datetime.now(UTC))
         else:
             raise InvalidToken("this instance was started without --access-keys")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from typing import Any, Final
 
 from boreal.errors import InvalidToken
@@ -36,7 +36,7 @@ class LoginService(logins_pb2_grpc.LoginsServicer):
         """One for each open stream, the latest last. It is set to wake that stream."""
         self._closed = False
 
-    async def check(self, token: str, role: str) -> None:
+    async def check(self, token: str, role: str, host_names: Sequence[str] = ()) -> None:
         """Raise InvalidToken unless the AWS service allows the login in time.
 
         The service need not be connected yet: after a resume, the client may be here first.
@@ -46,7 +46,7 @@ class LoginService(logins_pb2_grpc.LoginsServicer):
             cluster=self._config.cluster or FIRST,
             role=role,
             token=token,
-            addresses=self._config.known_as,
+            addresses=(*self._config.known_as, *host_names),
         )
         decided: asyncio.Future[LoginDecision] = asyncio.get_running_loop().create_future()
         self._waiting[attempt.id] = (attempt, decided)

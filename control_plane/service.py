@@ -13,6 +13,7 @@ from boreal.client.blue_green import replicating_id
 from boreal.client.upgrades import is_major
 from boreal.engines import POSTGRES, lookup
 from boreal.errors import BadUsage
+from boreal.host_names import HostNames
 from boreal.identifiers import identifier_of, with_identifiers
 from boreal.names import FIRST
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
@@ -170,6 +171,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         answer.identity.blue_green = replicating_id(entry.spec)
         answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid
         answer.locale = entry.spec.locale
+        answer.host_names.extend(HostNames(self._regions.links.region).of_cluster(entry.spec))
         if in_image:
             answer.build = assigned_build(entry, request)
         if is_serverless(entry.spec, request.status.instance):

@@ -870,6 +870,7 @@ class ComputeHeartbeatResponse(_message.Message):
     GLOBAL_VIEW_FIELD_NUMBER: _builtins.int
     CAPACITY_FIELD_NUMBER: _builtins.int
     LOCALE_FIELD_NUMBER: _builtins.int
+    HOST_NAMES_FIELD_NUMBER: _builtins.int
     BUILD_FIELD_NUMBER: _builtins.int
     locale: _builtins.str
     """ClusterSpec.locale"""
@@ -899,6 +900,10 @@ class ComputeHeartbeatResponse(_message.Message):
     def capacity(self) -> _catalog_pb2.CapacityRange:
         """set for a serverless instance"""
 
+    @_builtins.property
+    def host_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """the cluster's (boreal.host_names), which IAM tokens may name"""
+
     def __init__(
         self,
         *,
@@ -910,11 +915,12 @@ class ComputeHeartbeatResponse(_message.Message):
         global_view: Global___GlobalView | None = ...,
         capacity: _catalog_pb2.CapacityRange | None = ...,
         locale: _builtins.str = ...,
+        host_names: _abc.Iterable[_builtins.str] | None = ...,
         build: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["capacity", b"capacity", "global_view", b"global_view", "identity", b"identity", "order", b"order"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "global_view", b"global_view", "identity", b"identity", "instances", b"instances", "locale", b"locale", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "global_view", b"global_view", "host_names", b"host_names", "identity", b"identity", "instances", b"instances", "locale", b"locale", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

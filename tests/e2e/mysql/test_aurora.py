@@ -19,6 +19,7 @@ from mysql.connector import Connect
 from boreal.names import HOST
 from tests.e2e.mysql.cluster import rows
 from tests.e2e.roles import settled
+from tests.e2e.wrapper import followed_by_name
 from tests.support.waiting import until
 from tests.unit.shared.test_iam_token import KEY, SECRET, made
 
@@ -41,6 +42,11 @@ def driver(cluster, **options):
 
 def who(session):
     return rows(session, "select @@aurora_server_id")[0][0]
+
+
+def await_idle_monitor(cluster):
+    idle = "select min(time) > 1 from information_schema.processlist where user = 'boreal'"
+    until(lambda: cluster.query(f"{idle} and id <> connection_id()") == [(1,)], "the monitor")
 
 
 def test_every_instance_knows_the_writer(cluster):
@@ -66,16 +72,22 @@ def test_the_driver_follows_a_failover(cluster, planned):
     restarts that server. It never replaces that connection, and so never finds the new writer.
     So the monitor must be idle too: it queries the writer as it starts, and then every 30 s.
     """
-    idle = "select min(time) > 1 from information_schema.processlist where user = 'boreal'"
     with driver(cluster) as session:
         former = who(session)
-        until(lambda: cluster.query(f"{idle} and id <> connection_id()") == [(1,)], "the monitor")
+        await_idle_monitor(cluster)
         cluster.boreal("failover") if planned else cluster.boreal("kill", former)
         until(lambda: cluster.writer_name() != former, "the promotion")
         with pytest.raises(FailoverSuccessError):
             rows(session, "select 1")
         session.cursor().execute(f"insert into ledger values ('driver', {planned})")
         assert who(session) == cluster.writer_name() != former
+
+
+def test_under_exec_the_driver_connects_by_name_and_follows_a_failover(cluster):
+    cluster.run("create user by_name identified with AWSAuthenticationPlugin as 'RDS'")
+    with followed_by_name(cluster, "by_name"):
+        await_idle_monitor(cluster)
+        cluster.boreal("failover")
 
 
 def test_the_driver_sends_what_only_reads_to_a_reader(cluster):

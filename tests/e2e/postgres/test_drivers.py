@@ -23,7 +23,9 @@ from aws_advanced_python_wrapper.errors import FailoverSuccessError
 
 from tests.e2e.local import LocalCluster
 from tests.e2e.roles import settled
+from tests.e2e.wrapper import followed_by_name
 from tests.support.services import only_if
+from tests.support.waiting import until
 
 READERS = 2
 
@@ -82,6 +84,16 @@ def test_a_planned_failover_is_followed_and_every_server_checked(cluster: LocalC
         with pytest.raises(FailoverSuccessError):
             session.execute("select 1")
         assert who(session) == cluster.writer_name() != former
+
+
+def test_under_exec_it_connects_by_name_and_follows_a_failover(cluster: LocalCluster) -> None:
+    """Its monitor must be idle: it never replaces a connection that the promotion has ended."""
+    idle = """select min(now() - state_change) > '1s' from pg_stat_activity
+        where usename = 'boreal' and pid <> pg_backend_pid()"""
+    cluster.query("create role by_name login; grant rds_iam to by_name")
+    with followed_by_name(cluster, "by_name"):
+        until(lambda: cluster.query(idle) == [(True,)], "the monitor")
+        cluster.boreal("failover")
 
 
 def test_what_only_reads_goes_to_a_reader(cluster: LocalCluster) -> None:

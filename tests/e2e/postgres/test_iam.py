@@ -27,6 +27,7 @@ from tests.unit.shared.test_iam_token import KEY, SECRET, made
 READERS = 1
 
 HOST = "localhost"
+OTHER_CLUSTER = "other.cluster-boreal.us-west-2.rds.amazonaws.com"
 PASSWORD = "an ordinary one"
 REFUSED = "PAM authentication failed"
 
@@ -98,6 +99,7 @@ def test_their_passwords_do_not_do(cluster: LocalCluster, role: str) -> None:
     [
         ({"role": "john"}, "it is for the role 'john'"),
         ({"port": 1}, f"it is for {HOST}:1, by which"),
+        ({"host": OTHER_CLUSTER}, f"it is for {OTHER_CLUSTER}:"),
         ({"key": "AKIANOBODYS"}, "there is no access key 'AKIANOBODYS'"),
         ({"secret": "guessed"}, "it is not signed with the secret"),
         ({"session_token": "x" * 5000}, "it is too long"),

@@ -26,12 +26,13 @@ def stream(service):
 
 async def test_an_instance_without_root_keys_asks_a_service_that_connects_later():
     service = LoginService(CONFIG)
-    login = asyncio.create_task(checker(CONFIG, service.check)(TOKEN, "jane"))
+    login = asyncio.create_task(checker(CONFIG, service.check, lambda: ["name"])(TOKEN, "jane"))
     async with stream(service) as lost:
         attempt = await anext(lost)
     async with stream(service) as attempts:
         assert await anext(attempts) == attempt
     assert (attempt.cluster, attempt.role, attempt.token) == ("main", "jane", TOKEN)
+    assert "name" in attempt.addresses
     await service.DecideLogin(LoginDecision(id=attempt.id, allowed=True), None)
     await login
 

@@ -7,6 +7,7 @@ in one way.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import parse_qs, quote
@@ -18,7 +19,9 @@ from botocore.credentials import Credentials
 from botocore.session import Session
 
 from boreal.errors import InvalidToken
+from boreal.host_names import HostNames
 from boreal.iam_token import MAX_BYTES, check
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, CustomEndpoint, InstanceSpec
 
 KEY, SECRET = "AKIAEXAMPLE000000001", "a secret/with+signs="
 KEYS = {KEY: SECRET, "AKIAEXAMPLE000000002": "another"}
@@ -99,6 +102,40 @@ def test_temporary_credentials_have_a_token_of_their_own() -> None:
 def test_hosts_may_be_addresses(host: str) -> None:
     written = f"[{host}]" if ":" in host else host
     look(made(host=written), addresses=(f"{written}:{PORT}",))
+
+
+@pytest.mark.parametrize(
+    ("host", "accepted"),
+    [
+        ("shop.cluster-boreal.us-west-2", True),
+        ("Shop.cluster-ro-boreal.us-west-2", True),
+        ("shop.cluster-abcdefghijk1.us-west-2", True),
+        ("reports.cluster-custom-boreal.us-west-2", True),
+        ("shop-db-1.boreal.us-west-2", True),
+        ("chosen.boreal.us-west-2", True),
+        ("main.cluster-boreal.us-west-2", False),
+        ("former.cluster-boreal.us-west-2", False),
+        ("shop.cluster-boreal.us-east-1", False),
+        ("shop.cluster-custom-boreal.us-west-2", False),
+        ("shop.proxy-boreal.us-west-2", False),
+        ("shop.boreal.us-west-2", False),
+        ("db-1.boreal.us-west-2", False),
+        ("127.0.16.1.boreal.us-west-2", False),
+    ],
+)
+def test_only_the_clusters_own_names_hold_at_any_port(host: str, accepted: bool) -> None:
+    spec = ClusterSpec(
+        name="former",
+        attributes={"aws": '{"name": "shop"}'},
+        endpoints={"reports": CustomEndpoint()},
+        instances=[
+            InstanceSpec(name="db-1"),
+            InstanceSpec(name="db-2", attributes={"aws": '{"name": "chosen"}'}),
+        ],
+    )
+    addresses = (ADDRESS, *HostNames("us-west-2").of_cluster(spec))
+    with nullcontext() if accepted else pytest.raises(InvalidToken, match="is not known"):
+        look(made(host=f"{host}.rds.amazonaws.com", port=1), addresses=addresses)
 
 
 def test_clients_write_the_same_in_several_ways(token: str) -> None:

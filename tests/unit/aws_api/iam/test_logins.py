@@ -41,6 +41,11 @@ def test_address_and_session_are_checked(aws):
     check(other, "other:5432")
     with pytest.raises(InvalidToken, match="it is for other:5432"):
         check(other)
+    name = "app.cluster-boreal.us-west-2.rds.amazonaws.com"
+    by_name = made(name, 1, **signer, session_token=key["SessionToken"])
+    check(by_name, name)
+    with pytest.raises(InvalidToken, match="is not known"):
+        check(by_name, name.replace("app", "other"))
     rds.now += 300
     with pytest.raises(InvalidToken, match="is expired"):
         check(own)
