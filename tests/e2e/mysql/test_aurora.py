@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from contextlib import contextmanager
+from functools import wraps
 from urllib.parse import urlsplit
 
 import pymysql
@@ -28,16 +29,26 @@ READERS = 1
 
 @contextmanager
 def driver(cluster, **options):
+    opened = []
+
+    @wraps(Connect)
+    def connect(*arguments, **named):
+        connection = Connect(*arguments, **named)
+        opened.append(connection)
+        return connection
+
     settled(cluster)
     url = urlsplit(cluster.dsn)
     login = {"host": url.hostname, "port": url.port, "user": url.username, "password": url.password}
     try:
         with AwsWrapperConnection.connect(
-            Connect, database="boreal", autocommit=True, **login, **options
+            connect, database="boreal", autocommit=True, **login, **options
         ) as session:
             yield session
     finally:
         release_resources()
+        for connection in opened:  # it forgets the one to a reader
+            connection.close()
 
 
 def who(session):
