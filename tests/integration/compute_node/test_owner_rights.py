@@ -50,7 +50,8 @@ create view estimated as select from evaluated
   where n = table_to_xml('pg_authid', false, false, '')::text::int::text;
 create table defaulted (who text default user);
 create table whole (n int) partition by list (n);
-create foreign table part partition of whole default server far"""
+create foreign table part partition of whole default server far
+  options (use_remote_estimate 'true')"""
 
 
 @pytest.fixture(scope="module")
