@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from boreal.host_names import HostNames
-from boreal.identifiers import find_instance, identifier_of
+from boreal.host_names import HostNames, cluster_label, instance_label
+from boreal.identifiers import find_instance
 from boreal.loopback import Hosts
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
 
@@ -32,12 +32,12 @@ class Zone:
     @property
     def writer(self) -> str:
         """The name of the cluster endpoint."""
-        return self.names.writer(self._cluster)
+        return self.names.writer(cluster_label(self.spec))
 
     @property
     def reader(self) -> str:
         """The name of the reader endpoint."""
-        return self.names.reader(self._cluster)
+        return self.names.reader(cluster_label(self.spec))
 
     def covers(self, name: str) -> bool:
         """Whether a name in lower case is in one of the zones, even if it does not exist."""
@@ -54,7 +54,7 @@ class Zone:
             instance = self._instance(self.instance_at(address) or "")
             if instance is None:  # as while it is paused; the endpoint's own address resumes it
                 return Answer(address=address)
-            canonical_name = self.names.instance(self._identifier(instance))
+            canonical_name = self.names.instance(instance_label(self.spec, instance))
             return Answer(
                 address=self.hosts.instances[instance.name], canonical_name=canonical_name
             )
@@ -68,12 +68,3 @@ class Zone:
         by_address = {address: name for name, address in self.hosts.instances.items()}
         found = find_instance(self.spec, by_address.get(label, label)) if label else None
         return found if found and found.name in self.hosts.instances else None
-
-    def _identifier(self, instance: InstanceSpec) -> str:
-        chosen = identifier_of(instance)
-        return f"{self._cluster}-{chosen}" if chosen == instance.name else chosen
-
-    @property
-    def _cluster(self) -> str:
-        """The AWS API gives an RDS instance's cluster a prefix, which no host name can have."""
-        return identifier_of(self.spec).rpartition(":")[2]
