@@ -15,6 +15,7 @@ from boreal.host_names import HostNames
 from boreal.loopback import Hosts
 from boreal.observability import logs
 from boreal.observability.metrics import gauge
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.tasks import TaskGroup
 from control_plane.endpoints.clone_endpoints import ClusterEndpoints
 from control_plane.endpoints.load_balancing import Routing, Selection
@@ -129,8 +130,8 @@ class RehearsalEndpoints:
     def _advance(self) -> None:
         """Bring the writer's record and the gates up to date."""
         router, before = self._router, self._record.instance
-        if router.will_resume:  # a resume is no failover, whichever instance is the writer then
-            self._record = WriterRecord()
+        if self._cluster.entry.spec.power != ClusterSpec.RUNNING:
+            self._record = WriterRecord()  # a start is no failover, whichever instance writes then
         self._record = self._record.advanced(
             router.routes, self._instances(), self._clock(), self._behaviour.stale_dns_s
         )
