@@ -53,6 +53,14 @@ def test_appsync():
     assert output_of("appsync", "python", "demo.py").count("""{"id":1,"text":"it's stored"}""") == 3
 
 
+@needs("curl")
+def test_failover():
+    (port,) = free_ports(1)
+    output = output_of("failover", "./demo.sh", "--scenario=failover", PORT=str(port))
+    steps = ("cause: writes reach a reader", "recovered in 0 of 1", "recovered in 1 of 1")
+    assert re.search(".*".join(steps), output, re.DOTALL), output
+
+
 @pytest.mark.expects("failover")  # the writer may be destroyed first
 def test_terraform(cluster, tmp_path):
     exports = cluster.boreal("aws-env", "--strict")
