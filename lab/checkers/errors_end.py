@@ -25,7 +25,10 @@ _QUIET_OPERATIONS = 20
 """A recovery is clear after that time and that many operations without an error."""
 _SLOW_S = 1.0
 _SLOW_FACTOR = 5
-"""An operation is slow if it takes that long, and that many times the median before the faults."""
+"""An operation is slow if it takes that long, and that many times the usual time.
+
+That is the median before the faults, or the one after the deadline if it is higher.
+"""
 _AWAY_S = 30.0
 """The writer endpoint of `boreal exec` leaves a former writer that is away for that long."""
 _SHOWN = 3
@@ -134,7 +137,7 @@ def judge(
     asked = [each for each in operations if not each.marker]
     began_s = last_fault_s(faults)
     deadline_s = began_s + bound_s
-    slow_s = _slow_s(asked, faults)
+    slow_s = _slow_s(asked, faults, deadline_s)
     late = [
         each
         for each in asked
@@ -163,10 +166,16 @@ def judge(
     return _passed(asked, began_s, slow_s, seen)
 
 
-def _slow_s(asked: Sequence[Operation], faults: Sequence[Fault]) -> float:
+def _slow_s(asked: Sequence[Operation], faults: Sequence[Fault], deadline_s: float) -> float:
     first_s = min((fault.began_s for fault in faults), default=0.0)
-    usual_s = [each.ended_s - each.asked_s for each in asked if each.ended_s <= first_s]
-    return max(_SLOW_S, _SLOW_FACTOR * median(usual_s or [0.0]))
+    before_s = [each.ended_s - each.asked_s for each in asked if each.ended_s <= first_s]
+    after_s = [
+        each.ended_s - each.asked_s
+        for each in asked
+        if each.asked_s >= deadline_s and each.outcome is Outcome.OK
+    ]
+    usual_s = max(median(before_s or [0.0]), median(after_s or [0.0]))
+    return max(_SLOW_S, _SLOW_FACTOR * usual_s)
 
 
 def _undecidable(seen: Observation, deadline_s: float, *, is_late: bool) -> str:

@@ -71,6 +71,12 @@ def test_a_slow_success_counts_only_if_the_fault_delayed_it(asked_s, ended_s, af
     assert recovery.after_s == pytest.approx(after_s)
 
 
+def test_an_application_that_has_become_slow_but_answers_has_recovered():
+    slow = [operation(asked_s=at_s, ended_s=at_s + 3) for at_s in range(6, 17)]
+    verdict, _ = _judge([*_history(until_s=6), *slow])
+    assert verdict.holds is VerdictStatus.PASSED
+
+
 @pytest.mark.parametrize(
     ("history", "seen", "why"),
     [
