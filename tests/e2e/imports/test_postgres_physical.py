@@ -161,14 +161,15 @@ def test_a_server_moves_in_whole_and_its_superusers_lose_their_rights(fleet, nam
         )
         server.run("create role boreal_late bypassrls")
         server.run("create database copied template shop strategy file_copy")
-        server.run("alter table scratch set logged", database="copied")
+        for table in ("scratch", "new_visits"):
+            server.run(f"alter table {table} set logged", database="copied")
         said = fleet.boreal("import", name, "--finish")
         assert "BYPASSRLS: boreal_late" in said
         assert "WARNING" not in said
         assert "boreal_import_" not in said
 
         assert server.run("select slot_name from pg_replication_slots") == []
-        server.run("truncate scratch", database="shop")
+        server.run("truncate scratch, new_visits", database="shop")
         for database in ("shop", "copied"):
             with source.connect(database) as old:
                 old.execute("alter table private no force row level security")
