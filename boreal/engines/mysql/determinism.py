@@ -62,6 +62,10 @@ _GENERATED: Final = frozenset({("AS", "("), ("(", "("), (",", "(")})
 _INVISIBLE_KEY: Final = "my_row_id"
 _LOST_LABEL: Final = re.compile(r"""\n  \S.*? (?:enum|set)\((?:'[^'?]*',?)*'[^'?]*\?""")
 """Where the server logs its own text for CREATE TABLE, a label has `?` for a 4-byte character."""
+_ROUNDED_DEFAULT: Final = re.compile(
+    r"[`\"] float (?:unsigned |zerofill |NOT NULL )*DEFAULT '(?!0')"
+)
+"""In that text, the default of a FLOAT has only six digits."""
 
 
 class Hazard(NamedTuple):
@@ -103,7 +107,7 @@ def hazards_of(sql: str, schema: str, sql_mode: int) -> list[Hazard]:
         hazards.append(Hazard("may have lost characters of an ENUM or SET in the binlog"))
     try:
         if kind == "TABLE":
-            hazards += _alter_table(parser) if verb == "ALTER" else _create_table(tokens)
+            hazards += _alter_table(parser) if verb == "ALTER" else _create_table(sql, tokens)
     except ValueError:
         return [_UNKNOWN]
     return hazards
@@ -131,7 +135,7 @@ def _default_week_format(parser: Parser) -> Iterator[Hazard]:
                 yield Hazard("calls WEEK() without a mode")
 
 
-def _create_table(tokens: Sequence[Token]) -> Iterator[Hazard]:
+def _create_table(sql: str, tokens: Sequence[Token]) -> Iterator[Hazard]:
     keywords = [each.keyword for each in tokens]
     if "SELECT" in keywords or keywords.count("TABLE") > 1 or ("ROW", "(") in pairwise(keywords):
         yield Hazard("fills a table from a query")
@@ -141,8 +145,11 @@ def _create_table(tokens: Sequence[Token]) -> Iterator[Hazard]:
     generates = _GENERATED.intersection(pairwise(keywords))
     if has_rows and (generates or {"/", "AES_ENCRYPT", "AES_DECRYPT", "WEEK"} & set(keywords)):
         yield Hazard("fills a table whose expressions depend on unknown settings")
-    if (has_rows or Token("`", _INVISIBLE_KEY) in tokens) and "FULLTEXT" in keywords:
+    is_servers_text = has_rows or Token("`", _INVISIBLE_KEY) in tokens
+    if is_servers_text and "FULLTEXT" in keywords:
         yield Hazard("creates a full-text index with unknown stopwords")
+    if is_servers_text and _ROUNDED_DEFAULT.search(sql):
+        yield Hazard("may have lost digits of a FLOAT's default in the binlog")
 
 
 def _alter_table(parser: Parser) -> Iterator[Hazard]:

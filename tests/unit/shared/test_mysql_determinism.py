@@ -96,3 +96,19 @@ def test_an_existing_column_is_numbered_only_where_it_has_no_number():
 )
 def test_never_replayed(sql):
     assert probes(sql) == [None]
+
+
+@pytest.mark.parametrize(
+    ("column", "end", "is_hazard"),
+    [
+        ("float DEFAULT '52.52'", " START TRANSACTION", True),
+        ("float unsigned NOT NULL DEFAULT '1'", " START TRANSACTION", True),
+        ("float DEFAULT '0'", " START TRANSACTION", False),
+        ("float DEFAULT NULL", " START TRANSACTION", False),
+        ("double DEFAULT '52.52'", " START TRANSACTION", False),
+        ("float DEFAULT '52.52'", "", False),  # a client's own text, as from a dump
+    ],
+)
+def test_the_server_logs_a_floats_default_with_six_digits(column, end, is_hazard):
+    statement = f"CREATE TABLE `t` (\n  `f` {column}\n){end}"
+    assert bool(hazards_of(statement, "shop", 0)) == is_hazard
