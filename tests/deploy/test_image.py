@@ -32,7 +32,8 @@ def test_every_module_imports(image):
         if package.name not in {"bench", "tests"}
         for file in package.rglob("*.py")
     ]
-    modules.remove("boreal.testing.plugin")  # only pytest loads it
+    for plugin in ("boreal.testing.plugin", "boreal.pytest_options"):  # only pytest loads them
+        modules.remove(plugin)
     assert "warehouse.iceberg.parquet" in modules
     inside(image, "python3", "-c", "import sys; list(map(__import__, sys.argv[1:]))", *modules)
 
