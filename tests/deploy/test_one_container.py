@@ -24,6 +24,7 @@ from tests.deploy.reported_endpoints import CREATE_USER, ReportedEndpoints
 from tests.e2e.mysql.cluster import query as mysql_query
 from tests.support import sql
 from tests.support.aws_account import Account
+from tests.support.failover_example import check_failover
 from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.timeout(900, func_only=True)
@@ -185,6 +186,20 @@ class TestCompose:
     def test_it_stops_cleanly(self, stack):
         stack.compose("stop")
         assert state(stack.container, "ExitCode") == "0"
+
+
+@pytest.mark.long
+def test_a_pool_at_the_rehearsal_port_stays_at_the_former_writer(image):
+    stack = Stack(image)
+    stack.variables |= {"BOREAL_READERS": "1", "BOREAL_STALE_DNS": "5s"}
+    try:
+        stack.up()
+        stack.boreal("wait", "--readers=1")
+        port = stack.variables["BOREAL_REHEARSAL_PORT"]
+        url = stack.boreal("dsn").replace(f":{stack.port}/", f":{port}/")
+        check_failover(url, lambda: stack.boreal("failover"))
+    finally:
+        stack.compose("down", "--volumes")
 
 
 @pytest.mark.long
