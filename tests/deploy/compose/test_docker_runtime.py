@@ -1,7 +1,7 @@
 """Goal: with `RUNTIME=docker`, the control plane runs further clusters and instances.
 
 Method: requests by AWS's tools and `boreal --control`, compared with the containers that Docker
-lists. The tests run in order.
+lists.
 """
 
 from __future__ import annotations
@@ -34,7 +34,12 @@ def test_opting_in_recreates_only_the_control_plane(cluster: ComposedCluster) ->
 
 
 @pytest.mark.long
-def test_auroras_first_commands_create_a_cluster(cluster: ComposedCluster) -> None:
+def test_a_cluster_of_the_aws_api_from_creation_to_deletion(cluster: ComposedCluster) -> None:
+    create_by_auroras_first_commands(cluster)
+    resize_reboot_stop_and_delete(cluster)
+
+
+def create_by_auroras_first_commands(cluster: ComposedCluster) -> None:
     account = cluster.account()
     rds = account.client("rds")
     account.aws(
@@ -76,8 +81,7 @@ def test_auroras_first_commands_create_a_cluster(cluster: ComposedCluster) -> No
         assert cluster.query("select pg_is_in_recovery()", dsn) == [(read_only,)]
 
 
-@pytest.mark.long
-def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedCluster) -> None:
+def resize_reboot_stop_and_delete(cluster: ComposedCluster) -> None:
     rds = cluster.account().client("rds")
     reader = {"DBInstanceIdentifier": "prod-app-reader"}
 

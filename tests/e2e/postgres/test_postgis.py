@@ -21,6 +21,7 @@ def test_the_guides_steps_pass_beside_a_function_of_the_application():
         fleet.query(
             "create role gis_admin login password 'a-password' in role rds_superuser;"
             "grant all on database postgres to gis_admin;"
+            "grant create on schema public to gis_admin;"
             "create function touch() returns int return 1"
         )
         with fleet.connect(user="gis_admin", password="a-password") as session:
