@@ -51,7 +51,7 @@ def _shorten(player, seed, error):
             return signature(again) == signature(error)
         return False
 
-    print(f"\nshortened: {player.command(seed, planning.shorten(player.taken, fails))}")
+    return player.command(seed, planning.shorten(player.taken, fails))
 
 
 @click.command(context_settings={"show_default": True})
@@ -80,18 +80,18 @@ def main(*, seeds, engine, against, count, steps, **options):
         count = 0 if given else 20
     if options["resume"]:
         player.load_coverage()
-    failed = []
+    failures = []
     for seed in numbers:
         print(f"seed {seed}", flush=True)
         try:
             player.play(seed, given, count, _hold if options["hold"] else None)
         except Exception as error:  # noqa: BLE001 - it is shown, and the other seeds still run
             print(f"FAILED\n{''.join(traceback.format_exception(error))}", flush=True)
-            failed.append(seed)
+            failures.append("\n".join(getattr(error, "__notes__", [f"seed {seed}: {error!r}"])))
             if options["shorten"] and player.taken:
-                _shorten(player, seed, error)
-    print(player.coverage.report(player.operations.values()))
-    sys.exit(f"failed seeds: {failed}" if failed else 0)
+                failures[-1] += f"\nshortened: {_shorten(player, seed, error)}"
+    print(player.coverage.report(player.operations.values()), flush=True)
+    sys.exit("".join(f"\n{failure}\n" for failure in failures).rstrip() or 0)
 
 
 if __name__ == "__main__":

@@ -18,6 +18,7 @@ from tests.differential.steps import Coverage, choose_operation, choose_step
 from tests.support.incidents import fleet_logs
 
 OUTPUT = Path(__file__).parents[2] / "build" / "differential"
+_CAUSE_CHARS = 300
 
 
 @dataclass
@@ -29,6 +30,7 @@ class Player:
     taken: list = field(default_factory=list)
     """The steps of the last seed, up to the one that failed."""
     _last_copy: str | None = None
+    _is_in_step: bool = False
 
     @property
     def operations(self):
@@ -49,6 +51,7 @@ class Player:
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
         self.taken, self._last_copy, chance = [], None, random.Random(seed)
+        self._is_in_step = False
 
         def log(line):
             print(f"{datetime.now().astimezone():%T.%f} {line}", file=file, flush=True)
@@ -64,10 +67,19 @@ class Player:
                 log(f"statements by their error: {dict(run.workload.outcomes)}")
             except Exception as error:
                 fleet_logs.copy_to(directory)
-                error.add_note(f"logs:   {directory}\nreplay: {self.command(seed, self.taken)}")
+                error.add_note(self._describe_failure(seed, error, directory))
                 if on_failure:
                     on_failure(run, error)
                 raise
+
+    def _describe_failure(self, seed, error, directory):
+        step = f"step {len(self.taken)}, {self.taken[-1]}" if self.taken else "the first step"
+        place = "in" if self._is_in_step else "after" if self.taken else "before"
+        cause = f"{type(error).__name__}: {str(error).strip()}".splitlines()[0][:_CAUSE_CHARS]
+        return (
+            f"seed {seed} of {self.engine} failed {place} {step}\n"
+            f"cause:  {cause}\nlogs:   {directory}\nreplay: {self.command(seed, self.taken)}"
+        )
 
     def command(self, seed, steps):
         size = f"--megabytes={self.size.megabytes} --tables={self.size.tables}"
@@ -90,7 +102,9 @@ class Player:
             print("not possible on this version")
             return
         run.log(f"=== {step}")
+        self._is_in_step = True
         run.take(step, operation)
+        self._is_in_step = False
         fleet_logs.begin_test()  # closes the logs of dropped clusters
         reasons = [refusal.reason for refusal in run.refusals]
         refused = f", after {len(reasons)} expected refusals" if reasons else ""

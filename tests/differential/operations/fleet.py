@@ -58,6 +58,8 @@ def sweep(run):
     """Garbage collection passes two snapshots. One is dropped, and the other is then restored."""
     fleet, source = run.fleet, run.cluster
     source.release()  # an integration's slot or a secondary would hold the WAL
+    if source.described().get("BacktrackWindow"):  # so would the window of an earlier backtrack
+        source.aws("modify_db_cluster", BacktrackWindow=0, ApplyImmediately=True)
     _restart(fleet, "--history-size=0", "--retain-log-mib=16")
     source.boreal("wait")
     reconnecting(run.accept_differences)
