@@ -18,8 +18,10 @@ from tests.deploy.docker_engine import docker, run
 from tests.deploy.image import REPOSITORY
 from tests.deploy.manifests import NAMESPACE
 from tests.kubernetes import kind
-from tests.released.test_upgrade import RELEASE
+from tests.released.test_upgrade import RELEASES
 from tests.support.waiting import TIMEOUT_S, until
+
+RELEASE = RELEASES["formats-3-to-5"]
 
 pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(3600)]
 

@@ -1,4 +1,4 @@
-"""Goal: a fleet that the last release stored gives the same answers to this checkout.
+"""Goal: a fleet that a release stored gives the same answers to this checkout.
 
 Method: the release is built from git, since its encrypted MySQL volume is too large to commit. It
 stores both engines, a clone, a snapshot, an archive, a replaced node, an integration and AWS
@@ -27,7 +27,7 @@ from tests.support.services import only_if
 from tests.support.waiting import until
 from tests.support.wheels import build_wheel, uv
 
-RELEASE = "c57796ae"
+RELEASES = {"formats-3-to-5": "c57796ae", "1.0.0": "265535c3"}
 REPOSITORY = RELEASED.parents[1]
 POSTGRES_SUM = "select count(*), md5(string_agg(t::text, '' order by id)) from t"
 MYSQL_SUM = "select count(*), sum(crc32(concat(id, j))) from t"
@@ -44,24 +44,24 @@ pytestmark = [
 ]
 
 
-def release_wheel(scratch, release):
+def release_wheel(scratch, release, majors):
     """The release's wheel, which is built once and then kept in Boreal's cache."""
-    cache = cached_download(f"release-{release}")
+    cache = cached_download(f"release-{release}-{majors}")
     if not any(cache.glob("boreal-*.whl")):
         archive, source = scratch / "source.tar", scratch / "source"
         archived = git("archive", f"--output={archive}", release)
         assert archived.returncode == 0, f"try `git fetch --unshallow`: {archived.stderr}"
         source.mkdir()
         subprocess.run(["tar", "-xf", archive, "-C", source], check=True)
-        built = build_wheel(source, scratch)
+        built = build_wheel(source, scratch, majors=majors)
         ensure_file(cache / built.name, built.read_bytes())  # it appears whole or not at all
     (wheel,) = cache.glob("boreal-*.whl")
     return wheel
 
 
-def install_release(directory, release=RELEASE):
+def install_release(directory, release, majors="16"):
     """Return the release's `boreal`. It shares this checkout's third-party packages."""
-    wheel = release_wheel(directory, release)
+    wheel = release_wheel(directory, release, majors)
     venv.create(directory, symlinks=True)
     python = f"--python={directory / 'bin' / 'python'}"
     uv("pip", "install", python, "--no-deps", "--no-cache", "--compile-bytecode", wheel)
@@ -163,10 +163,10 @@ class Upgraded:
     answers: dict
 
 
-@pytest.fixture(scope="module")
-def upgraded(tmp_path_factory):
+@pytest.fixture(scope="module", params=RELEASES)
+def upgraded(request, tmp_path_factory):
     scratch = tmp_path_factory.mktemp("release")
-    program = install_release(scratch)
+    program = install_release(scratch, RELEASES[request.param])
     with fleet_directory() as directory:
         old = ReleasedCluster(directory, program)
         expect("traceback", matching="_schedule_rpc_coro")  # the release may print it as it stops

@@ -26,7 +26,7 @@ pytestmark = only_if((REPOSITORY / ".git").exists(), "needs the repository's his
 
 @pytest.mark.long
 def test_the_services_go_on_and_there_is_no_way_back(tmp_path):
-    program = install_release(tmp_path, RELEASE)
+    program = install_release(tmp_path, RELEASE, majors="18")
     with fleet_directory() as directory:
         old, main = ReleasedCluster(directory, program), LocalCluster(directory)
         expect("traceback", matching="_schedule_rpc_coro")  # the release may print it as it stops

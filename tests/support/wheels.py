@@ -17,9 +17,15 @@ def uv(*arguments: str | Path) -> None:
     subprocess.run(command, env=variables, stdin=subprocess.DEVNULL, check=True)
 
 
-def build_wheel(source: Path, directory: Path) -> Path:
-    """Build Boreal's wheel from a source tree into `directory`, and return its path."""
-    uv("build", "--wheel", f"--python={sys.executable}", f"--out-dir={directory}", source)
+def build_wheel(source: Path, directory: Path, *, majors: str = "") -> Path:
+    """Build Boreal's wheel from a source tree into `directory`, and return its path.
+
+    Its C is not optimized, which halves the time. `majors`, as in "16;18", saves more: the wheel
+    then runs no other versions of PostgreSQL.
+    """
+    settings = ["cmake.build-type=None", *[f"cmake.define.POSTGRES_MAJORS={majors}"] * bool(majors)]
+    options = (f"--python={sys.executable}", f"--out-dir={directory}")
+    uv("build", "--wheel", *options, *(f"--config-setting={each}" for each in settings), source)
     (built,) = directory.glob("boreal-*.whl")
     return built
 

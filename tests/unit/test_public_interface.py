@@ -3,6 +3,7 @@
 Method: the lines in tests/released/interface must be among those derived from today's source.
 """
 
+import re
 import subprocess
 import tomllib
 
@@ -18,6 +19,17 @@ def test_what_was_released_is_still_there(part):
     released = interface.stored(part.__name__)
     assert released
     assert sorted(released - set(part())) == []
+
+
+def test_the_fields_of_every_released_json_option_are_stored():
+    suffix = " --json: flag"
+    verbs = {
+        line.removeprefix("boreal ").removesuffix(suffix)
+        for line in interface.stored("commands")
+        if line.startswith("boreal ") and line.endswith(suffix)
+    }
+    stored = {re.split(r" (\$|\(|--)", line)[0] for line in interface.stored("json")}
+    assert verbs - stored == {"backups list"}  # `backups` is its short form
 
 
 @pytest.mark.parametrize(

@@ -20,6 +20,7 @@ from tests.e2e.clones import created
 from tests.e2e.local import local_cluster
 from tests.e2e.roles import settled
 from tests.e2e.serverless.builds import NEW, OLD
+from tests.released.json_fields import check_fields
 from tests.support.engine_builds import fake_build
 from tests.support.waiting import until
 
@@ -85,7 +86,7 @@ def test_a_build_that_does_not_start_is_rolled_back_in_the_window_and_not_tried_
 @pytest.mark.expects("restart", "failover")
 def test_readers_first_then_one_failover(fleet, pair):
     with writing(pair) as ledger:
-        pair.boreal("upgrade", f"--to={NEW}")
+        check_fields("upgrade", json.loads(pair.boreal("upgrade", f"--to={NEW}", "--json")))
     print(f"writes stalled for {ledger.longest_stall_s():.2f} s")
 
     assert origins(pair) == {"db-1": NEW, "db-2": NEW}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 
 import psycopg
@@ -17,6 +18,7 @@ from tests.e2e import rds as calls
 from tests.e2e.backups.helpers import await_restorable, cluster_of, time_text
 from tests.e2e.mysql.cluster import MysqlCluster, rows
 from tests.e2e.versions.helpers import changed, deployment, kill, major_of, writing
+from tests.released.json_fields import check_fields
 from tests.support.waiting import until
 
 _LEFTOVERS = """select (select count(*) from pg_replication_slots where slot_type = 'logical')
@@ -102,7 +104,7 @@ def test_aws_switches_over_to_a_newer_version_with_other_parameters(fleet, rds, 
 def test_a_change_of_the_schema_blocks_the_switchover_and_blue_writes_on(shop):
     """tests/integration/compute_node has the other changes that replication misses."""
     shop.query("create table orders (id int primary key); insert into orders values (1)")
-    shop.boreal("blue-green create")
+    check_fields("blue-green create", json.loads(shop.boreal("blue-green create", "--json")))
     assert "blue/green" in shop.boreal("upgrade", "--to=18", check=False)
     shop.query("alter table orders drop constraint orders_pkey")
     shop.query("update orders set id = 2")
@@ -206,6 +208,7 @@ def test_a_switchover_that_loses_the_control_plane_keeps_rows_encryption_and_bac
         until(lambda: stage() not in SWITCHING_OVER, "the switchover to end")
         if stage() != BlueGreen.COMPLETED:
             shop.boreal("blue-green switchover")
+    check_fields("blue-green list", [deployment(shop)])
     assert (shop.entry().spec.encrypted, shop.query("show work_mem")) == (True, [("7MB",)])
     shop.query("insert into t values (2)")
     await_restorable(fleet, name=name)
@@ -258,7 +261,8 @@ def test_an_encrypted_serverless_cluster_keeps_its_backup_across_a_switchover(fl
     await_restorable(fleet, name=name)
     times[16] = await_restorable(fleet, name=name)
     shop.boreal("blue-green create", "--to=18", "--capacity=1:4")
-    shop.boreal("blue-green switchover")
+    switched = shop.boreal("blue-green switchover", "--json")
+    check_fields("blue-green switchover", json.loads(switched))
     shop.query("update t set major = 18")
     await_restorable(fleet, name=name)
     times[18] = await_restorable(fleet, name=name)
