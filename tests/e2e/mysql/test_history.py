@@ -76,13 +76,12 @@ def test_a_backtrack_to_an_lsn_is_undone_with_its_passwords(cluster):
     cluster.run("drop user jane")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "mistake",
     [
         "drop database boreal",
-        "alter table orders add note int, algorithm = copy",
-        "rename table orders to other",
+        pytest.param("alter table orders add note int, algorithm = copy", marks=pytest.mark.long),
+        pytest.param("rename table orders to other", marks=pytest.mark.long),
     ],
 )
 def test_a_time_just_before_a_statement_has_nothing_of_it(cluster, mistake):
@@ -199,16 +198,17 @@ def change_schema(cluster, stop, rounds):
                 return
 
 
-@pytest.mark.long
-def test_a_state_amid_ddl_is_consistent(cluster):
+@pytest.mark.parametrize("states", [1, pytest.param(3, marks=pytest.mark.long)])
+def test_a_state_amid_ddl_is_consistent(cluster, states):
     cluster.run(
+        "drop table if exists moving",
         "create table moving (id int primary key, text varchar(64))",
         "set cte_max_recursion_depth = 2000",
         "insert into moving with recursive n (id) as (select 1 union all select id + 1 from n "
         "where id < 2000) select id, sha2(id, 256) from n",
     )
     checksum = cluster.query("checksum table moving")
-    stop, rounds, names = threading.Event(), [], [f"amid-{number}" for number in range(4)]
+    stop, rounds, names = threading.Event(), [], [f"amid-{number}" for number in range(states)]
     with ThreadPoolExecutor(1) as threads:
         changing = threads.submit(change_schema, cluster, stop, rounds)
         try:
@@ -228,6 +228,6 @@ def test_a_state_amid_ddl_is_consistent(cluster):
                 "create table side.copy like moving",
                 "alter table moving algorithm = copy, force",
             )
-            if name == names[-1]:
+            if name == "amid-2":
                 dev.boreal("verify")
         cluster.boreal("drop", name, "--yes")

@@ -48,6 +48,21 @@ def test_65_subtransactions_and_two_restarts(cluster: LocalCluster) -> None:
     check(cluster, set(), {"a": 65})
 
 
+def test_a_promoted_reader_commits_one_and_rolls_back_another(cluster: LocalCluster) -> None:
+    """The reader starts after the first was prepared, and replays the second."""
+    prepare(cluster, {"before": 65})
+    cluster.boreal("add-reader")
+    cluster.query(f"{subtransactions('after', 3)} prepare transaction 'after'")
+    cluster.boreal("kill", "db-1")
+    check(cluster, {"before", "after"}, {})
+    assert cluster.writer_name() == "db-2"
+    cluster.query("commit prepared 'after'")
+    cluster.query("rollback prepared 'before'")
+    check(cluster, set(), {"after": 3})
+    cluster.boreal("failover")
+    cluster.boreal("remove-reader", "db-2")
+
+
 @pytest.mark.long
 def test_starts_from_a_bundle_that_is_several_timelines_old(cluster: LocalCluster) -> None:
     prepare(cluster, {"a": 65})

@@ -151,7 +151,6 @@ def stopped_within_a_commit(pair):
         commit.exception(TIMEOUT_S)
 
 
-@pytest.mark.long
 def test_a_transaction_that_the_primarys_crash_cuts_is_never_shown(pair):
     primary, secondary = pair.primary, pair.secondary
     mysqld = primary.instance_status(primary.writer_name()).postgres_pid

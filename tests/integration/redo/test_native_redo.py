@@ -170,10 +170,10 @@ def test_damaged_records_are_survived() -> None:
     assert redo_garbage(None, 1, 300) > 100
 
 
-@pytest.mark.long
-def test_damaged_records_are_survived_under_address_sanitizer() -> None:
+@pytest.mark.parametrize("rounds", [300, pytest.param(4000, marks=pytest.mark.long)])
+def test_damaged_records_are_survived_under_address_sanitizer(rounds: int) -> None:
     run_sanitized(
         "boreal_redo",
         "from tests.integration.redo.test_native_redo import redo_garbage\n"
-        "assert redo_garbage(library, 2, 4000) > 1000",
+        f"assert redo_garbage(library, 2, {rounds}) > {rounds // 4}",
     )

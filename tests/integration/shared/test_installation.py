@@ -77,7 +77,9 @@ def test_a_conda_installation_is_relocated(open_directory: Path) -> None:
             "create function crowded.area(int) returns int return 1",
             database="hers",
         )
-        with pytest.raises(psycopg.errors.InsufficientPrivilege, match="functions or types of users"):
+        with pytest.raises(
+            psycopg.errors.InsufficientPrivilege, match="functions or types of users"
+        ):
             server.run("set role anna", "create extension postgis schema crowded", database="hers")
         server.run("set role anna", "create schema gis", database="hers")
         server.run("set role anna", "create extension postgis schema gis", database="hers")

@@ -251,11 +251,11 @@ def test_no_frame_is_taken_for_another(tmp_path: Path) -> None:
     assert 100 < append_garbage(library, tmp_path, 1, 2000) < 1900
 
 
-@pytest.mark.long
-def test_garbage_is_survived_under_address_sanitizer(tmp_path: Path) -> None:
+@pytest.mark.parametrize("frames", [1000, pytest.param(20_000, marks=pytest.mark.long)])
+def test_garbage_is_survived_under_address_sanitizer(tmp_path: Path, frames: int) -> None:
     run_sanitized(
         "boreal_append",
         "from pathlib import Path\n"
         "from tests.integration.storage_node.test_append_fast_path import append_garbage\n"
-        f"assert append_garbage(library, Path({str(tmp_path)!r}), 2, 20000)",
+        f"assert append_garbage(library, Path({str(tmp_path)!r}), 2, {frames})",
     )

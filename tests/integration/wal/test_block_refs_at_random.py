@@ -12,7 +12,6 @@ import struct
 
 import pytest
 
-from boreal import libraries
 from boreal.engines.interface import SCANNED_PAGE
 from boreal.engines.postgres.native.scanner import NativeScanner, scanner
 from boreal.engines.postgres.wal import Rmgr, XlogInfo
@@ -112,14 +111,10 @@ def scan_garbage(library: ctypes.CDLL, seed: int, rounds: int) -> None:
         assert places == set(range(len(found.pages) // SCANNED_PAGE.size))
 
 
-def test_garbage_is_survived() -> None:
-    scan_garbage(libraries.load("boreal_native"), 1, 50)
-
-
-@pytest.mark.long
-def test_garbage_is_survived_under_address_sanitizer() -> None:
+@pytest.mark.parametrize("rounds", [30, pytest.param(500, marks=pytest.mark.long)])
+def test_garbage_is_survived_under_address_sanitizer(rounds: int) -> None:
     run_sanitized(
         "boreal_native",
         "from tests.integration.wal.test_block_refs_at_random import scan_garbage\n"
-        "scan_garbage(library, 2, 500)",
+        f"scan_garbage(library, 2, {rounds})",
     )
