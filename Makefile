@@ -3,7 +3,6 @@
 # uses a sixth less CPU than pyenv's default build.
 PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip' 2>/dev/null && echo /usr/bin/python3.11 || echo python3)
 SEEDS  ?= 1,2,3,4,5,6,7,8,9,10
-MINUTES ?= 30
 AGAINST ?= local
 PORT    ?= 54330
 DELAY   ?= 80ms
@@ -25,6 +24,7 @@ SUBMAKE = $(MAKE) --silent --no-print-directory
 LOCKED_MAKE = mkdir -p build && flock build/install.lock $(SUBMAKE)
 PYTEST := $(BIN)/python -m pytest
 RUN_SUITES := $(BIN)/python -m tests.suites
+RUN_LONG = $(BIN)/python -m tests.long --suites="$(SUITES)" --since="$(SINCE)"
 ON_KUBELETS = BOREAL_TEST_DRIVER="$(DRIVER)" BOREAL_TEST_CONTEXT="$(CONTEXT)" BOREAL_TEST_OVERLAY="$(OVERLAY)"
 DOWNLOAD := $(BIN)/python -m boreal.engines.postgres.installation
 CLANG_FORMAT = $(BIN)/clang-format $(shell find $(PACKAGES) tests -name "*.[ch]")
@@ -48,7 +48,7 @@ COMPOSE_UP = $(if $(RUNTIME),$(WITH_RUNTIME),$(COMPOSE) --file deploy/docker-com
 ASK_CLUSTER = $(BIN)/python deploy/ask_cluster.py --secrets $(SECRETS) --control-port $${BOREAL_CONTROL_PORT:-7000}
 
 .PHONY: test presubmit durations test-all test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-serverless test-versions test-zero-etl test-fleet test-packaging test-kubernetes
-.PHONY: install setup constraints lock-engines up down global-up global-down long chaos lab lab-mysql simulate differential oracle check format bench bench-mysql soak failover lag readers proto clean
+.PHONY: install setup constraints lock-engines up down global-up global-down long long-status coverage chaos lab lab-mysql simulate differential oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: _install-core _install-dependencies _install-package _install-bytecode _install-engine _start-extras
 .PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
 .PHONY: help arm image-extensions large-volume compose-global-up compose-global-down
@@ -154,8 +154,14 @@ durations: setup   ## record the last run's durations in tests/durations.txt (SU
 test-all: setup    ## every suite, as CI runs them (SUITES=mysql,backups, ARGS=--resume)
 	@$(RUN_SUITES) --suites="$(SUITES)" $(ARGS)
 
-long: setup        ## more seeds, cases and data, and slow clients (SUITES=regions, ARGS=--resume)
-	@$(RUN_SUITES) --long --suites="$(SUITES)" $(ARGS)
+long: setup        ## more seeds, cases and data, and slow clients (MINUTES=30, SINCE=COMMIT, SUITES=regions)
+	@$(RUN_LONG) $(MINUTES:%=--minutes=%) $(ARGS)
+
+long-status: setup ## list the tests of `long` that have not passed since a commit (SINCE=COMMIT)
+	@$(RUN_LONG) --status
+
+coverage:          ## the lines of Python and C that CI's tests reach (SUITES=fleet, PYTHON=python3.14)
+	@PYTHON="$(PYTHON)" SUITES="$(SUITES)" tests/coverage.sh $(ARGS)
 
 test-integration test-e2e: setup  ## the suites in this directory of tests/
 	@$(RUN_SUITES) --suites=$(@:test-%=%) $(ARGS)
@@ -282,7 +288,7 @@ bench-mysql: setup ## MySQL's sustained load; start and clone of 2 GB (ARGS="--o
 	@$(BIN)/python -m bench.mysql $(ARGS)
 
 soak: setup        ## steady load for long: size, memory, errors (MINUTES=30)
-	@$(BIN)/python -m bench.soak --minutes $(MINUTES) $(ARGS)
+	@$(BIN)/python -m bench.soak --minutes $(or $(MINUTES),30) $(ARGS)
 
 failover: setup    ## writers killed, frozen and moved under load; ledgers checked (ARGS="--planned 0")
 	@$(BIN)/python -m bench.failover $(ARGS)

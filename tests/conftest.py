@@ -13,7 +13,7 @@ from hypothesis import HealthCheck, settings
 from boreal import locales
 from boreal.local.ports import PORTS_VARIABLE
 
-pytest_plugins = ["tests.support.fixture_time", "tests.support.incidents"]
+pytest_plugins = ["tests.support.fixture_time", "tests.support.incidents", "tests.support.shuffle"]
 
 # How long something takes says more about who else uses the machine than about the code.
 settings.register_profile(

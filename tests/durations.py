@@ -68,14 +68,19 @@ def name_of(case: Element) -> str:
     return found[1].replace(".", "/") + ".py" + found[2].replace(".", "::")
 
 
+def shared_fixtures_s(case: Element) -> float:
+    """The part of a junit case's time that went to fixtures which it shares with other tests."""
+    shared = case.iterfind(f"properties/property[@name='{SHARED_FIXTURES_PROPERTY}']")
+    return sum(float(each.get("value", 0)) for each in shared)
+
+
 def summarize(suite: str, suite_s: float, cases: Iterable[Element]) -> dict[str, Duration]:
     """The records of a suite, from the time that it took and the cases of its junit report."""
     tests: dict[str, Duration] = {}
     records: dict[str, Duration] = {}
     for case in cases:
         name = name_of(case)
-        shared = case.iterfind(f"properties/property[@name='{SHARED_FIXTURES_PROPERTY}']")
-        shared_s = sum(float(each.get("value", 0)) for each in shared)
+        shared_s = shared_fixtures_s(case)
         if name:
             _add(tests, name, Duration(max(0, float(case.get("time", 0)) - shared_s), 1))
             _add(records, file_of(name), Duration(shared_s, 0))

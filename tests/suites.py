@@ -15,12 +15,12 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from pathlib import Path
 from queue import SimpleQueue
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn
 from xml.etree import ElementTree
 
 import click
@@ -59,8 +59,11 @@ SUITES = (
     "packaging",
 )
 """Every suite, by its directory in tests/."""
-_PORTS = range(10000, 30000)
-"""Divided among the processes: a fleet would take the ports of another's stopped process."""
+_PORTS = "10000-29999"
+"""Divided among the processes: a fleet would take the ports of another's stopped process.
+
+A second run on the same machine needs another range, in BOREAL_PORTS.
+"""
 _PROGRESS_S = 60
 _MESSAGE_CHARS = 600
 _OF_MAKE = ("ARGS", "MAKEFLAGS", "MFLAGS")
@@ -157,9 +160,9 @@ class Suite:
             status = _wait_or_interrupt(process, stop or threading.Event())
             if status is None:
                 return None
-            outcomes = list(_outcomes(report, log, may_skip=bool(self.selection)))
+            outcomes = list(_outcomes(report, log, may_skip=bool(self.selection) and not long))
         partial = arguments or self.selection
-        may_be_empty = (long or partial) and status == pytest.ExitCode.NO_TESTS_COLLECTED
+        may_be_empty = partial and status == pytest.ExitCode.NO_TESTS_COLLECTED
         if "failed" not in outcomes and not (may_be_empty or (status == 0 and outcomes)):
             outcomes.append("failed")
         counts = map(outcomes.count, ("passed", "failed", "skipped"))
@@ -285,17 +288,19 @@ def run_suites(suites, *, passed=None, jobs=2, exit_first=False, **options):
 
 def _run_all(suites, results, jobs, stop=None, **options):
     """Add each suite's result to `results`. With the event `stop`, a failure ends the others."""
-    free_ports, size = SimpleQueue(), len(_PORTS) // jobs
-    for lowest in _PORTS[::size][:jobs]:
+    low, high = map(int, os.environ.get(PORTS_VARIABLE, _PORTS).split("-"))
+    free_ports, ports = SimpleQueue(), range(low, high + 1)
+    size = len(ports) // jobs
+    for lowest in ports[::size][:jobs]:
         free_ports.put(f"{lowest}-{lowest + size - 1}")
 
     def run(name):
         if stop and stop.is_set():
             return
         print(f"{name}: started; its output goes to {os.path.relpath(suites[name].log)}")
-        ports = free_ports.get()
-        result = suites[name].run(ports, stop=stop, **options)
-        free_ports.put(ports)
+        own_ports = free_ports.get()
+        result = suites[name].run(own_ports, stop=stop, **options)
+        free_ports.put(own_ports)
         if result is None:
             print(f"{name}: interrupted")
             return
@@ -360,42 +365,42 @@ def _record(suites: Mapping[str, Suite]) -> None:
         print(f"{name}: recorded {minutes(result.seconds)}{caveat}")
 
 
-@click.command(context_settings={"ignore_unknown_options": True})
-@click.option(
+def exit_with(results: Mapping[str, Result], arguments: Sequence[str]) -> NoReturn:
+    """End the program; with an error if a test failed, or if pytest's `arguments` matched none."""
+    if arguments and not any(any(result[:3]) for result in results.values()):
+        sys.exit(f"no test matches {' '.join(arguments)}")
+    sys.exit(any(result.failed for result in results.values()))
+
+
+suites_option = click.option(
     "--suites", "names", default="", callback=_select, help="As in unit,e2e; by default all."
 )
-@click.option("--long", is_flag=True, help="Run the tests marked `long` instead of the others.")
-@click.option("--resume", is_flag=True, help="Leave out the suites that passed on this source.")
-@click.option("--record", is_flag=True, help="Run nothing; record the durations of the last run.")
-@click.option(
+jobs_option = click.option(
     "--jobs", type=click.IntRange(1, 8), default=2, show_default=True, help="Suites at a time."
 )
+
+
+@click.command(context_settings={"ignore_unknown_options": True})
+@suites_option
+@click.option("--resume", is_flag=True, help="Leave out the suites that passed on this source.")
+@click.option("--record", is_flag=True, help="Run nothing; record the durations of the last run.")
+@jobs_option
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
-def main(names, long, resume, record, jobs, arguments):
-    """Run test suites. ARGUMENTS go to pytest."""
-    output = LOGS / ("long" if long else "")
+def main(names, resume, record, jobs, arguments):
+    """Run test suites, without the tests marked `long`. ARGUMENTS go to pytest."""
     suites = {
-        name: Suite(TESTS / name, output / name.replace("/", "-"))
+        name: Suite(TESTS / name, LOGS / name.replace("/", "-"))
         for name in suite_seconds(names, durations.load())
     }
     if record:
-        if long:
-            raise click.UsageError("the durations of `long` are not recorded")
         _record(suites)
         return
     tree = source_tree()
     passed = {name: result for name, suite in suites.items() if (result := suite.last_pass(tree))}
     results = run_suites(
-        suites,
-        passed=passed if resume else {},
-        jobs=jobs,
-        long=long,
-        arguments=arguments,
-        tree=tree,
+        suites, passed=passed if resume else {}, jobs=jobs, arguments=arguments, tree=tree
     )
-    if arguments and not any(any(result[:3]) for result in results.values()):
-        sys.exit(f"no test matches {' '.join(arguments)}")
-    sys.exit(any(result.failed for result in results.values()))
+    exit_with(results, arguments)
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@ and ends with one primary that the other region follows.
 
 Method: two regions 200 ms apart, and a ledger at the global endpoint. A control plane logs each
 step once it is committed; the victim is killed as that line appears, and is started again. CI has
-a switchover and a rejoin; `make long` has all combinations.
+a switchover and a rejoin; `make long` has each step, with a victim that its seed chooses.
 """
 
 import itertools
@@ -32,6 +32,7 @@ from tests.support.regions import (
     restore_roles,
     settled,
 )
+from tests.support.seeds import sample
 from tests.support.waiting import TIMEOUT_S, until
 
 OLD, NEW = "old", "new"
@@ -39,21 +40,23 @@ OLD, NEW = "old", "new"
 VICTIMS = list(itertools.product((OLD, NEW), (CONTROL, "replicator", "db-1", "sn-1")))
 RATE = 5
 """A client's commits per second while a volume is copied. More only slow the copy down."""
-IN_CI = {
-    "switchover-yielding-old-db-1",
-    "rejoin-sealing_tail-old-sn-1",
-}
+IN_CI = {("switchover", "yielding"): (OLD, "db-1"), ("rejoin", "sealing tail"): (OLD, "sn-1")}
 _tables = (f"kills_{number}" for number in itertools.count())
 
 
-def case(change, step, side, process):
-    name = f"{change}-{step}-{side}-{process}".replace(" ", "_")
-    marks = () if name in IN_CI else pytest.mark.long
-    return pytest.param(step, side, process, id=name, marks=marks)
+def case(change, step, victim, *marks):
+    name = "-".join((change, step, *victim)).replace(" ", "_")
+    return pytest.param(step, *victim, id=name, marks=marks)
 
 
 def cases(change, steps):
-    return [case(change, step, *victim) for step in steps for victim in VICTIMS]
+    found = []
+    for step in steps:
+        if in_ci := IN_CI.get((change, step)):
+            found.append(case(change, step, in_ci))
+        victims = sample(f"{change}/{step}", [each for each in VICTIMS if each != in_ci])
+        found += (case(change, step, victim, pytest.mark.long) for victim in victims)
+    return found
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,57 @@
+# The tests that take too long for every change: see tests/README.md.
+name: Scheduled
+
+on:
+  schedule:
+    - cron: "17 2 * * 6"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    name: ${{ matrix.name }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: long
+            command: make long
+          - name: kubernetes
+            command: make kubernetes
+          - name: differential-postgres
+            command: make differential ENGINE=postgres SEEDS=${GITHUB_RUN_NUMBER}001-${GITHUB_RUN_NUMBER}005
+          - name: differential-mysql
+            command: make differential ENGINE=mysql SEEDS=${GITHUB_RUN_NUMBER}001-${GITHUB_RUN_NUMBER}005
+    env:
+      AWS_EC2_METADATA_DISABLED: "true"
+      CFLAGS: -Werror
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # tests/released builds earlier releases
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - name: Install the programs that tests need
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends etcd-server locales patchelf prometheus sysbench
+      - if: matrix.name == 'kubernetes'
+        uses: helm/kind-action@v1
+        with:
+          version: v0.31.0
+          install_only: true
+      - run: ${{ matrix.command }}
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.name }}
+          path: |
+            tests/long.txt
+            build/test-logs
+            build/differential
