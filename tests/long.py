@@ -8,7 +8,7 @@ import re
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from math import inf
@@ -16,8 +16,8 @@ from math import inf
 import click
 
 from tests import long_results
-from tests.durations import TESTS, elapsed_s
-from tests.long_results import NEVER, UNCOMMITTED, Record
+from tests.durations import TESTS, elapsed_s, file_of
+from tests.long_results import NEVER, UNCOMMITTED, Record, stalest
 from tests.suites import (
     LOGS,
     Suite,
@@ -79,6 +79,18 @@ def _collect(suites: Sequence[str]) -> Counter[str]:
     return Counter(name for name in names if suite_of(name) in suites)
 
 
+def _with_prerequisites(chosen: Collection[str], every: Mapping[str, Record]) -> dict[str, Record]:
+    """The chosen tests, and in files marked `in_order` those before them."""
+    needed, continued = set(chosen), set()
+    for name in reversed(list(every)):
+        file = file_of(name)
+        if file in continued:
+            needed.add(name)
+        elif name in chosen and "mark.in_order" in (TESTS / file).read_text():
+            continued.add(file)
+    return {name: record for name, record in every.items() if name in needed}
+
+
 def _commits_since(since: str) -> set[str]:
     """That commit and its descendants up to HEAD; by default from the last change of the code."""
     since = since or "".join(git("log", "-1", "--format=%H", "--", *_CODE))
@@ -133,7 +145,7 @@ def main(names, budget_minutes, since, resume, status, seed, jobs, arguments):
     if status:
         _print_status(due, every, jobs)
         sys.exit(bool(due))
-    chosen = long_results.stalest(due, 60 * (budget_minutes or inf), jobs)
+    chosen = _with_prerequisites(stalest(due, 60 * (budget_minutes or inf), jobs), every)
     print(f"{_estimate(chosen, jobs)}, of {len(every)}; sampled with --seed={seed}")
     if commit.endswith(UNCOMMITTED):
         print("the code has uncommitted changes, so these passes will not count for SINCE")

@@ -19,6 +19,7 @@ from tests.deploy.compose.stack import (
     await_reader,
     whole,
 )
+from tests.support.seeds import sample
 from tests.support.waiting import until
 
 
@@ -45,7 +46,9 @@ def test_a_storage_zone_dies_unnoticed(running: Running) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "kinds", list(combinations(("control", "writer", "endpoints", "sn-1"), 2)), ids="-".join
+    "kinds",
+    sample("crashes", list(combinations(("control", "writer", "endpoints", "sn-1"), 2)), 2),
+    ids="-".join,
 )
 def test_any_two_kinds_crash_at_once(running: Running, kinds: tuple[str, str]) -> None:
     """Docker restarts them, as the control plane does with bare processes."""

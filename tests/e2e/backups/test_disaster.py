@@ -5,8 +5,8 @@ Method: ledger clients write without a break while the store is slow and then do
 killed, and the cluster is backtracked. Then all is killed and deleted, and a new fleet restores.
 A state is exact if it has every row acknowledged before its time, and none sent after it or undone
 by the backtrack. One disaster, of an encrypted fleet with its archive on S3, serves all tests but
-the first, in their order. That has both engines and stores, the default archive timeout, and ten
-random times.
+the first, in their order. That has both engines, either store, the default archive timeout, and
+ten random times.
 """
 
 from __future__ import annotations
@@ -48,6 +48,7 @@ from tests.e2e.local import LocalCluster, fleet_directory, local_cluster
 from tests.e2e.mysql.cluster import MysqlCluster
 from tests.e2e.roles import ask_control
 from tests.support.incidents import fleet_logs
+from tests.support.seeds import sample
 from tests.support.waiting import until
 
 ENGINES = {
@@ -198,8 +199,10 @@ def opened_store(kind):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("store_kind", STORES)
-@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize(
+    ("engine", "store_kind"),
+    [(engine, kind) for engine in ENGINES for kind in sample(engine, list(STORES))],
+)
 def test_at_most_a_minute_is_lost_and_ten_times_restore_exactly(engine, store_kind):
     kind, flag = ENGINES[engine]
     with opened_store(store_kind) as store:

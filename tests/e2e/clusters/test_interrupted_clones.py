@@ -17,6 +17,7 @@ from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.clones import names, volumes
 from tests.e2e.local import LocalCluster
 from tests.support.command import BOREAL
+from tests.support.seeds import sample
 from tests.support.waiting import TIMEOUT_S, until
 
 COMMAND = "the command"
@@ -46,7 +47,7 @@ def disturbed(cluster: LocalCluster, chance: random.Random, verb: str, *argument
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", sample("clones", range(100), 4))
 def test_a_clone_is_whole_or_gone(cluster: LocalCluster, seed: int) -> None:
     chance, before = random.Random(seed), volumes(cluster)
     with LedgerRun(cluster.dsn) as client:

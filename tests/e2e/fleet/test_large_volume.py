@@ -37,7 +37,7 @@ OPEN_FILES_BYTES = 2 * max(GIB**0.5 * 4, 5) * MIB
 """The last file of each of a volume's two stores is not compacted."""
 SUM = [(TABLE_PAGES, TABLE_PAGES * (TABLE_PAGES + 1) // 2)]
 
-pytestmark = pytest.mark.timeout(4 * PATIENCE_S)
+pytestmark = [pytest.mark.in_order, pytest.mark.timeout(4 * PATIENCE_S)]
 
 
 @contextmanager

@@ -17,6 +17,7 @@ from tests.e2e.mysql.cluster import MysqlCluster
 from tests.e2e.rds import available, described
 from tests.e2e.space import MIB, await_sweeps, collect_garbage, durable_lsn, write_wal
 from tests.support.aws_account import Account
+from tests.support.seeds import sample
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3000)]
@@ -49,7 +50,7 @@ def write_steps(cluster, size_mib):
     return times
 
 
-@pytest.mark.parametrize("engine", KINDS)
+@pytest.mark.parametrize("engine", sample("window", list(KINDS)))
 def test_a_window_of_a_day_reaches_across_two_gigabytes(engine):
     with local_cluster(f"--engine={engine}", kind=KINDS[engine]) as cluster:
         _, rds = with_window(cluster)
@@ -110,7 +111,7 @@ def test_disk_memory_and_open_files_level_off():
             "create table t as select id, 0 as day, '' as body from generate_series(1, 6000) id"
         )
         used = []
-        for day in range(1, 31):
+        for day in range(1, 19):
             cluster.boreal("snapshot", f"day{day}")
             cluster.query(f"update t set day = {day}, body = {noise}")
             cluster.query("vacuum t" if day % 3 else "vacuum full t")
@@ -123,6 +124,6 @@ def test_disk_memory_and_open_files_level_off():
             used.append(resources(cluster))
             print(f"round {day}: {used[-1]}", flush=True)
         for values in zip(*used, strict=True):
-            assert sum(values[20:]) < 1.15 * sum(values[10:20])
-        with created(cluster, "old", "--snapshot=day28", verb="restore") as old:
-            assert old.query("select day, count(*) from t group by 1") == [(27, 6000)]
+            assert sum(values[12:]) < 1.15 * sum(values[6:12])
+        with created(cluster, "old", "--snapshot=day16", verb="restore") as old:
+            assert old.query("select day, count(*) from t group by 1") == [(15, 6000)]

@@ -18,6 +18,7 @@ from boreal.engines.postgres.installation import client_program
 from boreal.local.cluster import directory_of
 from tests.e2e.imports.postgres_source import contents, import_json, imported, running_source
 from tests.e2e.local import LocalCluster
+from tests.support.seeds import sample
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.long
@@ -38,7 +39,8 @@ DAMAGED_ROWS = "select * from pg_stat_user_tables, verify_heapam(relid)"
 
 @pytest.mark.timeout(3 * LIMIT_S)
 @pytest.mark.parametrize(
-    ("major", "method"), [*((major, "logical") for major in (13, 15, 16, 18)), (16, "physical")]
+    ("major", "method"),
+    [*((major, "logical") for major in sample("majors", (13, 15, 16, 18), 2)), (16, "physical")],
 )
 def test_pgbench_moves_in(fleet, name, major, method):
     physical = method == "physical"

@@ -19,6 +19,7 @@ from tests.e2e.backups.helpers import await_restorable, cluster_of, time_text
 from tests.e2e.mysql.cluster import MysqlCluster, rows
 from tests.e2e.versions.helpers import changed, deployment, kill, major_of, writing
 from tests.released.json_fields import check_fields
+from tests.support.seeds import sample
 from tests.support.waiting import until
 
 _LEFTOVERS = """select (select count(*) from pg_replication_slots where slot_type = 'logical')
@@ -218,7 +219,7 @@ def test_a_switchover_that_loses_the_control_plane_keeps_rows_encryption_and_bac
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("victim", ["control", "blue", "green"])
+@pytest.mark.parametrize("victim", sample("blue/green", ["control", "blue", "green"]))
 def test_a_kill_at_each_step_ends_on_one_version_with_every_row(fleet, shop, name, victim):
     killed_at = set()
 

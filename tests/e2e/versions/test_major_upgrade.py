@@ -9,6 +9,7 @@ from boreal.rpc.generated.catalog_pb2 import Upgrade, UpgradeRequest
 from tests.e2e import rds as calls
 from tests.e2e.backups.helpers import await_restorable, cluster_of, time_text
 from tests.e2e.versions.helpers import changed, kill, major_of, writing
+from tests.support.seeds import sample
 from tests.support.waiting import until
 
 _SCHEMA = (
@@ -131,7 +132,7 @@ def test_a_failure_leaves_the_old_version_serving_and_says_why(shop, name):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("victim", ["control", "writer"])
+@pytest.mark.parametrize("victim", sample("major upgrade", ["control", "writer"]))
 def test_a_kill_at_each_step_ends_on_one_version_with_every_row(fleet, shop, name, victim):
     """The control plane's loss delays an upgrade. The writer's fails it, and it is tried again."""
     contents, killed_at = filled(shop), set()

@@ -25,10 +25,12 @@ import pytest
 from tests.e2e.roles import settled
 from tests.e2e.zero_etl.replicated import replicated
 from tests.support.random_sql import RandomSql, source_tables
+from tests.support.seeds import sample
 from tests.support.sql import MYSQL_CONNECTION_ERRORS
 from tests.support.waiting import until
 
-MORE_SEEDS = [int(each) for each in os.environ.get("BOREAL_ETL_SEEDS", "2,3,4").split(",")]
+_GIVEN_SEEDS = [int(each) for each in os.environ.get("BOREAL_ETL_SEEDS", "").split(",") if each]
+MORE_SEEDS = _GIVEN_SEEDS or sample("zero-ETL", range(2, 20))
 ACCOUNTS, BALANCE = 200, 100
 TRANSACTIONS_A_STEP = 30
 ALL_FAULTS = "warehouse+writer+switch+warehouse_briefly"

@@ -26,6 +26,7 @@ from storage_node.pages.copying import copy_parent_pages
 from storage_node.pages.peer_pages import PeerPages, outvoting
 from storage_node.pages.repair import PageRepair
 from tests.support.ports import free_ports
+from tests.support.seeds import seeds
 from tests.support.storage_node.history import History, HistoryRedo, State
 from tests.support.storage_node.history_kit import Killed, die_at_write
 from tests.support.storage_node.page_scrub_kit import (
@@ -45,12 +46,6 @@ from tests.support.wal_builder import body
 
 BRANCH = VolumeId("branch-1")
 _STATES = 12
-
-
-def seeds(count: int) -> list[object]:
-    """The first one always runs."""
-    long = pytest.mark.long
-    return [pytest.param(seed, marks=long) if seed else seed for seed in range(count)]
 
 
 @pytest.fixture(autouse=True)
@@ -138,7 +133,7 @@ async def grouped(
         yield Group(nodes[0], nodes[1:], history, random.Random(seed))
 
 
-@pytest.mark.parametrize("seed", seeds(6))
+@pytest.mark.parametrize("seed", seeds(1, long=6))
 async def test_sound_copies_raise_no_alarm(tmp_path: Path, seed: int) -> None:
     async with grouped(tmp_path, seed, horizons=(7, 0, 11), peers_pin=False) as group:
         nodes = [group.node, *group.peers]
@@ -148,7 +143,7 @@ async def test_sound_copies_raise_no_alarm(tmp_path: Path, seed: int) -> None:
             assert found.checked_bytes > PAGE_BYTES * sum(group.history.sizes.values())
 
 
-@pytest.mark.parametrize("seed", seeds(4))
+@pytest.mark.parametrize("seed", seeds(1, long=4))
 async def test_a_rebuilt_copy_raises_no_alarm_and_is_repaired(tmp_path: Path, seed: int) -> None:
     async with grouped(tmp_path, seed, horizons=(0, 8, 11)) as group:
         first, second = group.peers
@@ -163,7 +158,7 @@ async def test_a_rebuilt_copy_raises_no_alarm_and_is_repaired(tmp_path: Path, se
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
-@pytest.mark.parametrize("seed", seeds(16))
+@pytest.mark.parametrize("seed", seeds(1, long=16))
 async def test_flipped_bits_are_repaired(tmp_path: Path, seed: int, *, encrypted: bool) -> None:
     chance = random.Random(seed + encrypted)
     horizons = (chance.choice((0, 6, 8)), chance.choice((0, 8, 11)), 11)
@@ -189,7 +184,7 @@ async def test_lost_files_are_replaced(tmp_path: Path) -> None:
         await group.assert_whole()
 
 
-@pytest.mark.parametrize("seed", seeds(8))
+@pytest.mark.parametrize("seed", seeds(1, long=8))
 async def test_what_reads_and_garbage_collection_find_is_repaired(
     tmp_path: Path, seed: int
 ) -> None:
