@@ -75,7 +75,7 @@ class Player:
     def _describe_failure(self, seed, error, directory):
         step = f"step {len(self.taken)}, {self.taken[-1]}" if self.taken else "the first step"
         place = "in" if self._is_in_step else "after" if self.taken else "before"
-        cause = f"{type(error).__name__}: {str(error).strip()}".splitlines()[0][:_CAUSE_CHARS]
+        cause = " ".join(f"{type(error).__name__}: {error}".split())[:_CAUSE_CHARS]
         return (
             f"seed {seed} of {self.engine} failed {place} {step}\n"
             f"cause:  {cause}\nlogs:   {directory}\nreplay: {self.command(seed, self.taken)}"

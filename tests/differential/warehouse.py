@@ -21,7 +21,7 @@ _PARSERS = {
     ("timestamp with time zone", "timestamp", "datetime"): (
         lambda text: datetime.fromisoformat(text).replace(tzinfo=None)
     ),
-    ("integer[]",): lambda text: text.strip("[]{}").replace(" ", "").lower(),
+    ("integer[]", "witnessed_number[]"): lambda text: text.strip("[]{}").replace(" ", "").lower(),
 }
 _BINARY = {"bytea", "blob"}
 _DURATIONS = {"interval", "time"}
