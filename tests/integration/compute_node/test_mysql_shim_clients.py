@@ -21,11 +21,17 @@ HELD_S = 0.2
 """How long a statement is watched for not returning. A slow machine cannot fail this."""
 
 
-@pytest.fixture(scope="module")
-def server():
+@contextmanager
+def new_server():
     with mysql_on(MemoryVolume()) as running:
         running.allow_clients()
         running.run("CREATE DATABASE d", "CREATE TABLE d.t (n int PRIMARY KEY)")
+        yield running
+
+
+@pytest.fixture(scope="module")
+def server():
+    with new_server() as running:
         yield running
 
 
@@ -107,23 +113,26 @@ def test_draining_lets_a_transaction_end_and_holds_the_next(server, threads, tls
 
 
 @pytest.mark.parametrize(
-    ("before", "statement"),
+    ("before", "statements"),
     [
         (["DELETE FROM d.t"], "INSERT INTO d.t VALUES (4)"),
-        (["XA START 'x'", "INSERT INTO d.t VALUES (5)", "XA END 'x'"], "XA PREPARE 'x'"),
-        ([], "XA COMMIT 'x'"),
+        (
+            ["XA START 'x'", "INSERT INTO d.t VALUES (5)", "XA END 'x'"],
+            "XA PREPARE 'x'; XA COMMIT 'x'",
+        ),
         ([], "CREATE TABLE d.u (n int)"),
         (["SET sql_log_bin = 0"], "INSERT INTO d.t VALUES (6)"),
         ([], "CREATE UNDO TABLESPACE u ADD DATAFILE 'u.ibu'"),
     ],
 )
-def test_a_change_is_acknowledged_only_when_durable(server, threads, before, statement):
+def test_a_change_is_acknowledged_only_when_durable(server, threads, before, statements):
     with server.connect_by_tcp(tls=True) as client:
         query(client, "USE d", *before)
-        with server.agent.withholding_vdl():
-            answer = threads.submit(query, client, statement)
-            assert_held(answer)
-        answer.result(TIMEOUT_S)
+        for statement in statements.split("; "):
+            with server.agent.withholding_vdl():
+                answer = threads.submit(query, client, statement)
+                assert_held(answer)
+            answer.result(TIMEOUT_S)
 
 
 def test_the_rpo_holds_a_commit_before_it_is_visible_and_no_read(server, threads):
@@ -219,13 +228,13 @@ def test_compressed_tables_are_refused(server, statement):
     assert not list(server.data.glob("**/z.ibd"))
 
 
-def test_a_fenced_writer_acknowledges_nothing_and_exits(server, threads):
-    """The last test: it ends the server."""
-    with server.agent.withholding_vdl():
-        answer = threads.submit(server.run, "INSERT INTO d.t VALUES (8)")
-        assert_held(answer)
-        server.agent.fence()
-        with pytest.raises(pymysql.OperationalError):
-            answer.result(TIMEOUT_S)
-    assert server.exit_code() == 70
-    assert "this writer is fenced" in server.log.read_text()
+def test_a_fenced_writer_acknowledges_nothing_and_exits(threads):
+    with new_server() as server:
+        with server.agent.withholding_vdl():
+            answer = threads.submit(server.run, "INSERT INTO d.t VALUES (8)")
+            assert_held(answer)
+            server.agent.fence()
+            with pytest.raises(pymysql.OperationalError):
+                answer.result(TIMEOUT_S)
+        assert server.exit_code() == 70
+        assert "this writer is fenced" in server.log.read_text()

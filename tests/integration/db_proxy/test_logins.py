@@ -117,6 +117,14 @@ def postgres(tmp_path_factory):
         yield proxy
 
 
+@pytest.fixture
+def own_defaults(postgres):
+    """Resets the defaults that a test gives to the role, the database and the server."""
+    yield
+    targets = ("role app", "database postgres", "system")
+    postgres.server.run(*(f"alter {each} reset all" for each in targets), "select pg_reload_conf()")
+
+
 def to_postgres(proxy, user="app", **options):
     url = f"postgresql://{user}:{PASSWORD}@{HOST}:{proxy.ports[0]}/postgres?sslmode=disable"
     return psycopg.connect(url, autocommit=True, connect_timeout=int(TIMEOUT_S), **options)
@@ -126,6 +134,7 @@ def test_a_user_that_postgresql_refuses_stops_logging_in(postgres):
     await_refusals(partial(to_postgres, postgres), postgres.server.run, POSTGRES_BANS)
 
 
+@pytest.mark.usefixtures("own_defaults")
 def test_new_clients_get_postgresqls_present_defaults(postgres):
     def seen():
         with to_postgres(postgres) as client:
@@ -147,10 +156,11 @@ def test_new_clients_get_postgresqls_present_defaults(postgres):
     "change",
     [
         "alter role app set search_path = other",
-        "alter role app reset search_path; alter role app set my.region = 1",
+        "alter role app set my.region = 1",
         "alter database postgres set timezone = 'Asia/Seoul'",
     ],
 )
+@pytest.mark.usefixtures("own_defaults")
 def test_a_client_is_disconnected_rather_than_given_new_defaults(postgres, change):
     def after(sql):
         ended = "select pg_terminate_backend(pid, 60000) from pg_stat_activity"
