@@ -17,6 +17,10 @@ _ANY_NEW_ZONE = re.compile(r"INSERT INTO time_zone \(.*\n")
 _NAME = re.compile(r"INSERT INTO time_zone_name .* VALUES \('([\w/+-]+)', @time_zone_id\);\n")
 _VARIANTS = ("posix/", "right/")
 """Copies of the whole database, which would triple the tables."""
+_SYSTEM_DIRECTORY = "/usr/share/zoneinfo"
+_SAMPLE_ZONE = "Europe/Berlin"
+_TRANSITION_COUNT = slice(32, 36)
+"""The field `timecnt` of a TZif file's first header."""
 
 _log = logs.Log()
 
@@ -25,7 +29,10 @@ def bootstrap_sql(binaries: MysqlBinaries) -> list[str]:
     """Statements that load the named time zones; none if the machine has none. Blocks."""
     directory = _directory()
     if directory is None or not binaries.tool(_TOOL).exists():
-        _log.warning(f"the volume gets no named time zones: that needs tzdata and {_TOOL}")
+        _log.warning(
+            f"the volume gets no named time zones: that needs {_TOOL}, and the system's tzdata "
+            "in zic's `fat` format"
+        )
         return []
     script = subprocess.run(
         [str(binaries.tool(_TOOL)), directory],
@@ -46,11 +53,21 @@ def bootstrap_sql(binaries: MysqlBinaries) -> list[str]:
 def version() -> tuple[str, int] | None:
     """A value that changes when the machine's time zone database is replaced."""
     directory = _directory()
-    return (directory, Path(directory, "UTC").stat().st_mtime_ns) if directory else None
+    return (directory, Path(directory, _SAMPLE_ZONE).stat().st_mtime_ns) if directory else None
 
 
 def _directory() -> str | None:
-    return next((each for each in zoneinfo.TZPATH if Path(each, "UTC").is_file()), None)
+    """The first time zone database that MySQL's tool reads correctly: Python's, or the system's."""
+    return next(filter(_has_32_bit_data, (*zoneinfo.TZPATH, _SYSTEM_DIRECTORY)), None)
+
+
+def _has_32_bit_data(directory: str) -> bool:
+    """Whether the files have their version 1 block, which is all that the tool reads (RFC 8536).
+
+    `zic -b slim`, as in conda's tzdata, leaves it empty, and every zone would then be UTC.
+    """
+    sample = Path(directory, _SAMPLE_ZONE)
+    return sample.is_file() and any(sample.read_bytes()[_TRANSITION_COUNT])
 
 
 def _zones(script: str) -> dict[str, list[str]]:
