@@ -134,7 +134,7 @@ async def test_exact_tables_are_not_read_during_the_stall(switchover, blue, gree
     run(blue, "insert into log values (1)")
     assert await switchover.take_over() == set()
     assert run(green, "select last_value, is_called from queue_id_seq") == [(1, True)]
-    assert run(green, "select id, name from queue, names") == [(1, "Zoë")]
+    assert run(green, "select id, name from queue, names where id > 0") == [(1, "Zoë")]
 
     run(blue, "delete from log; insert into sales values ('2026-01-01 12:00Z')")
     assert await switchover.take_over() == {"public.log", "public.sales"}

@@ -33,6 +33,11 @@ def errno_of(call, *arguments):
     except OSError as error:
         return error.errno
 
+def link(old, new):  # as mysqld does; the os.link of Python 3.14 calls linkat
+    import ctypes
+    if ctypes.CDLL(None, use_errno=True).link(old, new):
+        raise OSError(ctypes.get_errno(), "link")
+
 class Redo:
     def __init__(self, sn):
         self.first, self.data = sn // 496, bytes(sn % 496)
@@ -367,7 +372,7 @@ def test_it_exits_rather_than_go_on_wrongly(volume, script, message):
 @pytest.mark.parametrize(
     "call",
     [
-        "os.link, 'mysql.ibd', 'other.ibd'",
+        "link, b'mysql.ibd', b'other.ibd'",
         "os.rename, 'mysql.ibd', 'local'",
         "os.rename, 'sys', 'other'",
         "os.open, '../outside.ibd', os.O_RDWR | os.O_CREAT",

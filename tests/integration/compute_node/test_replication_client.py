@@ -23,11 +23,14 @@ from tests.support.waiting import TIMEOUT_S
 SLOT = "boreal"
 
 
-@pytest.fixture(scope="module")
-def primary() -> Iterator[StockPostgres]:
+def _new_primary() -> Iterator[StockPostgres]:
     with stock_postgres({"wal_level": "replica"}) as server:
         server.run("CREATE TABLE t (i int)")
         yield server
+
+
+primary = pytest.fixture(_new_primary, scope="module", name="primary")
+own_primary = pytest.fixture(_new_primary, name="own_primary")
 
 
 @asynccontextmanager
@@ -224,8 +227,9 @@ async def test_refusals_are_typed(primary: StockPostgres, tmp_path: Path) -> Non
             )
 
 
-async def test_the_end_of_the_server_ends_the_stream(primary: StockPostgres) -> None:
+async def test_the_end_of_the_server_ends_the_stream(own_primary: StockPostgres) -> None:
     """A clean stop waits until all WAL is reported durable; so this also shows that it is."""
+    primary = own_primary
     async with stream_of(primary) as stream:
         flush = (await identify_system(stream)).flushed
         async with collecting(stream, flush) as (collector, task):

@@ -150,6 +150,9 @@ async def test_a_text_in_another_encoding_is_sampled(postgres, admin, client):
         assert samples.texts[found.sql_id] == "select pg_sleep(600), '\ufffd'"
         assert await samples.statistics()
         admin.execute("drop database raw")
+    # While the text is there, no other test could read any.
+    admin.execute("create extension pg_stat_statements; select pg_stat_statements_reset()")
+    admin.execute("drop extension pg_stat_statements")
 
 
 async def test_sampling_is_not_logged(postgres):
