@@ -76,6 +76,9 @@ class Prometheus:
         try:
             with urllib.request.urlopen(self._base + "-/ready", timeout=TIMEOUT_S):
                 return True
+        except urllib.error.HTTPError as error:
+            error.close()
+            return False
         except OSError:
             return False
 
