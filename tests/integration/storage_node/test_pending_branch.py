@@ -1,16 +1,22 @@
-"""Goal: a branch of a busy volume is made, however slow the control plane is.
+"""Goal: a branch of a busy volume is made, however slow the control plane is, and only from a
+copy that has its history.
 
-Method: a node's real heartbeat and branching tasks. Differential seed 18378 of MySQL found both.
+Method: a node's real heartbeat and branching tasks. Differential seed 18378 of MySQL found the
+first two cases.
 """
 
 import asyncio
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, nullcontext
 from dataclasses import replace
 
+import pytest
+
 from boreal.engines.postgres.wal.rmgr import Rmgr
+from boreal.errors import LineageNotAdopted, LogGap
+from boreal.quorum import Lineage
 from boreal.rpc.edge import make_server
 from boreal.rpc.generated import control_pb2, fleet_pb2
-from storage_node.log.branching import Branching
+from storage_node.log.branching import Branching, _check_holds
 from storage_node.log.heartbeat import Heartbeat
 from storage_node.log.membership import Membership
 from storage_node.log.state_file import VolumeMetadata
@@ -77,3 +83,17 @@ async def test_the_bundle_of_a_branch_point_stays_until_the_branch_is_done(tmp_p
             await until_async(lambda: not branching.branch_points)
         put_bundle(parent, last)
         assert parent.bundles.oldest.end == later[-2]
+
+
+@pytest.mark.parametrize(
+    ("beyond", "parents_epoch", "error"), [(0, 1, None), (8, 1, LogGap), (0, 2, LineageNotAdopted)]
+)
+def test_a_branch_needs_its_own_history_in_the_parents_copy(tmp_path, beyond, parents_epoch, error):
+    wal = WalBuilder()
+    end = wal.add(Rmgr.XLOG, 0x20, body(bytes(8)))[1]
+    with closing(Volumes(storage_config(tmp_path))) as volumes:
+        parent = volumes.create(VOLUME, 1, VolumeMetadata(system_identifier=4711, start=wal.start))
+        parent.stage(1, wal.start, bytes(wal.data), end)
+        parent.flush()
+        with pytest.raises(error) if error else nullcontext():
+            _check_holds(parent, Lineage.of([(parents_epoch, wal.start), (3, end + beyond)]))

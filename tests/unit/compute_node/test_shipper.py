@@ -10,7 +10,7 @@ import asyncio
 import random
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from time import monotonic
 
 import pytest
@@ -141,6 +141,36 @@ async def test_nodes_without_space_renew_the_lease_and_get_the_wal_later() -> No
             node.has_space = True
         await f.everywhere()
         await until_async(lambda: not f.shipper.lacks_space)
+
+
+@pytest.mark.parametrize("surplus", [-1, 1000], ids=["less", "more"])
+async def test_an_acknowledgement_of_other_wal_than_was_sent_is_not_counted(surplus: int) -> None:
+    async with shipping_to_six(down=2) as f:
+        node, wrong = f.nodes[0], []
+
+        def acknowledge_wrongly(request):
+            end = request.start_lsn + len(request.data)
+            if request.data:
+                wrong.append(end := end + surplus)
+            return storage_pb2.AppendResponse(ack=storage_pb2.AppendAck(scl=end))
+
+        node.append = acknowledge_wrongly
+        f.push(b"a" * 100)
+        await until_async(lambda: len(wrong) > 1, "the link to connect again")
+        assert f.shipper.vdl == START
+        del node.append
+        await f.durable()
+        assert node.log == f.sent
+
+
+async def test_a_node_with_more_wal_than_its_writer_wrote_is_not_counted() -> None:
+    async with shipping_to_six(down=3) as f:
+        node = f.nodes[3]
+        node.state = replace(node.state.adopt(Epoch(2), LINEAGE), scl=START + 1000)
+        f.push(b"a" * 100)
+        await node.start()
+        await until_async(lambda: node.calls.count("Adopt") > 1, "the link to connect again")
+        assert (f.shipper.vdl, node.appends) == (START, [])
 
 
 async def test_a_node_that_is_away_holds_what_is_held_everywhere() -> None:

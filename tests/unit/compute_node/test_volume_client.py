@@ -18,6 +18,7 @@ import pytest
 from boreal.errors import (
     BorealError,
     CorruptData,
+    DiskFull,
     IngestStopped,
     Internal,
     MalformedRequest,
@@ -368,6 +369,20 @@ async def test_a_volume_is_made_and_filled_on_every_node_that_can() -> None:
         assert taken == {node.name: sum(map(len, pages.values())) for node in good}
         assert all(node.pages == pages for node in good)
         assert all(node.created and node.created.start_lsn == LOG_START for node in good)
+
+
+@pytest.mark.parametrize(
+    ("failure", "raised"), [(Internal("no"), QuorumUnavailable), (DiskFull("no"), DiskFull)]
+)
+async def test_an_import_fails_if_too_few_nodes_take_the_pages(failure, raised) -> None:
+    async with six() as (client, nodes):
+        for node in nodes:
+            node.pages.clear()
+        for node in nodes[3:]:
+            node.failure = failure
+        run = PageRun(relation=HEAP, first=BlockNumber(0), pages=page_of(1))
+        with pytest.raises(raised, match=r"sn-[456]: .*no"):
+            await client.import_pages(LSN, [run])
 
 
 async def test_members_come_and_go() -> None:
