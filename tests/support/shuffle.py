@@ -28,7 +28,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
     def position(item: pytest.Item) -> list[float]:
         nodes = item.listchain()
-        if not any(map(item.path.is_relative_to, _INDEPENDENT)):
+        if item.get_closest_marker("in_order") or not any(
+            map(item.path.is_relative_to, _INDEPENDENT)
+        ):
             nodes = nodes[: nodes.index(item.getparent(pytest.Module)) + 1]
         return [random.Random(f"{seed}/{node.nodeid}").random() for node in nodes]
 

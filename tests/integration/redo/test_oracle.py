@@ -38,6 +38,8 @@ _SEEDS = [int(seed) for seed in os.environ.get("BOREAL_REDO_SEEDS", "1").split("
 _LONG_STEPS = 2000
 _done: set[str] = set()
 
+pytestmark = pytest.mark.in_order  # a later test counts what the earlier ones have met
+
 
 @pytest.mark.parametrize("theme", _THEMES, ids=lambda theme: theme.__name__)
 def test_pages_are_postgresqls(judged: OracleRun, theme: Callable[[StockPostgres], None]) -> None:

@@ -538,7 +538,8 @@ async def test_closing_ends_what_is_in_flight(path: Path) -> None:
                 await asyncio.sleep(0.005)
             await service.close()
             assert await backend.is_dropped()
-        with pytest.raises(ConnectionError):
+        # From Python 3.13 on, closing a server also removes its socket.
+        with pytest.raises((ConnectionError, FileNotFoundError)):
             await Backend.connect(path)
 
 

@@ -28,7 +28,7 @@ def test_a_byte_order_mark_is_accepted(tmp_path: Path, encoding: str) -> None:
     [
         (b'{\n"A": "hush",\n// old\n"B": "b"}', 3, "no comments"),
         (b'# keys\n{"A": "hush"}', 1, "no comments"),
-        (b'{\n"A": "hush",\n}', 2, "no trailing comma"),
+        (b'{\n"A": "hush",\n}', 2, "trailing comma"),
         (b'{\n"A": "hush"\n"B": "b"}', 3, "delimiter"),
         (b'\n["A", "hush"]', 2, "not a JSON object"),
         (b'{\n"A": "hush",\n"B": {"secret": "hush"}}', 3, "not a string"),

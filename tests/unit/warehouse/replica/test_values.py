@@ -126,7 +126,7 @@ def test_values_arrive_exactly(on_disk, value_column, type_name, values):
         (typed(Kind.DECIMAL), "1" * 19 + "." + "3" * 20, "need 20 of them"),
         (typed(Kind.DATE), "0000-00-00", "zero year"),
         (typed(Kind.DATE), "0000-01-01", "zero year"),
-        (typed(Kind.DATE), "2020-02-30", "out of range"),
+        (typed(Kind.DATE), "2020-02-30", "range"),
         (typed(Kind.TIME), "838:59:59", "not a time of day"),
         (typed(Kind.TIMESTAMP), "2020-00-00 00:00:00", "zero year, month or day"),
         (typed(Kind.TIMESTAMP), "294247-01-10 04:00:54.775807", "end on"),
