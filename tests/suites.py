@@ -297,7 +297,8 @@ def _run_all(suites, results, jobs, stop=None, **options):
     def run(name):
         if stop and stop.is_set():
             return
-        print(f"{name}: started; its output goes to {os.path.relpath(suites[name].log)}")
+        log = os.path.relpath(suites[name].log)
+        sys.stdout.write(f"{name}: started; its output goes to {log}\n")  # at once, unlike print
         own_ports = free_ports.get()
         result = suites[name].run(own_ports, stop=stop, **options)
         free_ports.put(own_ports)

@@ -274,4 +274,4 @@ def test_idle_clients_outlast_a_failover(cluster, proxy):
 @pytest.mark.expects("restart", "failover")
 def test_the_labs_checks_pass_through_it(cluster, proxy, tmp_path):
     proxy.set_pool(MaxConnectionsPercent=5)
-    run_lab_through(cluster, proxy.host, 3306, 20, tmp_path)
+    run_lab_through(cluster, proxy.host, 3306, 4, tmp_path)

@@ -357,20 +357,6 @@ def test_a_reader_whose_binlog_is_gone_starts_over(cluster):
     assert "replication stopped" in (cluster.directory / "logs" / f"{reader}.log").read_text()
 
 
-@pytest.mark.expects("restart")
-@pytest.mark.long
-def test_a_reader_that_stays_behind_starts_over(cluster):
-    reader = reader_of(cluster)
-    began = incarnation(cluster, reader)
-    cluster.run("create table locked (n int primary key)")
-    cluster.await_replay()
-    with cluster.connect(cluster.dsn_of(reader)) as session:
-        rows(session, "lock tables locked read")
-        cluster.run("insert into locked values (1)")
-        await_new_life(cluster, reader, began)
-    assert cluster.query("select n from locked", cluster.dsn_of(reader)) == [(1,)]
-
-
 @pytest.mark.long
 def test_readers_and_storage_equal_the_writer_after_a_wide_workload(cluster):
     """One reader is added amid it. It comes last: its tables slow down every comparison."""

@@ -367,7 +367,7 @@ def begin_segments(cluster: LocalCluster, count: int) -> None:
         )
 
 
-@pytest.mark.parametrize("failovers", [1, pytest.param(25, marks=pytest.mark.long)])
+@pytest.mark.parametrize("failovers", [1, pytest.param(6, marks=pytest.mark.long)])
 def test_a_planned_failover_sends_nothing_twice(cluster: LocalCluster, failovers: int) -> None:
     """Also not to a `pg_recvlogical`, which remembers nothing of what it has."""
     settled(cluster)

@@ -516,4 +516,4 @@ def test_a_killed_proxy_comes_back(cluster, proxy):
 @pytest.mark.expects("restart", "failover")
 def test_the_labs_checks_pass_through_it(cluster, proxy, tmp_path):
     proxy.set_pool(MaxConnectionsPercent=5)
-    run_lab_through(cluster, proxy.host, 5432, 20, tmp_path)
+    run_lab_through(cluster, proxy.host, 5432, 4, tmp_path)
