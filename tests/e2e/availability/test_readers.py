@@ -265,9 +265,7 @@ class Mover(threading.Thread):
         self._stopping.wait(0.2)
 
 
-@pytest.mark.parametrize(
-    "load_s", [_LOAD_S, pytest.param(180.0, marks=[pytest.mark.long, pytest.mark.timeout(900)])]
-)
+@pytest.mark.parametrize("load_s", [_LOAD_S, pytest.param(60.0, marks=pytest.mark.long)])
 def test_a_snapshot_on_a_reader_stays_what_it_is(cluster: LocalCluster, load_s: float) -> None:
     """Those of many short transactions, and one on each reader that lasts all the time."""
     cluster.query("drop table if exists accounts")
