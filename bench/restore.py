@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-import sys
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
@@ -30,6 +29,7 @@ from boreal.local import cluster
 from boreal.local.ports import free_ports
 from boreal.names import REPLICATOR
 from boreal.waiting import wait_until
+from boreal_launcher import AS_MODULE
 
 _MB_A_SCALE = 15.7
 """The size of pgbench's tables and indexes for each unit of its scale."""
@@ -143,7 +143,7 @@ def _boreal(
 
 def _restore(boreal: Boreal) -> None:
     """The new cluster gets no backup of its own, which would compete for the cores."""
-    program = (sys.executable, "-P", "-m", "boreal.command.main", "restore", _RESTORED)
+    program = (*AS_MODULE, "boreal_cli.main", "restore", _RESTORED)
     options = (f"--data-dir={boreal.directory}", f"--archive={_archive(boreal)}", "--retention=0")
     done = load.supervise((*program, *options), os.environ, _TIMEOUT_S, lambda: None)
     if done.returncode != 0:

@@ -14,6 +14,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from boreal_launcher import AS_MODULE
+
 DIRECTORY_NAME: Final = "boreal-takeover"
 SUPERVISOR: Final = "lab.faults.supervisor"
 
@@ -30,7 +32,7 @@ def allow_takeover() -> None:
 
 def _give_way(_number: int, _frame: object) -> None:
     if _is_requested():
-        command = [sys.executable, "-P", "-m", SUPERVISOR, *sys.orig_argv[1:]]
+        command = [*AS_MODULE, SUPERVISOR, *sys.orig_argv[1:]]
         atexit.register(os.execv, sys.executable, command)
         signal.raise_signal(signal.SIGTERM)
 

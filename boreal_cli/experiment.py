@@ -8,6 +8,8 @@ from typing import NoReturn
 
 import click
 
+from boreal_launcher import AS_MODULE
+
 _PASS_THROUGH = {
     "ignore_unknown_options": True,
     "allow_interspersed_args": False,
@@ -30,5 +32,5 @@ def rehearse(arguments: tuple[str, ...]) -> None:
 
 
 def _become(module: str, arguments: tuple[str, ...]) -> NoReturn:
-    program = (sys.executable, "-P", "-m", module, *arguments)
+    program = (*AS_MODULE, module, *arguments)
     os.execv(sys.executable, program)  # noqa: S606 - it takes over

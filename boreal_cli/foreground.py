@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import signal
-import sys
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -33,6 +32,7 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal_cli import init_scripts
 from boreal_cli.summary import Terminal
 from boreal_cli.wait import serving
+from boreal_launcher import AS_MODULE
 
 _CHECK_S: Final = 1.0
 _CHECK_TIMEOUT_S: Final = 5.0
@@ -165,7 +165,7 @@ async def _console(data_dir: Path, at: ServicePorts) -> AsyncIterator[None]:
         yield
         return
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", "boreal_cli.main", "console", "--no-open"),
+        *(*AS_MODULE, "boreal_cli.main", "console", "--no-open"),
         *(f"--data-dir={data_dir}", f"--host={at.host}", f"--port={at.console}"),
         stdin=asyncio.subprocess.DEVNULL,
     )

@@ -21,6 +21,7 @@ from boreal.local import init_progress
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.init_progress import InitProgress
 from boreal.operations.reporter import Reporter
+from boreal_launcher import AS_MODULE
 
 
 def run_remaining(config: ClusterConfig, reporter: Reporter) -> None:
@@ -76,7 +77,7 @@ def _run_sql(config: ClusterConfig, script: Path) -> int:
         if config.engine == MYSQL
         else ("psql", "--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--file=-")
     )
-    boreal = [sys.executable, "-P", "-m", "boreal_cli.main"]
+    boreal = [*AS_MODULE, "boreal_cli.main"]
     command = [*boreal, verb, f"--data-dir={config.data_dir}", "--", *options]
     with _uncompressed(script) as path, path.open("rb") as statements:
         return subprocess.call(command, cwd=script.parent, stdin=statements)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -27,6 +26,7 @@ from boreal.types import Fork, format_lsn
 from boreal_cli.reader_rows import ReaderComparison, Totals, instance_logins
 from boreal_cli.remote.addresses import check_running, entry_of
 from boreal_cli.storage import listing
+from boreal_launcher import AS_MODULE
 
 _BETWEEN_NODES = "compared between nodes only"
 _UNKNOWN = "Of what was not compared nothing is known: it need not be wrong."
@@ -193,5 +193,5 @@ def verify_offline(data_dir: Path, place: str, master_key: Path | None = None) -
         key = key_option(load(data_dir))
     directory = data_dir / place if is_storage_node(place) else Path(place)
     # A separate process, because only the storage node's code knows its file formats.
-    checking = (sys.executable, "-P", "-m", "storage_node.check", str(directory), *key)
+    checking = (*AS_MODULE, "storage_node.check", str(directory), *key)
     return subprocess.run(checking, check=False).returncode

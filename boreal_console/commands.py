@@ -6,7 +6,6 @@ import asyncio
 import json
 import shlex
 import signal
-import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
@@ -16,6 +15,7 @@ from botocore import xform_name
 from boreal.errors import Failed
 from boreal.names import FIRST
 from boreal_console.fleet import Fleet, Setup
+from boreal_launcher import AS_MODULE
 
 _AWS_CALL_S: Final = 120.0
 _OUTPUT_CHARACTERS: Final = 2000
@@ -37,7 +37,7 @@ class BorealCommand:
     async def run(self, _fleet: Fleet) -> str:
         """Return its last line, unless that is a connection string, which has the password."""
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-P", "-m", "boreal.command.main", *self.arguments),
+            *(*AS_MODULE, "boreal_cli.main", *self.arguments),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,

@@ -15,6 +15,7 @@ COPY aws_api/ aws_api/
 COPY boreal/ boreal/
 COPY boreal_cli/ boreal_cli/
 COPY boreal_console/ boreal_console/
+COPY boreal_launcher/ boreal_launcher/
 COPY compute_node/ compute_node/
 COPY control_plane/ control_plane/
 COPY db_proxy/ db_proxy/
@@ -26,7 +27,10 @@ RUN set -eu; \
     chmod -R a+rX .; \
     for package in *; do mkdir -p /c/$package; done; \
     find . -name '*.[ch]' -exec cp --parents --target-directory=/c {} +; \
-    find . -name '*.[ch]' -delete
+    find . -name '*.[ch]' -delete; \
+    services=$(ls | grep -vx -e boreal -e boreal_launcher); \
+    mkdir boreal_packages; \
+    mv $services boreal_packages
 
 # --- the Python packages that Boreal depends on ----------------------------------------------------
 FROM python:3.11-slim-bookworm AS dependencies

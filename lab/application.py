@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
-import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
@@ -20,6 +19,7 @@ from boreal.errors import BadUsage, ProcessFailed
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local.ports import free_ports
 from boreal.names import HOST
+from boreal_launcher import AS_MODULE
 from lab.application_spec import ApplicationSpec
 from lab.checkers.errors_end import Symptoms
 from lab.process_group import SHELL, ProcessGroup, describe_exit, tail
@@ -112,7 +112,7 @@ def started(
     _refuse_independent(checks)
     (metrics_port,) = free_ports(1)
     command = (
-        *(sys.executable, "-P", "-m", "boreal.command.main", "exec", f"--data-dir={data_dir}"),
+        *(*AS_MODULE, "boreal_cli.main", "exec", f"--data-dir={data_dir}"),
         *(f"--stale-dns={spec.stale_dns_s}", f"--metrics-port={metrics_port}"),
         *(("--silent",) if spec.silent else ()),
         *(("--addresses",) if spec.addresses else ()),

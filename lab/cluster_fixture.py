@@ -6,7 +6,6 @@ import os
 import shutil
 import stat
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
@@ -24,6 +23,7 @@ from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL, INSTANCE_NAMES
 from boreal.operations.lifecycle import bring_up, take_down
 from boreal.operations.prepare import UpOptions
+from boreal_launcher import AS_MODULE
 from lab import runner
 from lab.backup_check import archive_of
 from lab.deployments import container_needs, regions_setup
@@ -125,7 +125,7 @@ def _temporary_directory(display: Display) -> Iterator[Path]:
 def _watchdog(directory: Path) -> subprocess.Popen[bytes]:
     """A process that deletes the temporary cluster if the lab is killed, which closes its input."""
     return subprocess.Popen(
-        [*SHELL, _WATCHDOG, directory, sys.executable, "-P", "-m", "lab", "undo"],
+        [*SHELL, _WATCHDOG, directory, *AS_MODULE, "lab", "undo"],
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,

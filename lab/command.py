@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import shlex
 import subprocess
-import sys
 from pathlib import Path
 
 from boreal.errors import BadUsage, ProcessFailed
+from boreal_launcher import AS_MODULE
 
 TIMEOUT_S = 180.0
 
@@ -37,5 +37,5 @@ def run(*command: str, also_good: int = 0) -> str:
 
 def boreal(data_dir: Path, verb: str, *arguments: str, also_good: int = 0) -> str:
     """Run a `boreal` verb of one or two words on the cluster in `data_dir`; return its output."""
-    program = (sys.executable, "-P", "-m", "boreal.command.main")
+    program = (*AS_MODULE, "boreal_cli.main")
     return run(*program, *verb.split(), f"--data-dir={data_dir}", *arguments, also_good=also_good)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import socket
 import subprocess
-import sys
 from collections.abc import Sequence
 from typing import Final
 
 from boreal.proxy_runtime import ProxySummary
+from boreal_launcher import AS_MODULE
 
 _STOP_S: Final = 3.0
 
@@ -28,7 +28,7 @@ class ChildProxies:
         self.stop(proxy_id)
         ours, theirs = socket.socketpair()
         with ours, theirs:
-            command = (sys.executable, "-P", "-m", "db_proxy")
+            command = (*AS_MODULE, "db_proxy")
             self._children[proxy_id] = subprocess.Popen(command, stdin=theirs.fileno())
             return ours.dup()
 

@@ -11,7 +11,6 @@ import re
 import secrets
 import shlex
 import string
-import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -27,6 +26,7 @@ from boreal.local.process_record import ProcessState, look
 from boreal.local.regions import linked_fleets
 from boreal.names import HOST, SERVICE_ENDPOINTS
 from boreal.regions import DEFAULT_REGION
+from boreal_launcher import AS_MODULE
 
 NAME: Final = "aws"
 """The name of the process and of its directory."""
@@ -230,7 +230,8 @@ def configure_as(fleet: Path, port: int, key: tuple[str, str] | None) -> None:
 def command_line(config: ClusterConfig, service: AwsService) -> tuple[str, ...]:
     """The command that starts it."""
     return (
-        *(sys.executable, "-P", "-m", "aws_api"),
+        *AS_MODULE,
+        "aws_api",
         f"--data-dir={config.fleet.directory}",
         f"--host={config.fleet.exposure.listen_host}",
         f"--port={service.port}",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Sequence
 
 from boreal.errors import BadUsage
@@ -15,9 +14,8 @@ from boreal.local.fleet import StorageEntry
 from boreal.local.process_record import look
 from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, WAREHOUSE, is_proxy, is_storage_node
 from boreal.regions import DEFAULT_REGION
+from boreal_launcher import AS_MODULE
 
-_AS_MODULE = ("-P", "-m")
-"""-P: files in the working directory must not be imported."""
 _PROGRAMS = frozenset(
     {
         "control_plane",
@@ -33,8 +31,8 @@ _PROGRAMS = frozenset(
 
 
 def is_command_line(words: Sequence[str]) -> bool:
-    """Whether `command_line` made it, for whatever cluster."""
-    return tuple(words[1:3]) == _AS_MODULE and words[3] in _PROGRAMS
+    """Whether `command_line` made it, for whatever cluster. 1.0.0 ran no launcher."""
+    return tuple(words[1:3]) == AS_MODULE[1:3] and not _PROGRAMS.isdisjoint(words[3:5])
 
 
 def is_instance(name: str) -> bool:
@@ -85,20 +83,19 @@ def _follows(former: str, name: str) -> bool:
 
 def command_line(config: ClusterConfig, name: str) -> tuple[str, ...]:
     """How to start process `name`."""
-    python = (sys.executable, *_AS_MODULE)
     identity = "--insecure" if config.fleet.insecure else f"--tls-dir={config.fleet.tls_dir / name}"
     if name == CONTROL:
-        return (*python, "control_plane", identity, *_control_options(config))
+        return (*AS_MODULE, "control_plane", identity, *_control_options(config))
     if name == ENDPOINTS:
-        return (*python, "control_plane.endpoints", identity, *_endpoints_options(config))
+        return (*AS_MODULE, "control_plane.endpoints", identity, *_endpoints_options(config))
     if name == REPLICATOR:
-        return (*python, "compute_node.replicator", identity, *_replicator_options(config))
+        return (*AS_MODULE, "compute_node.replicator", identity, *_replicator_options(config))
     if name == WAREHOUSE:
-        return (*python, "warehouse", identity, *_warehouse_options(config))
+        return (*AS_MODULE, "warehouse", identity, *_warehouse_options(config))
     if is_storage_node(name):
         options = _storage_options(config, config.fleet.storage_node(name))
-        return (*python, "storage_node", identity, *options)
-    return (*python, "compute_node", identity, *_compute_options(config, config.instance(name)))
+        return (*AS_MODULE, "storage_node", identity, *options)
+    return (*AS_MODULE, "compute_node", identity, *_compute_options(config, config.instance(name)))
 
 
 def ports_of(config: ClusterConfig, name: str) -> tuple[int, ...]:

@@ -30,10 +30,10 @@ from boreal.local.cluster import fleet_of
 from boreal.local.process_record import look
 from boreal.names import CONTROL
 from boreal.observability.process_title import retitle
+from boreal_launcher import AS_MODULE
 
 PROGRAMS: Final = ("storage_node", "compute_node", "control_plane.endpoints")
 """The modules that it can run."""
-_AS_MODULE = [sys.executable, "-P", "-m"]
 _PR_SET_PDEATHSIG = 1
 _GREETING = b"+"
 _REFUSAL = b"-"
@@ -82,7 +82,7 @@ def start(
     Returns its pid or what went wrong. None: it was not started, and may be executed instead.
     OSError: the server ended or was paused meanwhile.
     """
-    if [*program[:3]] != _AS_MODULE or program[3] not in PROGRAMS:
+    if not any(tuple(program[: len(AS_MODULE) + 1]) == (*AS_MODULE, each) for each in PROGRAMS):
         return None
     request = {
         "program": program,
@@ -142,7 +142,7 @@ def begin(directory: Path) -> None:
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != parent:
         os._exit(0)
-    retitle([*_AS_MODULE, __name__, str(directory)])
+    retitle([*AS_MODULE, __name__, str(directory)])
     for program in PROGRAMS:
         name = f"{program}.__main__"
         importlib.import_module(name)
@@ -223,7 +223,7 @@ def _obey(connection: socket.socket, versions: Mapping[str, int]) -> NoReturn:
 def _run(program: list[str]) -> NoReturn:
     """Run `program` in this process."""
     retitle(program)
-    _, _, _, module, *arguments = program
+    module, *arguments = program[len(AS_MODULE) :]
     sys.argv = [module, *arguments]
     try:
         runpy.run_module(module, run_name="__main__", alter_sys=True)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
@@ -18,6 +17,7 @@ from boreal.local.proxy_list import ProxyList
 from boreal.names import is_proxy
 from boreal.proxy_runtime import ProxySummary
 from boreal.waiting import wait_until
+from boreal_launcher import AS_MODULE
 
 _LISTENS_S: Final = 20.0
 _STOP_S: Final = 3.0
@@ -27,7 +27,7 @@ _T = TypeVar("_T")
 
 def _command_line(proxy_id: str) -> tuple[str, ...]:
     """The command that starts a proxy in the fleet's directory. Only its owner can enter `aws`."""
-    return sys.executable, "-P", "-m", "db_proxy", f"{aws.NAME}/{proxy_id}.sock"
+    return *AS_MODULE, "db_proxy", f"{aws.NAME}/{proxy_id}.sock"
 
 
 def restart(fleet: Path, proxy_id: str) -> int:

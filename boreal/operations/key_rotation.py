@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-import sys
 import time
 from pathlib import Path
 
@@ -27,6 +26,7 @@ from boreal.names import CONTROL, REPLICATOR
 from boreal.operations.interrupt import on_interrupt
 from boreal.operations.reporter import Reporter
 from boreal.operations.starting import Start
+from boreal_launcher import AS_MODULE
 
 
 def rotate(data_dir: Path, new_file: Path, reporter: Reporter) -> str:
@@ -123,7 +123,7 @@ def _rewrap_stopped(config: ClusterConfig, processes: LocalProcesses) -> None:
     """A failure does no harm: the node tries again at its start."""
     for name in _nodes_with_former_key(config.fleet):
         if not processes.status(name).alive:
-            program = (sys.executable, "-P", "-m", "storage_node.rewrap")
+            program = (*AS_MODULE, "storage_node.rewrap")
             subprocess.run([*program, *key_option(config), config.data_dir / name], check=False)
 
 

@@ -7,7 +7,6 @@ import os
 import select
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -24,6 +23,7 @@ from boreal.local.ports import free_ports, is_free
 from boreal.local.processes import LocalProcesses
 from boreal.names import DATABASES, ENDPOINTS, FIRST, MASTER_USER, connection_string
 from boreal.syscalls import pidfd_open
+from boreal_launcher import AS_MODULE
 
 NAME: Final = "rehearsal"
 """Of the log that all these processes of a fleet share."""
@@ -59,7 +59,8 @@ class PrivateEndpoints:
 def _command_line(config: ClusterConfig, rehearsal: Rehearsal, *options: str) -> tuple[str, ...]:
     fleet = config.fleet
     return (
-        *(sys.executable, "-P", "-m", "control_plane.endpoints.rehearsal"),
+        *AS_MODULE,
+        "control_plane.endpoints.rehearsal",
         "--insecure" if fleet.insecure else f"--tls-dir={fleet.tls_dir / ENDPOINTS}",
         *(f"--control={config.control_address}", f"--cluster={config.name or FIRST}"),
         f"--stale-dns={rehearsal.stale_dns_s}",

@@ -28,12 +28,12 @@ from boreal.local.data_dir import has_cluster
 from boreal.operations import clusters, lifecycle
 from boreal.operations.reporter import Silent
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from boreal_launcher import AS_MODULE
 
 _USERS: Final = "users"
 _ENTRIES: Final = "entries"
 _WATCHDOG: Final = 'exec 3<&0; { read -r _ <&3; [ -d "$0" ] && exec "$@" "$0"; } &'
 """In the background it is a child of init, and so survives the kill of a whole process tree."""
-_DELETE: Final = f"import sys, {__name__} as w; w.delete(w.Path(sys.argv[1]))"
 
 
 class Workspace:
@@ -57,7 +57,7 @@ class Workspace:
             workspace = cls(directory, is_creator=True)
             os.set_blocking(reader, True)
             subprocess.run(
-                ["/bin/sh", "-c", _WATCHDOG, directory, sys.executable, "-P", "-c", _DELETE],
+                ["/bin/sh", "-c", _WATCHDOG, directory, *AS_MODULE, __name__],
                 stdin=reader,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
@@ -139,3 +139,7 @@ def _drop(link: Path) -> None:
     if has_cluster(fleet := link.readlink()):
         asyncio.run(drop_if_made(cluster.load(fleet)))
     link.unlink()
+
+
+if __name__ == "__main__":
+    delete(Path(sys.argv[1]))

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import pickle
-import sys
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -16,6 +15,7 @@ from boreal.errors import ProcessFailed
 from boreal.frames import FrameReader
 from boreal.rpc.edge import error_from_wire
 from boreal.rpc.generated import common_pb2, compute_pb2
+from boreal_launcher import AS_MODULE
 from compute_node.verify.job import VerifyJob
 from compute_node.verify.process import FAILURE
 
@@ -42,7 +42,8 @@ async def run_worker(job: VerifyJob) -> AsyncGenerator[compute_pb2.VerifyEvent]:
 async def _process(job: VerifyJob) -> AsyncIterator[asyncio.StreamReader]:
     """Start the worker and yield its stdout. It exits when its stdin closes."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", "compute_node.verify.process"),
+        *AS_MODULE,
+        "compute_node.verify.process",
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
     )

@@ -16,6 +16,7 @@ import uvloop
 from boreal.local.ports import is_free
 from boreal.local.processes import LocalProcesses
 from boreal.waiting import wait_until
+from boreal_launcher import AS_MODULE
 from lab.faults.network_rules import NetworkRules
 from lab.faults.proxy import Route, serve_routes
 
@@ -28,7 +29,7 @@ def begin(directory: Path, routes: Sequence[Route]) -> None:
     """Start the proxy as a process of `directory`, and wait until it listens. ProcessFailed."""
     processes = LocalProcesses(directory)
     NetworkRules(directory).begin()
-    words = (sys.executable, "-P", "-m", "lab.faults.links", str(directory))
+    words = (*AS_MODULE, "lab.faults.links", str(directory))
     processes.restart(_PROXY, (*words, *map(json.dumps, routes)))
     wait_until(
         lambda: not is_free(routes[-1].port, routes[-1].host),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-import sys
 import time
 from collections.abc import Sequence
 
@@ -13,6 +12,7 @@ from boreal.local import cluster, command_lines
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.via import VARIABLE
+from boreal_launcher import AS_MODULE
 from lab.faults.network_rules import NetworkRules, Rule
 from lab.faults.proxy import hosts, ports
 from lab.faults_spec import Action, FaultKind
@@ -40,7 +40,7 @@ def begin(config: ClusterConfig) -> None:
         )
     processes = LocalProcesses(config.data_dir)
     NetworkRules(config.data_dir).begin()
-    words = (sys.executable, "-P", "-m", "lab.faults.proxy", str(config.data_dir))
+    words = (*AS_MODULE, "lab.faults.proxy", str(config.data_dir))
     processes.restart(_PROXY, words)
     timeout = LoadAwareTimeout(_READY_WITHIN_S)
     while not _listens(config):

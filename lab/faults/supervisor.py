@@ -27,6 +27,7 @@ from boreal import libraries, takeover
 from boreal.errors import BadUsage, BorealError
 from boreal.files import allow_open_files
 from boreal.names import is_storage_node
+from boreal_launcher import AS_MODULE
 from lab.faults import bits, network, signals, slow_process
 from lab.faults.clock import PRELOAD, WallClock
 from lab.faults.egress_proxy import EgressProxy
@@ -115,7 +116,7 @@ class Supervisor:
 
     def check_offline(self) -> str:
         """The output of the storage node's offline check, for which it is stopped."""
-        command = [sys.executable, "-P", "-m", "storage_node.check", str(self._data_dir)]
+        command = [*AS_MODULE, "storage_node.check", str(self._data_dir)]
         keys = ("master-key", "master-key-command", "key-history")
         command += [f"--{each}={value}" for each in keys if (value := self._option(each))]
         self.stop()

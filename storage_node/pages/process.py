@@ -36,6 +36,7 @@ from boreal.rpc.options import take_identity
 from boreal.tasks import TaskGroup
 from boreal.types import NodeName
 from boreal.waiting import ends_within, process_end, until_beat_s
+from boreal_launcher import AS_MODULE
 from storage_node.config import StorageConfig
 from storage_node.pages.direct import DirectServer, Tickets
 from storage_node.pages.metrics import disk_metrics, page_metrics
@@ -50,7 +51,7 @@ _COLLECT_AFTER = 50_000
 """The threshold of Python's cycle collector. The long-lived objects here have no cycles, and the
 default would scan them repeatedly.
 """
-_AS_MODULE = ("-P", "-m", "storage_node.pages.process")
+_COMMAND = (*AS_MODULE, "storage_node.pages.process")
 _PR_SET_PDEATHSIG = 1
 _WAKE_UP = b"\1"
 _PRELOADED = engines.lookup().log, engines.lookup().redo
@@ -106,7 +107,7 @@ def make_starter(config: StorageConfig) -> Callable[[], PageProcess]:
     pid = os.fork()
     if not pid:
         os.close(writes)
-        retitle([sys.executable, *_AS_MODULE, str(config.data_dir)])
+        retitle([*_COMMAND, str(config.data_dir)])
         # Wait for the first wake-up: the parent has not locked the data directory yet.
         if os.read(reads, 1):
             _work(config, reads)
@@ -140,7 +141,7 @@ def start(config: StorageConfig) -> PageProcess:
     try:
         pid = os.posix_spawn(
             sys.executable,
-            [sys.executable, *_AS_MODULE, json.dumps(words)],
+            [*_COMMAND, json.dumps(words)],
             os.environ,
             file_actions=[(os.POSIX_SPAWN_DUP2, reads, 0)],
         )

@@ -21,6 +21,7 @@ from boreal.local import fork_server
 from boreal.local.process_tree import exists
 from boreal.local.processes import LocalProcesses
 from boreal.waiting import wait_until
+from boreal_launcher import AS_MODULE
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S
 
@@ -61,7 +62,7 @@ def command() -> tuple[str, ...]:
     """A program that runs until it is stopped."""
     writer, reader = free_ports(2)
     ports = (f"--writer-port={writer}", f"--reader-port={reader}", "--control=127.0.0.1:1")
-    return (sys.executable, "-P", "-m", "control_plane.endpoints", "--insecure", *ports)
+    return (*AS_MODULE, "control_plane.endpoints", "--insecure", *ports)
 
 
 def _was_executed(pid: int, command: Sequence[str]) -> bool:
@@ -92,7 +93,7 @@ def test_a_fork_has_the_variables_of_who_asked(
 ) -> None:
     monkeypatch.setenv("COLUMNS", "50")
     with suppress(ProcessFailed):  # it may have ended by then
-        processes.start("sn-1", (sys.executable, "-P", "-m", "storage_node", "--help"))
+        processes.start("sn-1", (*AS_MODULE, "storage_node", "--help"))
     _wait(lambda: any("--help" in line for line in processes.last_lines("sn-1")))
     assert max(map(len, processes.last_lines("sn-1", 1000))) <= 50
 
